@@ -46,6 +46,25 @@ def find(module: str, name: str, file: str = "") -> Any:
     return next((found for place in places if (found := _part(place, name)) is not None), None)
 
 
+def is_of_main(kind: type) -> bool:
+    """Whether the class is from a main program, or from this one's file as a module."""
+    module = module_of(kind)
+    return module == MAIN or is_file_of(module, home())
+
+
+def original_of(copy: type, file: str) -> type:
+    """This program's class for one that `is_of_main` and that Ray sent; without any, the copy.
+
+    `file` is the main program of the sender, if it is known.
+    """
+    name = _name_by_methods(copy)
+    if "<locals>" in name:  # each call of a function has its own
+        return copy
+    # If Ray has imported the main program's file as a module, `find` may know that one's classes.
+    found = _part(MAIN, name) or find(MAIN, name, file)
+    return found if isinstance(found, type) and found.__name__ == copy.__name__ else copy
+
+
 def may_be_moved(data: bytes) -> bool:
     """Whether there may be a class in a pickled value whose module is the main program here."""
     return _module in data and _module != b""

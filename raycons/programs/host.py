@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 
 from raycons.client.classes import adopt_classes
+from raycons.client.copies import for_any_program, with_own_classes
 from raycons.errors import BadArgument, NotApplied, OutcomeUnknown
 from raycons.programs.answers import CallId
 from raycons.programs.circles import Circle, Step
@@ -88,10 +89,12 @@ class Host:
         place = CallId(caller, number)
         id = CallId(f"={key}", 0) if key else place
         answer = asyncio.get_running_loop().create_future()
+        if arguments or named:
+            arguments, named = with_own_classes((arguments, named))
         call, context = Call(id, method, arguments, named), contextvars.copy_context()
         self._runner.run(Request(place, previous, call, answer, context))
         try:
-            return await answer
+            return for_any_program(await answer, self._origin.module)
         except Superseded:
             import ray
 

@@ -38,6 +38,13 @@ class Budget:
         self.left -= 1
         return self.left
 
+    def is_open(self, state, kinds):
+        return state is self.state and kinds == self.kinds
+
+    @ray.method(num_returns=2)
+    def look(self):
+        return self.state, self.kinds
+
     def pid(self):
         return os.getpid()
 
@@ -51,6 +58,9 @@ def main(name, left):
     assert ray.get(once.remote("there", train)) == [Outcome.Kind.GOOD]
     assert cluster.once("there", train) == [Outcome.Kind.GOOD]
     budget = Budget.options(name="budget", cluster=name).remote()
+    kinds = {Outcome.Kind.GOOD: 1}
+    assert ray.get(budget.look.remote()) == [Budget.State.OPEN, kinds]
+    assert ray.get(budget.is_open.remote(Budget.State.OPEN, kinds=kinds))
     for rest in int(left), int(left) - 1:
         assert ray.get(budget.spend.remote()) == rest
         os.kill(ray.get(budget.pid.remote()), signal.SIGKILL)
