@@ -115,12 +115,17 @@ def observed(name: str | None) -> Iterator[Cluster | Neighbour]:
 
 
 def _running() -> list[str]:
-    """The clusters in the Ray that this process joined, if it did."""
+    """The clusters in the Ray that this process joined; without one, those that programs on this
+    host run in their own Rays.
+    """
     import ray
 
+    from raycons.cluster.listing import stored_here, summaries
     from raycons.cluster.naming import running_clusters
 
-    return running_clusters() if ray.is_initialized() else []
+    if ray.is_initialized():
+        return running_clusters()
+    return [each.name for each in summaries(stored_here(), {}) if each.state == "elsewhere"]
 
 
 def _stopped(name: str | None) -> ClusterNotFound | None:

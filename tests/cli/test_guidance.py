@@ -127,6 +127,18 @@ def test_without_a_name_the_only_cluster_is_meant(running: list[str]) -> None:
     assert chosen(None) == "default"
 
 
+def test_without_a_ray_the_clusters_of_programs_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As when a notebook has started one, in a Ray of its own."""
+    known = [
+        ClusterSummary(name="nb", state="elsewhere", replicas=3),
+        ClusterSummary(name="prod", state="stopped", replicas=3),
+    ]
+    monkeypatch.setattr("ray.is_initialized", lambda: False)
+    monkeypatch.setattr("raycons.cluster.listing.stored_here", list)
+    monkeypatch.setattr("raycons.cluster.listing.summaries", lambda *_: known)
+    assert session._running() == ["nb"]
+
+
 def test_without_a_name_stopped_clusters_are_named_too(
     running: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

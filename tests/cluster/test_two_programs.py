@@ -74,7 +74,7 @@ def notebooks(request: pytest.FixtureRequest, sandbox: Sandbox) -> Iterator[list
         notebook.process.communicate()
 
 
-def test_two_notebooks_share_a_cluster(notebooks: list[Notebook]) -> None:
+def test_two_notebooks_share_a_cluster(notebooks: list[Notebook], sandbox: Sandbox) -> None:
     *both, third = notebooks
     for notebook in both:
         notebook.begin("start()")
@@ -84,6 +84,7 @@ def test_two_notebooks_share_a_cluster(notebooks: list[Notebook]) -> None:
     assert first.run("kv.put('a', b'1') > 0") == "True"
     assert second.run("kv.get('a')") == "b'1'"
     assert third.run("connect()") == second.run("connect()")
+    assert sandbox.json("status")["name"] == "nb"  # without --name: the only one that runs
     first.end()
     assert second.run("start()") == "True"  # the cluster ended with the first one's Ray
     assert second.run("kv.put('a', b'2') > 0") == "True"
