@@ -3,56 +3,44 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import os
-import select
-import subprocess
-import threading
+import socket
+import time
 
 import uvloop
 
 from raycons.client.timers import LATE_S, call_later
 
 
-class Awaited(ctypes.Structure):
-    """`struct pollfd` of C."""
-
-    _fields_ = (("fd", ctypes.c_int), ("events", ctypes.c_short), ("revents", ctypes.c_short))
-
-
 def test_an_answer_that_arrived_in_time_comes_before_a_late_timer() -> None:
     events: list[str] = []
-    reads, writes = os.pipe()
-
-    def compute_in_c() -> None:
-        """Until the answer is there, with the interpreter's lock."""
-        ctypes.PyDLL(None).poll(ctypes.byref(Awaited(reads, select.POLLIN, 0)), 1, -1)
+    client, member = socket.socketpair()
 
     async def wait() -> None:
         loop = asyncio.get_running_loop()
         answered, rung = loop.create_future(), loop.create_future()
 
+        def hold_up() -> None:
+            """The loop has just looked at its sockets, so its timers come next."""
+            member.recv(9)
+            call_later(loop, 0.01, ring)
+            member.send(b"answer")
+            time.sleep(2 * LATE_S)
+
         def answer() -> None:
-            events.append(os.read(reads, 9).decode())
+            events.append(client.recv(9).decode())
             answered.set_result(None)
 
         def ring() -> None:
             events.append("timer")
             rung.set_result(None)
 
-        loop.add_reader(reads, answer)
-        await asyncio.sleep(0)
-        member = subprocess.Popen(  # noqa: ASYNC220 - it answers while the interpreter is busy
-            ["/bin/sh", "-c", f"sleep {2 * LATE_S}; printf answer"], stdout=writes
-        )
-        call_later(loop, 0.05, ring)
-        threading.Timer(0.01, compute_in_c).start()
+        loop.add_reader(client, answer)
+        loop.add_reader(member, hold_up)
+        client.send(b"request")
         await asyncio.gather(answered, rung)
-        loop.remove_reader(reads)
-        member.wait()
+        loop.remove_reader(client)
+        loop.remove_reader(member)
 
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+    with client, member, asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(wait())
-    os.close(reads)
-    os.close(writes)
     assert events == ["answer", "timer"]

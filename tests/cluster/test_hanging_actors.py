@@ -17,7 +17,7 @@ import ray
 import raycons
 from raycons.cli.main import run
 from raycons.cluster.blocking import Cluster
-from tests.cluster.yard import Yard
+from tests.cluster.yard import Yard, eventually
 
 SOON_S = 60.0
 
@@ -62,8 +62,9 @@ def clerk(cluster: Cluster, name: str) -> Any:
                 time.sleep(0.01)
             return ray.get(other.work.remote())  # type: ignore[no-any-return]
 
-        def hang(self) -> None:
+        def hang(self, begun: Path) -> None:
             self.done += 100
+            begun.touch()
             while True:
                 time.sleep(0.1)
 
@@ -137,11 +138,13 @@ def test_a_step_and_a_method_that_wait_for_each_other_are_named(
 
 
 def test_an_actor_that_hangs_is_restarted(
-    cluster: Cluster, capsys: pytest.CaptureFixture[str]
+    cluster: Cluster, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     dan = clerk(cluster, "dan")
     ray.get(dan.work.remote())
-    hanging, behind = dan.hang.remote(), dan.work.remote()
+    begun = tmp_path / "begun"
+    hanging, behind = dan.hang.remote(begun), dan.work.remote()
+    eventually(begun.exists, within_s=SOON_S, what="the method hangs")
     assert ray.wait([behind], timeout=0.5)[0] == []
     assert run(["actors", "--name", cluster.name, "restart", "dan", "--format", "json"]) == 0
     *_, line = capsys.readouterr().out.splitlines()  # after messages of Ray
