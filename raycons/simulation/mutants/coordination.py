@@ -80,8 +80,8 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
     """The waiting claims of an ended lease stay in their queues, and are granted later."""
     patch.edit(
         Leases._end,
-        "for number in numbers]",
-        "for number in numbers if self.claims.get((id, number)).token]",
+        "self._claimed.get(id, ()))]",
+        "self._claimed.get(id, ())) if self.claims.get((id, number)).token]",
     )
     patch.edit(
         Leases.who, "self._leases[lease].owner", "getattr(self._leases.get(lease), 'owner', b'')"
