@@ -27,6 +27,7 @@ from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.coordination import (
     Claim,
     Claimed,
+    Decline,
     Ended,
     Item,
     Question,
@@ -171,7 +172,9 @@ class Presence:
             then(held and tenure is not None and tenure.lease.given_back)
             return
         tenure.holders.pop(holder.number, None)
-        self._release(tenure, holder.number, lambda ended: then(held and ended), work_done=done)
+        self._release(
+            tenure, holder.number, lambda ended: then(held and ended), _ending(holder), done
+        )
 
     def resume(self, holder: Holder, then: Callable[[bool], None]) -> None:
         """Claim again what was lost with its lease; calls `then` with whether it is held now.
@@ -315,7 +318,7 @@ class Presence:
         """
         del tenure.holders[holder.number]
         if holder.number in tenure.unsettled:
-            self._release(tenure, holder.number, lambda ended: None)
+            self._release(tenure, holder.number, lambda ended: None, _ending(holder))
 
     def _wait(self, tenure: _Tenure, holder: Holder) -> None:
         """Wait for the cluster to grant or end the claim."""
@@ -328,8 +331,9 @@ class Presence:
         tenure: _Tenure,
         number: int,
         then: Then,
-        may_be_done: bool = False,
+        kind: type[Release],
         work_done: bool = False,
+        may_be_done: bool = False,
     ) -> None:
         """End a claim; calls `then` as `release` does.
 
@@ -340,8 +344,10 @@ class Presence:
             in_doubt = may_be_done or isinstance(result, errors.OutcomeUnknown)
             if isinstance(result, Ended) and (result.ended or not in_doubt):
                 then(result.ended)
+            elif isinstance(result, errors.Unsupported) and kind is Decline:
+                self._release(tenure, number, then, Release, work_done, may_be_done)
             elif is_passing(result) and not tenure.lease.ended:
-                again = partial(self._release, tenure, number, then, in_doubt, work_done)
+                again = partial(self._release, tenure, number, then, kind, work_done, in_doubt)
                 self._ports.after(RETRY_S, again)
             elif in_doubt and tenure.lease.ended:
                 then(_unanswered())
@@ -349,8 +355,17 @@ class Presence:
                 then(in_doubt)  # while the lease lasts, only its owner ends the claim
 
         late = number in tenure.unsettled
-        release = Release(tenure.lease.id, number, tenure.settled(), late, work_done)
+        release = kind(tenure.lease.id, number, tenure.settled(), late, work_done)
         self._ports.submit(release, self._ttl_s + LEARN_S, released)
+
+
+def _ending(holder: Holder) -> type[Release]:
+    """The operation that ends a claim.
+
+    After an outage, the cluster gets the requests of all programs that have stopped waiting, and
+    grants the same item to one after the other. If that counted, it would set the item aside.
+    """
+    return Decline if isinstance(holder.wanted, WantedItem) and not holder.token else Release
 
 
 def _may_be_granted_later(result: Any) -> bool:

@@ -11,8 +11,8 @@ from raycons.client.codecs import codec_named
 from raycons.client.locks import AsyncLock
 from raycons.client.presence import LEARN_S, Wanted
 from raycons.client.queues import AsyncItem, AsyncItems, Taking, wanted_item
-from raycons.errors import LockLost, NotHeld, OutcomeUnknown
-from raycons.machines.kv.coordination import AnyOperation, Push
+from raycons.errors import LockLost, NotHeld, OutcomeUnknown, Unsupported
+from raycons.machines.kv.coordination import AnyOperation, Push, Release, first_format
 from tests.client.test_locks import Town, on_a_loop
 from tests.client.test_presence import TTL_S, Client
 
@@ -149,3 +149,34 @@ async def test_a_block_that_released_its_lock_does_not_raise() -> None:
     await town.pass_time(2 * TTL_S)
     client.hear()
     await town.until(working)
+
+
+class Outdated(Worker):
+    """A client of a group with the second format of commands."""
+
+    def submit(self, operation: AnyOperation, timeout_s: float, then: Any) -> None:
+        if isinstance(operation, Release) and first_format(operation) > 2:
+            self.after(0.0, lambda: then(Unsupported("some members run an earlier release")))
+        else:
+            super().submit(operation, timeout_s, then)
+
+
+@pytest.mark.parametrize(("kind", "counted"), [(Worker, 0), (Outdated, 5)])
+def test_an_item_that_no_program_has_seen_is_not_set_aside(
+    kind: type[Worker], counted: int
+) -> None:
+    """As during an election: programs stop waiting, and the cluster gets their requests later."""
+    town = Town()
+    client = kind(town, 1)
+    wanted = wanted_item("jobs", 5 if kind is Worker else 0, None)
+    client.presence.claim(Wanted(b"lock/any"), lambda _: None, lambda _: None)  # for the lease
+    town.run(1.0)
+    town.group.do(Push(b"queue/jobs", b"work"))
+    for _ in range(5):
+        holder = client.presence.claim(wanted, lambda _: None, lambda _: None)
+        client.presence.release(holder, lambda _: None)
+        town.run(0.1)
+    holder = client.presence.claim(wanted, lambda _: None, lambda _: None)
+    town.run(0.1)
+    assert holder.item is not None
+    assert holder.item.deliveries == counted

@@ -140,6 +140,13 @@ class Claims:
             held.most_deliveries = 0
             self._save(id, held)
 
+    def decline(self, id: ClaimId) -> None:
+        """Free the item of a claim as if it had not been taken; the caller then ends the claim."""
+        held = self._claims[id]
+        if held.item:
+            self._queues.put_back(held.name, held.item)
+            held.item = 0
+
     def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> Held | None:
         """Grant again what ended with its lease, unless somebody has claimed the same since."""
         former = self._lapsed.take(token)

@@ -100,6 +100,13 @@ class Release(_Wire, tag=14, frozen=True):
     done: bool = False
 
 
+class Decline(Release, tag=43, frozen=True):
+    """End a `Take` whose program has stopped waiting, and so has not seen the item, if it got one.
+
+    That item returns to its place, and this does not count as a delivery.
+    """
+
+
 class Attach(_Wire, tag=15, frozen=True):
     """Set a key. It is deleted when the lease ends, or after `ttl_us`, unless it is set again."""
 
@@ -251,7 +258,9 @@ class Erased(_Wire, tag=32, frozen=True):
 SecondCoordination = (  # in format 2
     Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
 )
-Coordination = SecondCoordination | Resume | TakeBeside | PushOnce | Deferring | CarryOn | Expiring
+Coordination = (
+    SecondCoordination | Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
+)
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -415,6 +424,7 @@ Replies = tuple[Reply, ...]
 _FIRST_FORMATS: dict[type, int] = {
     Resume: 3,
     TakeBeside: 3,
+    Decline: 3,
     PushOnce: 3,
     Expiring: 3,
     Deferring: 3,

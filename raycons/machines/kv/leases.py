@@ -39,6 +39,7 @@ from raycons.machines.kv.coordination import (
     Claimant,
     Claimants,
     Claimed,
+    Decline,
     End,
     Ended,
     Grant,
@@ -410,6 +411,8 @@ class Leases:
         lease = self._leases.get(asked.lease)
         found = lease is not None and self.claims.get(id) is not None
         if found:
+            if isinstance(asked, Decline):
+                self.claims.decline(id)
             self._end_claims([id], time_us, done=asked.done)
         if asked.late and lease is not None and asked.number not in lease.released:
             released = (*lease.released, asked.number)

@@ -193,6 +193,12 @@ class Queues:
         queue.stored.items -= 1
         self._save(queue)
 
+    def put_back(self, name: bytes, place: int) -> None:
+        """Undo `take`."""
+        queue = self._queue(name)
+        queue.taken.remove(place)
+        self._freed(queue, place)
+
     def give_back(self, name: bytes, place: int, most_deliveries: int) -> None:
         """Free an item, or set it aside after `most_deliveries` returns (0: never)."""
         queue = self._queue(name)

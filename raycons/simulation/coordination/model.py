@@ -43,6 +43,7 @@ from raycons.machines.kv.coordination import (
     Claimant,
     Claimants,
     Claimed,
+    Decline,
     End,
     Ended,
     Grant,
@@ -268,6 +269,8 @@ class CoordinationOracle(Oracle):
             case Release(lease, number):
                 found = (lease, number) in now.claims
                 self.counts["releases without a claim"] += not found
+                if found and isinstance(operation, Decline):
+                    self._decline(now.claims[lease, number])
                 self._remove_claims(
                     [(lease, number)] if found else [], released=True, done=operation.done
                 )
@@ -430,6 +433,12 @@ class CoordinationOracle(Oracle):
             self._grant(name)
             if not self._now.names[name]:
                 del self._now.names[name]
+
+    def _decline(self, claim: Claiming) -> None:
+        if claim.item is not None:
+            line = self._now.lines[claim.wanted.name]
+            line.free[claim.item.place] = line.taken.pop(claim.item.place)
+            claim.item = None
 
     def _end_item(self, claim: Claiming, *, done: bool) -> None:
         if claim.item is None:
