@@ -166,7 +166,7 @@ class Hosting:
                     f"replica {self.spec.id} of {self.spec.cluster!r} is {self.state.value}, not "
                     "newly made: its first configuration is given once"
                 )
-            if base != EMPTY and self._loading is None:
+            if base != EMPTY and self.spec.duty.applies and self._loading is None:
                 raise StoreError(f"replica {self.spec.id} restarted after it was restored")
             bootstrap(
                 store,
