@@ -8,6 +8,7 @@ thread no longer runs. A call then raises Closed instead of waiting forever.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import os
 import sys
@@ -21,6 +22,8 @@ import uvloop
 from raycons.errors import Closed
 
 T = TypeVar("T")
+
+TICK_S = 0.001  # at the end of the program
 
 
 class Waiter(Generic[T]):
@@ -163,6 +166,15 @@ class Background:
             call.abandoned = True
             call.coroutine.close()
 
+    def tick(self) -> None:
+        """Wake up again and again; call this on the loop.
+
+        Python stops a daemon thread that asks for the interpreter while the program ends. But if
+        uvloop sleeps through that time, and then has an event, it enters an interpreter that is
+        gone, and the process crashes.
+        """
+        self.loop.call_later(TICK_S, self.tick)
+
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
         while True:  # a SystemExit from a user's codec ends only this run of the loop
@@ -193,6 +205,12 @@ def _ending() -> Closed:
         "the interpreter is ending, and the thread that serves raycons' handles has stopped; "
         "nothing was sent: call this before the program ends, or in an atexit handler"
     )
+
+
+@atexit.register
+def _prepare_for_the_end() -> None:
+    if _background is not None:
+        _background.loop.call_soon_threadsafe(_background.tick)
 
 
 def _forget_after_fork() -> None:
