@@ -45,9 +45,9 @@ def test_its_commands_exist() -> None:
 
 
 def test_its_options_exist() -> None:
-    from raycons.cli.clusters import up
+    from raycons.cli.clusters import down, up
 
-    known = {option for parameter in up.params for option in parameter.opts}
+    known = {option for parameter in (*up.params, *down.params) for option in parameter.opts}
     assert set(re.findall(r"`(--[a-z-]+)", PAGE)) <= known
 
 
