@@ -290,24 +290,34 @@ class Outbox:
             self._transmit(call, leader, now, call.wait_s)
 
     def _ask_around(self, now: float) -> None:
-        """Find the leader by sending one of the calls to some member; the others wait."""
+        """Find the leader by sending one of the calls to some member; the others wait.
+
+        A question comes last, and no call waits for its answer: a member that serves holds it
+        without a word, while the client's leases would run out.
+        """
         member = self._routing.next_to_ask(now)
         if member == NOBODY:
             return
-        if not self._for_leader and self.operations:
+        if self._first_prompt() is None and self.operations:
             self._form_frames(self.operations, 1)
-        if not self._for_leader:
+        if self._first_prompt() is None:
             self._form_coordination()
         # Add reads to calls that only a leader accepts, because a follower may be able to answer
         # reads.
         self._form_queries(ReadLevel.LINEARIZABLE)
         if not self._for_leader:
             return
-        call = next(iter(self._for_leader))
+        call = self._first_prompt() or next(iter(self._for_leader))
         del self._for_leader[call]
         # A live member that is not the leader refuses at once, so the timeout need not grow.
         self._transmit(call, member, now, self._settings.attempt_timeout_s)
+        if not call.prompt():
+            self._routing.may_probe(member)
         self._routing.hold(now)
+
+    def _first_prompt(self) -> Call | None:
+        """The first waiting call that a working leader answers at once."""
+        return next((call for call in self._for_leader if call.prompt()), None)
 
     def _send_to_others(self, now: float) -> None:
         self._form_queries(ReadLevel.STALE)

@@ -244,6 +244,10 @@ class Routing:
         self.heard_at[member] = now
         self._silent_until.pop(member, None)
 
+    def may_probe(self, member: PeerId) -> None:
+        """`member` need not answer its last probe soon, so the next one does not wait for that."""
+        self._silent_until.pop(member, None)
+
     def missed(self, member: PeerId, now: float) -> None:
         """`member` refused an operation, or did not answer before its deadline.
 

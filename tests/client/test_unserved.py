@@ -7,7 +7,7 @@ import pytest
 from raycons.client.searching import PATIENCE
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
-from raycons.machines.kv.coordination import Changes, Grant
+from raycons.machines.kv.coordination import Changes, Grant, Renew
 from raycons.member.protocol import HOLD_S, Code, Leader, Read, Submit
 from raycons.transport.contract import Address
 
@@ -210,6 +210,21 @@ def test_a_question_leaves_a_silent_member_together_with_the_client() -> None:
             if member != 1 and isinstance(message, Submit):
                 driver.answer(member, message)
     assert [type(message) for _, message in driver.turn()] == [Read]
+
+
+@pytest.mark.parametrize("after_s", [0.0, 0.5])
+def test_a_question_that_a_member_holds_keeps_no_renewal_waiting(after_s: float) -> None:
+    """Otherwise the lease would run out, although the group is healthy."""
+    driver = without_leader_terms()
+    for member in (1, 3):
+        driver.lose(member)
+    driver.core.routing.doubt(2)  # as after a lost answer
+    driver.core.ask(Changes(b"k", None, 0), FAR, lambda result: None)
+    if after_s:
+        assert [type(message) for _, message in driver.turn()] == [Read]
+    driver.now += after_s
+    driver.core.coordinate(Renew((7,)), FAR, lambda result: None)
+    assert [type(message) for _, message in driver.turn()] == [Submit]
 
 
 def test_an_outdated_member_names_others_to_a_client_that_lost_its_leader() -> None:
