@@ -26,6 +26,7 @@ MODULES = {
     "raycons.client.kv": ("AsyncKv", "AsyncTxn"),
     "raycons.client.entries": None,
     "raycons.client.transactions": ("Condition", "KeyOf", "Step", "Steps"),
+    "raycons.cluster.batches": ("AsyncBatch", "FailedUnit", "Progress"),
     "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
     "raycons.databases.transaction": ("Transaction", "AsyncTransaction"),
     "raycons.databases.participants": ("Participant", "Prepared", "Away"),

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from raycons.client.foreign import Unreadable
     from raycons.client.settings import ClientSettings
     from raycons.cluster.blocking import Cluster, clusters, connect, restore, start, stop
+    from raycons.cluster.blocking_batches import Batch
     from raycons.config import MemberSettings, RaftSettings, Roles
     from raycons.consensus.quorum import Flexible, Grid, Majority, QuorumSystem, Weighted
     from raycons.databases.interface import transact, transaction
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "BadArgument",
+    "Batch",
     "ClientSettings",
     "Closed",
     "Cluster",
@@ -96,6 +98,7 @@ __all__ = [
 # simulator do not wait for the import of Ray, which takes most of a second, and a job without
 # raycons's dependencies can import this package.
 _LATE = {
+    "Batch": "raycons.cluster.blocking_batches",
     "ClientSettings": "raycons.client.settings",
     "Unreadable": "raycons.client.foreign",
     **dict.fromkeys(("MemberSettings", "RaftSettings", "Roles"), "raycons.config"),

@@ -38,6 +38,12 @@ def decode_failure(data: bytes) -> Exception:
     return error
 
 
+def described(error: BaseException) -> tuple[str, str]:
+    """What `decode_failure` has returned, in one line, and its traceback in the worker."""
+    cause = error.__cause__
+    return _in_words(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
+
+
 def _pickled(error: BaseException) -> bytes:
     """The exception in bytes that can be read again; b"" if there are none."""
     try:

@@ -14,7 +14,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from raycons.batches.records import DATA, DRAFTS, MADE, ROOT, BatchRecords, Deleted, Description
+from raycons.batches.description import Deleted, Description
+from raycons.batches.records import DATA, DRAFTS, MADE, ROOT, BatchRecords
 from raycons.client.holding import Leased
 from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted

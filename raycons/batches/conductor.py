@@ -13,9 +13,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
+from raycons.batches.description import Deleted, Description
 from raycons.batches.failures import release_failures
 from raycons.batches.planner import Planner, Report, Run
-from raycons.batches.records import BatchRecords, Deleted, Description, Pace
+from raycons.batches.progress import Speedometer
+from raycons.batches.records import BatchRecords, Pace
 from raycons.client.patience import served
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
@@ -34,6 +36,8 @@ class WorkerDied(Exception):
 
 class Hands(Protocol):
     """The processes that carry out runs."""
+
+    shortage: str  # what `slots` found missing for even one run; "": nothing
 
     async def slots(self, description: Description) -> int:
         """How many runs are carried out at the same time."""
@@ -60,15 +64,16 @@ class Conductor:
         self._pause_s = FIRST_PAUSE_S
         self._paused_until = 0.0
         self._is_deleted = False
-        self._executed = 0  # units since the last report of the pace
-        self._units_per_s = 0.0
+        self._speedometer = Speedometer(time.monotonic())
         self._told_at = time.monotonic()
         self._telling: asyncio.Task[None] | None = None
 
     def update(self, description: Description) -> None:
         """The batch has this description now."""
-        self._description = description
-        if description.is_cancelled:
+        before, self._description = self._description, description
+        # The reason for other options or another function may be runs that never end.
+        is_mended = (before.options, before.source) != (description.options, description.source)
+        if description.is_cancelled or is_mended:
             self._hands.stop()
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
@@ -110,7 +115,7 @@ class Conductor:
             attempts=description.attempts,
             delay_s=description.delay_s,
         )
-        self.trouble = ""
+        self.trouble, self._speedometer = "", Speedometer(time.monotonic())
         while True:
             is_over = planner.is_done or self._is_deleted or self._description is not description
             if is_over and not self._running:
@@ -133,7 +138,7 @@ class Conductor:
         try:
             report = await self._hands.carry_out(run, description)
             self.trouble, self._pause_s = "", FIRST_PAUSE_S
-            self._executed += report.executed
+            self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
             planner.finished(run, report, time.monotonic())
         except WorkerDied as death:
             log.warning("event=worker-died batch=%s reason=%s", description.name, death)
@@ -150,7 +155,7 @@ class Conductor:
     async def _wait_for_better(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""
         self._pause(error)
-        await self._put_pace(Pace(0.0, time.time(), self.trouble))
+        await self._put_pace(Pace(0.0, self.trouble))
         await self._next_event(max(self._paused_until - time.monotonic(), 0.0))
 
     def _pause(self, error: Exception) -> None:
@@ -164,15 +169,12 @@ class Conductor:
 
     def _tell_pace(self) -> None:
         """Store the pace from time to time, for those who ask for the progress."""
-        took_s = time.monotonic() - self._told_at
-        if took_s < LOOK_S or (self._telling and not self._telling.done()):
+        now = time.monotonic()
+        if now - self._told_at < LOOK_S or (self._telling and not self._telling.done()):
             return
-        now = self._executed / took_s
-        self._units_per_s = (self._units_per_s + now) / 2 if self._units_per_s else now
-        self._executed, self._told_at = 0, time.monotonic()
-        self._telling = asyncio.create_task(
-            self._put_pace(Pace(self._units_per_s, time.time(), self.trouble))
-        )
+        self._told_at = now
+        pace = Pace(self._speedometer.units_per_s(now), self.trouble or self._hands.shortage)
+        self._telling = asyncio.create_task(self._put_pace(pace))
 
     async def _put_pace(self, pace: Pace) -> None:
         with suppress(RayconsError):  # the next one may succeed

@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from raycons.client.classes import adopt_classes
 from raycons.client.pickles import loads
+
+
+def makes_function(code: Any) -> bool:
+    """Whether this is a class, perhaps with its arguments, whose instances can be called.
+
+    >>> from operator import itemgetter
+    >>> makes_function(partial(itemgetter, 0)), makes_function(int), makes_function(abs)
+    (True, False, False)
+    """
+    kind = code.func if isinstance(code, partial) else code
+    return isinstance(kind, type) and any("__call__" in vars(each) for each in kind.__mro__)
 
 
 def stored_function(pickled: bytes) -> bytes:

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 import reprlib
 from collections.abc import Callable, Iterator, Sequence
+from datetime import date
+from decimal import Decimal
+from enum import Enum
 from hashlib import blake2b
+from numbers import Integral
+from pathlib import PurePath
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from raycons.client.pickles import Definitions, dumps, dumps_here
 from raycons.errors import BadArgument
@@ -68,41 +74,56 @@ class Recognition:
 
     def __init__(self, key: Callable[[Any], object] | None) -> None:
         self._key = key
+        self._count = 0
         self._places: dict[bytes, int] = {}  # by key
+        self._definitions: Definitions = {}
 
-    def inputs(self, values: Sequence[Any]) -> Iterator[Input]:
-        """The next inputs; raises BadArgument if one has the key of another."""
-        definitions: Definitions = {}
-        for value in values:
-            pickled = dumps(value, definitions)
-            # The definitions of the main program's classes have other bytes in each process.
-            content = dumps_here(value) if b"_main__" in pickled else pickled
-            yield Input(self._digest_of_key(value), _digest(content), pickled)
+    def input(self, value: Any) -> Input:
+        """The next input; raises BadArgument if it cannot be stored, or has the key of another."""
+        try:
+            pickled = dumps(value, self._definitions)
+        except Exception as error:  # the user's classes may raise anything
+            shown = reprlib.repr(value)
+            raise BadArgument(f"input {self._count}, {shown}, cannot be stored: {error}") from error
+        # The definitions of the main program's classes have other bytes in each process.
+        content = dumps_here(value) if b"_main__" in pickled else pickled
+        key = self._digest_of_key(value)
+        self._count += 1
+        return Input(key, _digest(content), pickled)
 
     def _digest_of_key(self, value: Any) -> bytes:
         if self._key is None:
             return b""
-        key, number = self._key(value), len(self._places)
-        digest = digest_of(key)
-        before = self._places.setdefault(digest, number)
-        if before != number:
-            raise BadArgument(f"inputs {before} and {number} have the same key, {key!r}")
+        key = self._key(value)
+        digest = _digest(repr(_plain(key)).encode("utf-8", "surrogateescape"))
+        before = self._places.setdefault(digest, self._count)
+        if before != self._count:
+            shown = reprlib.repr(key)
+            raise BadArgument(f"inputs {before} and {self._count} have the same key, {shown}")
         return digest
 
 
-def digest_of(key: object) -> bytes:
-    """A short stand-in for a key; raises BadArgument for one that may look different next time."""
-    if not _is_stable(key):
-        raise BadArgument(
-            f"key= returned {reprlib.repr(key)}: return a text, a number, bytes, or a tuple of them"
-        )
-    return _digest(repr(key).encode("utf-8", "surrogateescape"))
+def _plain(key: object) -> object:
+    """A key in built-in types; raises BadArgument for one that may look different next time.
 
-
-def _is_stable(key: object) -> bool:
-    if type(key) is tuple:
-        return all(map(_is_stable, key))
-    return type(key) in (str, int, bytes, float, bool)
+    >>> _plain((PurePath("a/b"), UUID(int=7), date(2026, 1, 31), 4))
+    ('a/b', '00000000-0000-0000-0000-000000000007', '2026-01-31', 4)
+    """
+    match key:
+        case _ if key is None or type(key) in (str, int, bytes, float, bool):
+            return key
+        case tuple():
+            return tuple(map(_plain, key))
+        case Enum():
+            return key.name
+        case str() | PurePath() | UUID() | date() | Decimal():
+            return str(key)
+        case Integral():  # of numpy
+            return int(key)
+    raise BadArgument(
+        f"key= returned {reprlib.repr(key)}: return a text, a number, bytes, a path, a date, "
+        "or a tuple of them"
+    )
 
 
 def _digest(data: bytes) -> bytes:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from raycons.batches.records import BatchRecords, Cancelled, Description, replaced
+from raycons.batches.description import Cancelled, Description, replaced
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
 
 log = logging.getLogger(__name__)
@@ -29,7 +30,7 @@ class Outlook:
             await self._compare(description)
         if description.is_cancelled and await self._missing():
             raise Cancelled(
-                f"batch {description.name!r} was cancelled: map(...) with the same inputs goes on"
+                f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
             )
         trouble = (await self._records.pace()).trouble
         if trouble and trouble != self._trouble:

@@ -12,9 +12,10 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 
+from raycons.batches.description import Description
 from raycons.batches.execution import Answer, Record
 from raycons.batches.outlook import Outlook
-from raycons.batches.records import BatchRecords, Description
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
 from raycons.batches.unitsets import PAGE
 

@@ -25,6 +25,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.batches.coverage import Coverage
+from raycons.batches.description import Deleted, Description, replaced
 from raycons.batches.execution import RECORD_BYTES, Answer, Record, Store
 from raycons.batches.selection import Selection
 from raycons.batches.unitsets import PAGE
@@ -34,7 +35,7 @@ from raycons.client.pickles import has_definitions
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Condition, Step
 from raycons.client.watch import AsyncWatch
-from raycons.errors import BadArgument, Compacted
+from raycons.errors import Compacted, NoRoom
 
 ROOT = b"raycons/batches/"
 MADE = ROOT + b"made/"
@@ -47,42 +48,14 @@ MARKS_AT_ONCE = 50  # with up to 32 KB each
 CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
 
 
-class Deleted(BadArgument):
-    """The batch was deleted."""
-
-
-class Cancelled(BadArgument):
-    """The batch was cancelled, and has no more answers."""
-
-
-class Replaced(BadArgument):
-    """The batch has other inputs now, without some that have no answer."""
-
-
-class Description(msgspec.Struct, frozen=True):
-    """A batch, apart from its data."""
-
-    name: str
-    total: int  # inputs
-    attempts: int = 1
-    delay_s: float = 0.0  # between two attempts
-    parallel: int = 0  # the number of workers; 0: as many as the cluster has room for
-    options: bytes = b""  # of the Ray tasks or actors, pickled
-    is_class: bool = False  # the function is an instance of it, which stays loaded
-    code: int = 0  # a hash of the function as it is stored
-    source: str = ""  # a hash of the function's source text, if there is one
-    retried: int = 0  # units whose failures were stored up to this revision run again
-    is_cancelled: bool = False
-    is_keyed: bool = False  # units are known by their keys
-    selection: bytes = b""  # the units of the inputs, packed, if they have keys; see `selection`
-
-
 class Pace(msgspec.Struct, frozen=True):
     """How fast a batch runs."""
 
     units_per_s: float = 0.0
-    at: float = 0.0  # when this was, in seconds since 1970
     trouble: str = ""  # why no unit can run
+
+
+FULL_DISKS = Pace(trouble="the disks of the cluster are full: enlarge them, or delete data")
 
 
 class PageState(NamedTuple):
@@ -152,8 +125,9 @@ class BatchRecords:
     # --- the function and the inputs --------------------------------------------------------------
 
     async def put_function(self, function: bytes) -> None:
-        """Store the function."""
-        await self._write([self._kv.op.put(self._data + b"function", await self.packed(function))])
+        """Store the function, which has no pace yet."""
+        put = self._kv.op.put(self._data + b"function", await self.packed(function))
+        await self._write([put, self._pace_step(Pace())])
 
     async def function(self) -> bytes:
         """The stored function."""
@@ -325,13 +299,19 @@ class BatchRecords:
         return await self._change(page, before, change, [is_same], steps)
 
     async def put_pace(self, pace: Pace) -> None:
-        """Store the present pace."""
-        await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
+        """Store the present pace. Full disks accept only deletions, so none stands for them."""
+        try:
+            await self._write([self._pace_step(pace)])
+        except NoRoom:
+            await self._kv.delete(self._data + b"pace")
+
+    def _pace_step(self, pace: Pace) -> Step:
+        return self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))
 
     async def pace(self) -> Pace:
         """The last stored pace."""
         found = await self._kv.get(self._data + b"pace")
-        return Pace() if found is None else msgspec.msgpack.decode(found, type=Pace)
+        return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Pace)
 
     async def revision(self) -> int:
         """The store's revision."""
@@ -417,14 +397,6 @@ class News:
         self._revision = self._revision or found.revision
         self._unread.extend(found)
         self._after = found[-1].key if len(found) == RECORDS_AT_ONCE else None
-
-
-def replaced(description: Description) -> Replaced:
-    """The error for those who wait for an input that the batch has no longer."""
-    return Replaced(
-        f"batch {description.name!r} was started again without some of these inputs: "
-        f"cluster.batch({description.name!r}) has the present ones"
-    )
 
 
 def with_inlined(value: bytes) -> bytes:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from array import array
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
 
 import msgspec
 
@@ -21,13 +22,21 @@ class Selection:
 
     def __init__(self, chains: Iterable[tuple[int, int]]) -> None:
         """Select chains of consecutive units, given by their first unit and their length."""
-        self.units = array("Q")
+        self._chains = [*chains]
+        self.total = sum(length for _, length in self._chains)
         self.pages: defaultdict[int, int] = defaultdict(int)  # sets of units, by page
-        for first, length in chains:
-            self.units.extend(range(first, first + length))
+        for first, length in self._chains:
             for page in range(first // PAGE, (first + length - 1) // PAGE + 1):
                 start = max(first - page * PAGE, 0)
                 self.pages[page] |= span(start, min(first + length - page * PAGE, PAGE))
+
+    @cached_property
+    def units(self) -> array[int]:
+        """The units, in the order of the inputs."""
+        units = array("Q")
+        for first, length in self._chains:
+            units.extend(range(first, first + length))
+        return units
 
     @classmethod
     def decode(cls, data: bytes) -> Selection:

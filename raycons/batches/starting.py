@@ -2,7 +2,8 @@
 
     starting = Starting(client, description, function, key)
     await starting.begin()
-    await starting.take(some)         the next inputs; repeat this
+    for each in inputs:
+        if starting.add(each): await starting.flush()
     id, description = await starting.end()
     await starting.close()
 
@@ -17,7 +18,7 @@ program.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
 from typing import Any
@@ -25,15 +26,18 @@ from typing import Any
 import msgspec
 
 from raycons.batches.catalogue import Batches
+from raycons.batches.description import Deleted, Description
 from raycons.batches.intake import Intake, stored_inputs
-from raycons.batches.keys import Recognition
-from raycons.batches.records import BatchRecords, Deleted, Description
+from raycons.batches.keys import Input, Recognition
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import encode
+from raycons.batches.unitsets import PAGE
 from raycons.client.holding import AsyncLease
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, LeaseEnded
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
+ADDED_BYTES = 4 << 20  # of inputs that wait for `flush`
 
 
 class Starting:
@@ -57,6 +61,8 @@ class Starting:
         )
         self._function = function
         self._recognition = Recognition(key)
+        self._added: list[Input] = []
+        self._added_bytes = 0
         self._intake: Intake
         self._found: BatchRecords | None = None
         self._lease: AsyncLease | None = None  # of the draft
@@ -71,15 +77,27 @@ class Starting:
         self._draft = await self._batches.draft(self._lease)
         self._intake = Intake(self._draft, is_keyed=self._wanted.is_keyed)
 
-    async def take(self, inputs: Sequence[Any]) -> None:
-        """Take the next inputs."""
-        await self._intake.take(self._recognition.inputs(inputs))
+    def add(self, value: Any) -> bool:
+        """Add the next input as it is now; returns whether it is time for `flush`.
+
+        This runs code of the user, so blocking programs call it in their own thread.
+        """
+        added = self._recognition.input(value)
+        self._added.append(added)
+        self._added_bytes += len(added.pickled)
+        return len(self._added) >= PAGE or self._added_bytes >= ADDED_BYTES
+
+    async def flush(self) -> None:
+        """Store the inputs that were added, or find them."""
+        added, self._added, self._added_bytes = self._added, [], 0
+        await self._intake.take(added)
 
     async def end(self) -> tuple[str, Description]:
-        """All inputs were taken. Returns the identity and the description of the batch.
+        """All inputs were added. Returns the identity and the description of the batch.
 
         Raises BadArgument if there is a batch of this name with other inputs, and no `key`.
         """
+        await self.flush()
         await self._intake.end()
         while self._found is None:
             assert self._draft is not None

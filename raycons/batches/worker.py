@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import time
+import weakref
 from collections.abc import Awaitable, Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 from raycons.batches.answers import encode_failure
 from raycons.batches.execution import Answer, Execute, Execution, Store
-from raycons.batches.functions import load_function
+from raycons.batches.functions import load_function, makes_function
 from raycons.batches.planner import Report, Run
 from raycons.batches.records import BatchRecords, PageState, inlined
 from raycons.batches.unitsets import PAGE, lowest
@@ -83,7 +85,7 @@ class Worker:
         data = self._wait(self._records.function)
         try:
             function = load_function(data)
-            self._function = function() if isinstance(function, type) else function
+            self._function = function() if makes_function(function) else function
         except BaseException as error:  # the user's code may raise anything
             if _ends_worker(error):
                 raise
@@ -110,14 +112,25 @@ class Worker:
         try:
             if run.given_up:
                 raise UnitFailed(f"its workers died again and again; the last one: {run.given_up}")
-            assert self._function is not None
-            data = dumps(self._function(self._input(packed)), self._definitions)
+            data = dumps(self._call(self._input(packed)), self._definitions)
         except BaseException as error:  # the user's code may raise anything
             if isinstance(error, CannotRun) or _ends_worker(error):
                 raise
             data, failed = encode_failure(error), True
         inline = self._records.inline(data)
         return Answer(inline or self._wait(partial(self._records.put_long, data)), failed)
+
+    def _call(self, value: Any) -> Any:
+        assert self._function is not None
+        result = self._function(value)
+        return self._loop.run_until_complete(result) if inspect.iscoroutine(result) else result
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """For all units of an `async def`: an instance may keep what belongs to a loop."""
+        loop = asyncio.new_event_loop()
+        weakref.finalize(self, loop.close)
+        return loop
 
     def _input(self, packed: bytes) -> Any:
         data = inlined(packed)

@@ -8,7 +8,7 @@ STORAGES = ("disk", "memory")
 TRANSPORTS = ("tcp", "actor")
 FAULTS = ("kill", "pause", "partition", "transfer", "node")
 # The families of cases that profiles can have.
-FAMILIES = ("throughput", "rate", "mix", "election", "failover", "growth", "watch", "peer")
+FAMILIES = ("throughput", "rate", "mix", "election", "failover", "growth", "watch", "map", "peer")
 Crowd = Literal["waiters", "leases", "watches"]
 PROCESSES: dict[Crowd, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
 PROFILES = ("smoke", "quick", "full")  # of `raycons.bench.suite.profiles`

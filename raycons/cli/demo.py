@@ -32,7 +32,8 @@ if TYPE_CHECKING:
 def demo(page: Path, form: Format) -> int:
     """Kill leaders under load, and check the result.
 
-    It also kills the holders of a lock, cuts the leader off, and restarts everything.
+    It also kills the holders of a lock and the program of a parallel map, cuts the leader off, and
+    restarts everything.
 
     It runs three members in a Ray of its own, on temporary data. Exit code 1 if a proof fails; a
     history that is not linearizable is kept. The measurements and proofs are also written as a web

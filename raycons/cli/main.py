@@ -41,6 +41,7 @@ COMMANDS = {
     "lock": ("raycons.cli.locks", "lock"),
     "elect": ("raycons.cli.locks", "elect"),
     "locks": ("raycons.cli.locks", "locks"),
+    "batch": ("raycons.cli.batch", "command"),
     "actors": ("raycons.cli.actors", "actors"),
     "transactions": ("raycons.cli.transactions", "transactions"),
     "members": ("raycons.cli.members", "members"),
@@ -64,6 +65,8 @@ ELSEWHERE = {
     "stop": "raycons down",
     "list": "raycons clusters",
     "ls": "raycons clusters",
+    "batches": "raycons batch",
+    "map": "raycons batch",
     "help": "raycons --help",
 }
 

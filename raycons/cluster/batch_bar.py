@@ -1,70 +1,215 @@
-"""The progress of a batch as a bar, in terminals and notebooks."""
+"""The progress of a batch as a bar, in terminals and notebooks.
+
+A terminal has the bar only while the program waits. So the program's own output never mixes with
+it, and nothing has to be restored if the program leaves its loop, or is killed.
+"""
 
 from __future__ import annotations
 
-from types import TracebackType
-from typing import TYPE_CHECKING, Self
+import html
+import os
+import sys
+import time
+from contextlib import suppress
+from typing import Any, Protocol, Self, TextIO
 
-from rich.console import Console
-from rich.progress import BarColumn, Progress, TextColumn
+from rich.cells import set_cell_size
 
+from raycons.batches.progress import Progress
 from raycons.legible import printable
 
-if TYPE_CHECKING:
-    from raycons.cluster import batches
+FIRST_S = 1.0  # a program that gets all results sooner shows no bar
+BAR_CELLS = 20
+USUAL_COLUMNS = 80
+
+
+class Screen(Protocol):
+    """Where a bar appears."""
+
+    every_s: float  # between two looks at the progress
+
+    def draw(self, name: str, progress: Progress) -> None:
+        """Show this instead of what it showed before."""
+
+    def hide(self) -> None:
+        """Make room for other output."""
+
+    def unhide(self) -> None:
+        """Show again what was hidden."""
+
+    def keep(self) -> None:
+        """Leave the bar where it is, for good."""
 
 
 class Bar:
-    """A bar for one batch, which stays on the screen at its end."""
+    """The bar of one batch. In a `with` block it is on the screen."""
 
-    every_s = 0.5  # between two looks at the progress
-
-    def __init__(self, name: str, console: Console | None = None) -> None:
-        self._bar = Progress(
-            TextColumn("{task.description}", markup=False),
-            BarColumn(),
-            TextColumn("{task.fields[text]}", markup=False),
-            console=console,
-        )
-        self._task = self._bar.add_task(printable(name), total=None, text="")
+    def __init__(self, name: str, screen: Screen | None) -> None:
+        self.due_at = None if screen is None else time.monotonic() + FIRST_S  # the next `show`
+        self.was_shown = False
+        self._name = printable(name)
+        self._screen = screen
 
     def __enter__(self) -> Self:
-        self._bar.start()
+        if self._screen is not None:
+            self._screen.unhide()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        at: TracebackType | None,
-    ) -> None:
-        self._bar.stop()
+    def __exit__(self, *_: object) -> None:
+        if self._screen is not None:
+            self._screen.hide()
 
-    def show(self, progress: batches.Progress) -> bool:
-        """Show this progress; returns whether nothing is left to do."""
-        ended = progress.done + progress.failed
-        text = in_words(progress)
-        self._bar.update(self._task, total=progress.total, completed=ended, text=text)
-        return ended == progress.total
+    def show(self, progress: Progress) -> None:
+        """Show this progress."""
+        if self._screen is not None:
+            self._screen.draw(self._name, progress)
+            self.due_at, self.was_shown = time.monotonic() + self._screen.every_s, True
+
+    def end(self, progress: Progress) -> None:
+        """Show this progress for good, and no other after it."""
+        if self._screen is not None:
+            self._screen.draw(self._name, progress)
+            self._screen.keep()
+        self._screen, self.due_at, self.was_shown = None, None, False
 
 
-def in_words(progress: batches.Progress) -> str:
+def find_screen() -> Screen | None:
+    """The notebook or the terminal of this program; None: it has neither."""
+    ipython: Any = sys.modules.get("IPython")
+    if ipython is not None and hasattr(ipython.get_ipython(), "kernel"):
+        return Notebook(ipython.display.DisplayHandle())
+    with suppress(AttributeError, ValueError):  # a daemon has replaced or closed the stream
+        if sys.stderr.isatty() and os.environ.get("TERM") != "dumb":
+            return Terminal(sys.stderr)
+    return None
+
+
+class Terminal:
+    """One line, which is written again and again."""
+
+    every_s = 0.5
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._line = ""
+
+    def draw(self, name: str, progress: Progress) -> None:
+        """See Screen."""
+        columns = USUAL_COLUMNS
+        with suppress(OSError):
+            columns = os.get_terminal_size(self._stream.fileno()).columns or columns
+        words = in_words(progress)
+        cells = min(BAR_CELLS, columns - len(name) - len(words) - 5)
+        bar = f" [{'#' * round(cells * _share(progress)):-<{cells}}]" if cells >= 5 else ":"
+        # A line that is folded could not be written again.
+        self._line = set_cell_size(f"{name}{bar} {words}", columns - 1).rstrip()
+        self.unhide()
+
+    def hide(self) -> None:
+        """See Screen."""
+        self._write("\r\x1b[K")
+
+    def unhide(self) -> None:
+        """See Screen."""
+        self._write(f"\r{self._line}\x1b[K")
+
+    def keep(self) -> None:
+        """See Screen."""
+        self._write("\n")
+
+    def _write(self, text: str) -> None:
+        if self._line:
+            with suppress(OSError):  # the terminal was closed, and the program goes on
+                self._stream.write(text)
+                self._stream.flush()
+
+
+class Notebook:
+    """An output of the cell that waits."""
+
+    every_s = 0.5
+
+    def __init__(self, handle: Any) -> None:
+        self._handle = handle
+        self._show = handle.display
+
+    def draw(self, name: str, progress: Progress) -> None:
+        """See Screen."""
+        words = in_words(progress)
+        bar = f'<progress value="{_share(progress):.4f}"></progress>'
+        page = f"{html.escape(name)} {bar} {html.escape(words)}"
+        self._show({"text/plain": f"{name}: {words}", "text/html": page}, raw=True)
+        self._show = self._handle.update
+
+    def hide(self) -> None:
+        """Other output appears below it."""
+
+    unhide = keep = hide
+
+
+class Log:
+    """A line from time to time, for a file or a pipe."""
+
+    every_s = 2.0
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._last: object = None
+
+    def draw(self, name: str, progress: Progress) -> None:
+        """See Screen."""
+        news = progress.done, progress.failed, progress.trouble
+        if news != self._last:
+            print(f"{name}: {in_words(progress)}", file=self._stream, flush=True)
+        self._last = news
+
+    def hide(self) -> None:
+        """Its lines stay."""
+
+    unhide = keep = hide
+
+
+def _share(progress: Progress) -> float:
+    return (progress.done + progress.failed) / progress.total if progress.total else 1.0
+
+
+def in_words(progress: Progress) -> str:
     """The progress as text.
 
-    >>> from raycons.cluster.batches import Progress
-    >>> in_words(Progress(1200, 3, 5000, per_second=41.7, left_s=91.2, trouble=""))
+    >>> in_words(Progress(1200, 3, 5000, per_second=41.7, left_s=91.2))
     '1,200 of 5,000, 3 failed, 42 a second, 1:31 left'
     """
     parts = [f"{progress.done:,} of {progress.total:,}"]
     if progress.failed:
         parts.append(f"{progress.failed:,} failed")
     if progress.per_second:
-        parts.append(f"{progress.per_second:.{0 if progress.per_second >= 10 else 1}f} a second")
+        parts.append(rate(progress.per_second))
     if progress.left_s:
-        minutes, seconds = divmod(round(progress.left_s), 60)
-        hours, minutes = divmod(minutes, 60)
-        left = f"{hours}:{minutes:02}:{seconds:02}" if hours else f"{minutes}:{seconds:02}"
-        parts.append(f"{left} left")
+        parts.append(f"{duration(progress.left_s)} left")
+    if progress.cancelled:
+        parts.append("cancelled")
     if progress.trouble:
         parts.append(f"waits: {printable(progress.trouble)}")
     return ", ".join(parts)
+
+
+def rate(per_second: float) -> str:
+    """A rate, in a unit in which it is at least 1.
+
+    >>> rate(4120.4), rate(2.54), rate(0.05), rate(1 / 600)
+    ('4,120 a second', '2.5 a second', '3.0 a minute', '6.0 an hour')
+    """
+    units = {"a second": per_second, "a minute": 60 * per_second, "an hour": 3600 * per_second}
+    unit = next((unit for unit, count in units.items() if count >= 1), "an hour")
+    return f"{units[unit]:,.{0 if units[unit] >= 10 else 1}f} {unit}"
+
+
+def duration(seconds: float) -> str:
+    """A duration as on a clock.
+
+    >>> duration(91.2), duration(7500)
+    ('1:31', '2:05:00')
+    """
+    minutes, rest = divmod(round(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02}:{rest:02}" if hours else f"{minutes}:{rest:02}"

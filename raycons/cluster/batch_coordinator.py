@@ -15,7 +15,8 @@ import msgspec
 
 from raycons.batches.catalogue import Batches
 from raycons.batches.conductor import Conductor
-from raycons.batches.records import MADE, Description
+from raycons.batches.description import Description
+from raycons.batches.records import MADE
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_tasks import RayHands
@@ -37,10 +38,6 @@ class Conducting:
         self._cluster = cluster
         self._conductors: dict[str, tuple[Conductor, asyncio.Task[None]]] = {}
         self._task = asyncio.get_running_loop().create_task(self._run())
-
-    def troubles(self) -> dict[str, str]:
-        """Why batches wait, by their identities."""
-        return {id: each.trouble for id, (each, _) in self._conductors.items() if each.trouble}
 
     async def _run(self) -> None:
         from raycons.cluster.joining import connect_cluster  # which imports what imports this
@@ -109,10 +106,6 @@ class Coordinator:
     async def pid(self) -> int:
         """The actor's process."""
         return os.getpid()
-
-    async def troubles(self) -> dict[str, str]:
-        """See Conducting."""
-        return self._conducting.troubles()
 
 
 async def start_coordinator(client: AsyncClient, cluster: str) -> None:

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import inspect
 import math
+import reprlib
 import sys
 import sysconfig
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
-from types import ModuleType
+from pickle import PicklingError
+from types import CodeType, ModuleType
 from typing import Any
 
-from raycons.batches.functions import stored_function
-from raycons.batches.records import Description
+from raycons.batches.description import Description
+from raycons.batches.functions import makes_function, stored_function
 from raycons.client.names import check_quoted
 from raycons.client.pickles import by_value, dumps
+from raycons.cluster.batch_options import job_environment
 from raycons.errors import BadArgument
 
 LONGEST_NAME = 7000  # bytes, so that keys have at most 8 KiB
@@ -54,13 +58,9 @@ def wanted_batch(
             raise BadArgument(f"{what} is {number!r}; give a whole number from 1 on")
     if isinstance(delay, bool) or not isinstance(delay, int | float) or not 0 <= delay < math.inf:
         raise BadArgument(f"delay is {delay!r}; give the seconds between two attempts")
-    options = {
-        key: value
-        for key, value in (getattr(function, "_default_options", None) or {}).items()
-        if key in _KEPT and value is not None
-    }
-    code = _code_of(function)
-    is_class = isinstance(code, type)
+    code, given = _unwrapped(function)
+    options = {key: value for key, value in given.items() if key in _KEPT and value is not None}
+    is_class = makes_function(code)
     if is_class:
         options.pop("max_calls", None)
     description = Description(
@@ -71,34 +71,49 @@ def wanted_batch(
         source=_source_of(code),
         parallel=parallel or int(is_class),
         options=dumps(options) if options else b"",
+        environment=job_environment(),
         is_class=is_class,
     )
     return description, stored_function(whole(code))
 
 
-def check_errors(errors: object) -> None:
-    """Raise BadArgument unless a batch can deal in this way with what its units raise."""
-    if errors not in ("raise", "return"):
-        raise BadArgument(f'errors is {errors!r}; give "raise" or "return"')
-
-
-def _code_of(function: Any) -> Any:
-    """The plain function or class, if it is a Ray task or actor class."""
-    metadata = getattr(function, "__ray_metadata__", None)
-    if metadata is not None:
-        made = metadata.modified_class
-        return getattr(made, "__ray_actor_class__", made)
-    code = getattr(function, "_function", function)
+def _unwrapped(function: Any) -> tuple[Any, dict[str, Any]]:
+    """The plain function or class, and its options if it is a Ray task or actor class."""
+    if type(function).__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
+        node = function.bind()
+        code, options = node._body, node.get_options()
+    elif hasattr(function, "__ray_metadata__"):
+        code, options = function.__ray_metadata__.modified_class, function._default_options
+    elif hasattr(function, "_default_options"):
+        code, options = function._function, function._default_options
+    else:
+        code, options = function, {}
+    if hasattr(code, "__ray_actor_class__"):
+        code = code.__ray_actor_class__
+        if not makes_function(code):
+            raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
     if not callable(code):
-        raise BadArgument(f"a batch needs a function or a class, not {function!r}")
-    return code
+        raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
+    return code, options
 
 
 def _source_of(code: Any) -> str:
+    """A hash of the text of a function, or of its instructions if it was typed at a prompt."""
+    if isinstance(code, partial):
+        code = code.func
     try:
-        return sha256(inspect.getsource(code).encode()).hexdigest()[:16]
-    except (OSError, TypeError):  # there is none, as for built-in functions
-        return ""
+        text = inspect.getsource(code)
+    except (OSError, TypeError):
+        methods = vars(code).values() if isinstance(code, type) else [code]
+        text = "".join(_instructions(getattr(each, "__code__", None)) for each in methods)
+    return sha256(text.encode(errors="replace")).hexdigest()[:16]
+
+
+def _instructions(constant: object) -> str:
+    if isinstance(constant, CodeType):
+        parts = constant.co_code, *constant.co_names, *constant.co_consts
+        return "".join(map(_instructions, parts))
+    return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
 def whole(code: Any) -> bytes:
@@ -110,7 +125,13 @@ def whole(code: Any) -> bytes:
         with _own_modules_by_value():
             return by_value(code)
     except Exception:  # noqa: BLE001  a module may have what cannot be pickled, such as a lock
-        return by_value(code)
+        try:
+            return by_value(code)
+        except (TypeError, PicklingError) as error:
+            raise BadArgument(
+                f"the function of a batch cannot be stored with all that it uses: {error}."
+                " Make locks and connections in the function, or in the __init__ of a class"
+            ) from error
 
 
 @contextmanager

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import pickle
 import threading
 import time
 from asyncio import Future
@@ -13,10 +12,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raycons.batches.conductor import WorkerDied
+from raycons.batches.description import Description
 from raycons.batches.planner import Report, Run
-from raycons.batches.records import Description
 from raycons.batches.worker import CannotRun, Worker
 from raycons.cluster.batch_instances import Instances
+from raycons.cluster.batch_options import RayOptions, shortage, slots_for
 from raycons.cluster.hosts import bring_raycons
 from raycons.cluster.rays import unwrap
 from raycons.cluster.shipping import environment, lacks_raycons
@@ -85,8 +85,10 @@ class RayHands:
     """Carries out the runs of one batch."""
 
     def __init__(self, cluster: str, id: str) -> None:
+        self.shortage = ""
         self._cluster = cluster
         self._id = id
+        self._options = RayOptions()
         self._tasks: set[Any] = set()  # references to those under way
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
         self._look: Future[Mapping[str, float]] | None = None
@@ -97,8 +99,6 @@ class RayHands:
 
     async def slots(self, description: Description) -> int:
         """See Hands."""
-        if description.parallel:
-            return description.parallel
         now = time.monotonic()
         if self._look is None and now - self._looked_at > LOOK_S:
             import ray
@@ -112,10 +112,21 @@ class RayHands:
                 look, self._look = self._look, None
                 with suppress(Exception):
                     self._present = look.result()
-        return slots_for(_options(description), self._present)
+        options = self._options.of(description)
+        self.shortage = shortage(options, self._present) if self._present else ""
+        return description.parallel or slots_for(options, self._present)
 
     async def carry_out(self, run: Run, description: Description) -> Report:
         """See Hands."""
+        from ray.exceptions import RuntimeEnvSetupError
+
+        try:
+            return await self._carry_out(run, description)
+        except RuntimeEnvSetupError:
+            self._options.give_up_files(description)
+            raise
+
+    async def _carry_out(self, run: Run, description: Description) -> Report:
         arguments = self._arguments(description)
         if description.is_class:
             return await self._carry_out_in_instance((*arguments, run), description)
@@ -139,7 +150,7 @@ class RayHands:
     async def _in_task(
         self, function: Callable[..., Any], arguments: tuple[Any, ...], description: Description
     ) -> Any:
-        options = _options(description)
+        options = self._options.of(description)
         task = _remote(function).options(max_retries=0, **options).remote(*arguments)
         self._tasks.add(task)
         try:
@@ -164,11 +175,16 @@ class RayHands:
         return report
 
     def _instances_for(self, description: Description) -> Instances:
-        needs = description.code, description.options, description.parallel, description.attempts
+        options = self._options.of(description)
+        needs = (
+            self._arguments(description),
+            description.parallel,
+            self._options.version(description),
+        )
         if self._instances is None or self._made_for != needs:
             if self._instances is not None:
                 self._instances.end()
-            actors = _Actors(_options(description), self._arguments(description))
+            actors = _Actors(options, self._arguments(description))
             self._instances = Instances(actors, description.parallel)
             self._made_for = needs
         return self._instances
@@ -243,33 +259,3 @@ async def _bring_raycons() -> None:
     async with _bringing:
         if environment() is None:
             await bring_raycons()
-
-
-def slots_for(options: Mapping[str, Any], present: Mapping[str, float]) -> int:
-    """How many tasks with these options run at the same time on these resources; at least 1.
-
-    >>> slots_for({"num_cpus": 2, "resources": {"disk": 1}}, {"CPU": 16, "disk": 3, "GPU": 1})
-    3
-    """
-    needs = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
-    needs |= options.get("resources") or {}
-    room = [present.get(name, 0) / need for name, need in needs.items() if need]
-    return max(1, int(min(room, default=present.get("CPU", 1))))
-
-
-def _options(description: Description) -> dict[str, Any]:
-    options: dict[str, Any] = pickle.loads(description.options) if description.options else {}
-    sent = environment()
-    if sent is not None:
-        options["runtime_env"] = together(sent, options.get("runtime_env") or {})
-    return options
-
-
-def together(one: Mapping[str, Any], other: Mapping[str, Any]) -> dict[str, Any]:
-    """Both runtime environments in one.
-
-    >>> together({"py_modules": ["a"], "pip": ["b"]}, {"pip": ["c"], "env_vars": {}})
-    {'py_modules': ['a'], 'pip': ['b', 'c'], 'env_vars': {}}
-    """
-    lists = {name: one[name] for name in one if isinstance(other.get(name), list)}
-    return {**one, **other, **{name: [*found, *other[name]] for name, found in lists.items()}}

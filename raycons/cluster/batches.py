@@ -9,51 +9,49 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import warnings
-from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
-from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypeVar
+from collections.abc import AsyncIterable, Callable, Iterable
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from raycons.batches.answers import decode_failure, decode_result
+from raycons.batches.answers import decode_failure
 from raycons.batches.catalogue import Batches
-from raycons.batches.execution import Answer
+from raycons.batches.description import Description
 from raycons.batches.failures import failures, retry_failures
 from raycons.batches.outlook import Outlook
-from raycons.batches.reading import AsTheyCome, InOrder, Reading
-from raycons.batches.records import BatchRecords, Description, inlined, with_inlined
+from raycons.batches.progress import Progress, progress_of
+from raycons.batches.reading import AsTheyCome, InOrder
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
 from raycons.batches.starting import Starting
 from raycons.client.foreign import Unreadable
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
+from raycons.cluster.batch_bar import Bar, Log, find_screen
 from raycons.cluster.batch_coordinator import start_coordinator
-from raycons.errors import BadArgument, Overloaded, Unavailable, Unreachable
-
-if TYPE_CHECKING:
-    from rich.console import Console
+from raycons.cluster.batch_results import Errors, Results, patiently
+from raycons.errors import BadArgument
 
 R = TypeVar("R")
-T = TypeVar("T")
 
-INPUTS_AT_ONCE = 1000
-RETRY_S = 0.5
-
-Errors = Literal["raise", "return"]
+SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
 
 
-class Progress(NamedTuple):
-    """How far a batch is."""
+class Reader(NamedTuple):
+    """How a program wants the results; see `cluster.map`."""
 
-    done: int  # units with a result
-    failed: int
-    total: int
-    per_second: float  # units, lately; 0: none
-    left_s: float | None  # the remaining time at this rate; None: unknown
-    trouble: str  # why no unit can run now, such as a missing module; "": nothing keeps them
+    ordered: bool = True
+    errors: Errors = "raise"
+    bar: bool = True
+
+    def checked(self) -> Reader:
+        """Itself; raises BadArgument for an unknown way to deal with what units raise."""
+        if self.errors not in ("raise", "return"):
+            raise BadArgument(f'errors is {self.errors!r}; give "raise" or "return"')
+        return self
 
 
 class FailedUnit(NamedTuple):
@@ -73,62 +71,47 @@ class AsyncBatch(NotPicklable, Generic[R]):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self,
-        client: AsyncClient,
-        id: str,
-        description: Description,
-        ordered: bool = True,
-        errors: Errors = "raise",
+        self, client: AsyncClient, id: str, description: Description, reader: Reader
     ) -> None:
         self.name = description.name
         self.total = description.total
         self._client = client
         self._records = BatchRecords(client, id)
         self._description = description
-        self._ordered = ordered
-        self._errors = errors
+        self._reader = reader
+        self._selected: Selection | None = None
+
+    def __repr__(self) -> str:
+        return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
 
     def __aiter__(self) -> Results[R]:
-        reading = (InOrder if self._ordered else AsTheyCome)(self._records, self._description)
-        return Results(reading, self._records, self._errors)
+        ordered, errors, has_bar = self._reader
+        reading = (InOrder if ordered else AsTheyCome)(self._records, self._description)
+        bar = Bar(self.name, find_screen() if has_bar else None)
+        return Results(reading, self._records, errors, bar, self.progress)
 
     async def progress(self) -> Progress:
-        """How many units have an answer, and how fast the others get theirs."""
-        selection, pages, pace = await asyncio.gather(
-            self._selection(), self._records.pages(), self._records.pace()
-        )
-        wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
-        recorded = sum((page.recorded & units).bit_count() for page, units in wanted)
-        failed = sum((page.failed & units).bit_count() for page, units in wanted)
-        left = self.total - recorded
-        per_second = pace.units_per_s if left else 0.0
-        return Progress(
-            recorded - failed,
-            failed,
-            self.total,
-            per_second,
-            left / per_second if per_second else None if left else 0.0,
-            pace.trouble if left else "",
-        )
+        """How many units have a result or have failed, and how fast the others follow.
 
-    async def watch(self, *, console: Console | None = None) -> Progress:
-        """Show a progress bar until all units have an answer; returns the progress at the end.
+        Raises:
+            BadArgument: the batch was deleted.
+        """
+        return await progress_of(self._records, await self._selection())
 
-        It appears on `console` of the package rich; None: the terminal or the notebook.
+    async def watch(self) -> Progress:
+        """Show a progress bar until all units have a result or have failed; returns the end.
+
+        Without a terminal or a notebook, it writes lines to standard error.
 
         Raises:
             BadArgument: the batch was cancelled or deleted, or has other inputs now.
         """
-        from raycons.cluster.batch_bar import Bar
-
-        outlook = Outlook(self._records, await self._selection())
-        with Bar(self.name, console) as bar:
-            while True:
-                progress = await self.progress()
-                if bar.show(progress):
-                    return progress
-                await outlook.check()
-                await asyncio.sleep(bar.every_s)
+        watching = Watching(self)
+        with watching.bar as bar:
+            while not (progress := await watching.look()).finished:
+                bar.show(progress)
+            bar.end(progress)
+        return progress
 
     async def failed(self) -> list[FailedUnit]:
         """The units that have failed, in the order of the inputs."""
@@ -141,22 +124,52 @@ class AsyncBatch(NotPicklable, Generic[R]):
         return found
 
     async def retry(self) -> int:
-        """Run the failed units again; returns their number."""
+        """Run the failed units again, and go on after `cancel`; returns how many had failed."""
         batches, selection = Batches(self._client), await self._selection()
-        return await retry_failures(batches, self._records, selection)
+        count = await retry_failures(batches, self._records, selection)
+        await self._change(is_cancelled=False)
+        return count
 
     async def cancel(self) -> None:
-        """Run no more units. The results stay; `map` with the same inputs goes on."""
-        await Batches(self._client).change(
-            self._records.id, lambda before: msgspec.structs.replace(before, is_cancelled=True)
-        )
+        """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
+        await self._change(is_cancelled=True)
 
     async def forget(self) -> bool:
         """Delete the batch with its results; returns whether it existed."""
         return await Batches(self._client).delete(self.name, self._records.id)
 
+    async def _change(self, **fields: Any) -> None:
+        await Batches(self._client).change(
+            self._records.id, lambda before: msgspec.structs.replace(before, **fields)
+        )
+
     async def _selection(self) -> Selection:
-        return await self._records.selection(self._description)
+        if self._selected is None:
+            self._selected = await self._records.selection(self._description)
+        return self._selected
+
+    def _named(self) -> str:
+        return SEND_INSTEAD
+
+
+class Watching:
+    """Looks at the progress of a batch as often as its bar wants."""
+
+    def __init__(self, batch: AsyncBatch[Any]) -> None:
+        screen = find_screen() or Log(sys.stderr)
+        self.bar = Bar(batch.name, screen)
+        self._every_s = screen.every_s
+        self._batch = batch
+        self._outlook: Outlook | None = None
+
+    async def look(self) -> Progress:
+        """The next progress; raises BadArgument if the batch will not come to its end."""
+        if self._outlook is None:
+            self._outlook = Outlook(self._batch._records, await self._batch._selection())
+        else:
+            await patiently(self._outlook.check)
+            await asyncio.sleep(self._every_s)
+        return await patiently(self._batch.progress)
 
 
 def readable(pickled: bytes) -> Any:
@@ -201,28 +214,20 @@ async def start_batch(
     """Store a batch unless it exists, and have it run; returns its identity and description."""
     starting = await begun(client, wanted, code, key)
     try:
-        some: list[Any] = []
-        async for each in _each(inputs):
-            some.append(each)
-            if len(some) == INPUTS_AT_ONCE:
-                await starting.take(some)
-                some = []
-        await starting.take(some)
+        if isinstance(inputs, AsyncIterable):
+            async for each in inputs:
+                if starting.add(each):
+                    await starting.flush()
+        else:
+            for each in inputs:
+                if starting.add(each):
+                    await starting.flush()
         found = await starting.end()
         warn_of_change(starting, wanted.name)
     finally:
         await starting.close()
     await start_coordinator(client, cluster)
     return found
-
-
-async def _each(inputs: Iterable[Any] | AsyncIterable[Any]) -> AsyncIterator[Any]:
-    if isinstance(inputs, AsyncIterable):
-        async for each in inputs:
-            yield each
-    else:
-        for each in inputs:
-            yield each
 
 
 async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
@@ -237,56 +242,3 @@ async def all_batches(client: AsyncClient) -> list[tuple[str, Description]]:
     """The identities and descriptions of all batches, by name."""
     found = await Batches(client).all()
     return sorted(found.items(), key=lambda each: each[1].name)
-
-
-class Results(AsyncIterator[R]):
-    """The results of a batch. After the exception of a unit, the next result follows."""
-
-    def __init__(self, reading: Reading, records: BatchRecords, errors: Errors) -> None:
-        self._reading = reading
-        self._records = records
-        self._raises = errors == "raise"
-        self._answers: deque[Answer] = deque()  # that were read
-
-    async def __anext__(self) -> R:
-        if not self.is_ready:
-            await self.fetch()
-        if not self.is_ready:
-            raise StopAsyncIteration
-        return self.take()
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether `take` has the next result."""
-        return bool(self._answers) and inlined(self._answers[0].data) is not None
-
-    async def fetch(self) -> None:
-        """Wait for the next result; at the end there is none."""
-        if not self._answers:
-            self._answers.extend(answer for _, answer in await _patiently(self._reading.next))
-        if self._answers and not self.is_ready:
-            packed, failed = self._answers[0]
-            data = await _patiently(partial(self._records.long, packed))
-            self._answers[0] = Answer(with_inlined(data), failed)
-
-    def take(self) -> R:
-        """The next result; raises what the unit raised, unless the user wants it as a result."""
-        answer = self._answers.popleft()
-        data = inlined(answer.data) or b""
-        if not answer.failed:
-            return decode_result(data)  # type: ignore[no-any-return]
-        error = decode_failure(data)
-        if self._raises:
-            raise error
-        return error  # type: ignore[return-value]
-
-
-async def _patiently(call: Callable[[], Awaitable[T]]) -> T:
-    """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
-    while True:
-        try:
-            return await call()
-        except Unreachable:
-            raise
-        except (Unavailable, Overloaded):
-            await asyncio.sleep(RETRY_S)

@@ -5,49 +5,47 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Iterator
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
-from raycons.batches.records import Description
+from raycons.batches.description import Description
+from raycons.batches.progress import Progress
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_coordinator import start_coordinator
+from raycons.cluster.batch_results import Results
 from raycons.cluster.batches import (
-    INPUTS_AT_ONCE,
+    SEND_INSTEAD,
     AsyncBatch,
-    Errors,
     FailedUnit,
-    Progress,
-    Results,
+    Reader,
+    Watching,
     begun,
     warn_of_change,
 )
-
-if TYPE_CHECKING:
-    from rich.console import Console
 
 R = TypeVar("R")
 T = TypeVar("T")
 
 
 @documented_like(AsyncBatch)
-class Batch(Generic[R]):
+class Batch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
     Iterating over it returns the results.
     """
 
     def __init__(
-        self,
-        client: BlockingClient,
-        id: str,
-        description: Description,
-        ordered: bool = True,
-        errors: Errors = "raise",
+        self, client: BlockingClient, id: str, description: Description, reader: Reader
     ) -> None:
         self.name = description.name
         self.total = description.total
         self._client = client
-        self._parts = id, description, ordered, errors
+        self._parts = id, description, reader
+        self._batch: AsyncBatch[R] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Batch {self.name!r} of {self.total:,} units>"
 
     def __iter__(self) -> Iterator[R]:
         return BlockingResults(self._client, self._wait(_results))
@@ -55,8 +53,13 @@ class Batch(Generic[R]):
     def progress(self) -> Progress:
         return self._wait(lambda batch: batch.progress())
 
-    def watch(self, *, console: Console | None = None) -> Progress:
-        return self._wait(lambda batch: batch.watch(console=console))
+    def watch(self) -> Progress:
+        watching = self._wait(_watching)
+        with watching.bar as bar:
+            while not (progress := self._client.run(lambda _: watching.look())).finished:
+                bar.show(progress)
+            bar.end(progress)
+        return progress
 
     def failed(self) -> list[FailedUnit]:
         return self._wait(lambda batch: batch.failed())
@@ -71,26 +74,43 @@ class Batch(Generic[R]):
         return self._wait(lambda batch: batch.forget())
 
     def _wait(self, call: Callable[[AsyncBatch[R]], Coroutine[Any, Any, T]]) -> T:
-        return self._client.run(lambda client: call(AsyncBatch(client, *self._parts)))
+        return self._client.run(lambda client: call(self._with(client)))
+
+    def _with(self, client: AsyncClient) -> AsyncBatch[R]:
+        if self._batch is None or self._batch._client is not client:  # as after a fork
+            self._batch = AsyncBatch(client, *self._parts)
+        return self._batch
+
+    def _named(self) -> str:
+        return SEND_INSTEAD
 
 
 async def _results(batch: AsyncBatch[R]) -> Results[R]:
     return aiter(batch)
 
 
+async def _watching(batch: AsyncBatch[Any]) -> Watching:
+    return Watching(batch)
+
+
 class BlockingResults(Iterator[R]):
-    """See `Results`."""
+    """See `Results`. The caller's thread draws the bar: notebooks assign output by its thread."""
 
     def __init__(self, client: BlockingClient, results: Results[R]) -> None:
         self._client = client
         self._results = results
 
     def __next__(self) -> R:
-        if not self._results.is_ready:
-            self._client.run(lambda _: self._results.fetch())
-        if not self._results.is_ready:
-            raise StopIteration
-        return self._results.take()
+        results, bar = self._results, self._results.bar
+        if not results.is_ready:
+            with bar:
+                while progress := self._client.run(lambda _: results.wait()):
+                    bar.show(progress)
+        if results.is_ready:
+            return results.take()
+        if bar.was_shown:
+            bar.end(self._client.run(lambda _: results.progress()))
+        raise StopIteration
 
 
 def start_batch(
@@ -104,9 +124,9 @@ def start_batch(
     """See `batches.start_batch`."""
     starting = client.run(lambda client: begun(client, wanted, code, key))
     try:
-        left = iter(inputs)
-        while some := [*islice(left, INPUTS_AT_ONCE)]:
-            client.run(lambda _, some=some: starting.take(some))  # type: ignore[misc]
+        for each in inputs:
+            if starting.add(each):
+                client.run(lambda _: starting.flush())
         found = client.run(lambda _: starting.end())
         warn_of_change(starting, wanted.name)
     finally:

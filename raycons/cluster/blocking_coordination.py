@@ -1,4 +1,4 @@
-"""The locks, elections, leases, queues and steps of a `Cluster`."""
+"""The locks, elections, leases, queues, steps and batches of a `Cluster`."""
 
 # ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
 
@@ -22,11 +22,10 @@ from raycons.cluster.coordination import AsyncCoordination, check_ttl
 from raycons.machines.kv.coordination import Who
 
 if TYPE_CHECKING:
-    from raycons.cluster.batches import Errors
+    from raycons.cluster.batch_results import Errors
     from raycons.cluster.blocking_batches import Batch
     from raycons.cluster.handle import AsyncCluster
 
-R = TypeVar("R")
 V = TypeVar("V")
 
 
@@ -117,10 +116,10 @@ class Coordination:
         self._cluster.check_open()
         return Once(self._client, self._cluster.name, self._cluster.outer_steps)
 
-    def _map(
+    def map(
         self,
         name: str,
-        function: Callable[[Any], R],
+        function: Callable[..., Any],
         inputs: Iterable[Any],
         *,
         key: Callable[[Any], object] | None = None,
@@ -129,32 +128,35 @@ class Coordination:
         delay: float = 0.0,
         ordered: bool = True,
         errors: Errors = "raise",
-    ) -> Batch[R]:
-        from raycons.cluster.batch_functions import check_errors, wanted_batch
+        bar: bool = True,
+    ) -> Batch[Any]:
+        from raycons.cluster.batch_functions import wanted_batch
+        from raycons.cluster.batches import Reader
         from raycons.cluster.blocking_batches import Batch, start_batch
 
         self._cluster.check_open()
-        check_errors(errors)
+        reader = Reader(ordered, errors, bar).checked()
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key)
-        return Batch(self._client, *found, ordered, errors)
+        return Batch(self._client, *found, reader)
 
-    def _batch(self, name: str, *, ordered: bool = True, errors: Errors = "raise") -> Batch[Any]:
-        from raycons.cluster.batch_functions import check_errors
-        from raycons.cluster.batches import find_batch
+    def batch(
+        self, name: str, *, ordered: bool = True, errors: Errors = "raise", bar: bool = True
+    ) -> Batch[Any]:
+        from raycons.cluster.batches import Reader, find_batch
         from raycons.cluster.blocking_batches import Batch
 
         self._cluster.check_open()
-        check_errors(errors)
+        reader = Reader(ordered, errors, bar).checked()
         found = self._client.run(lambda client: find_batch(client, name))
-        return Batch(self._client, *found, ordered, errors)
+        return Batch(self._client, *found, reader)
 
-    def _batches(self) -> list[Batch[Any]]:
-        from raycons.cluster.batches import all_batches
+    def batches(self) -> list[Batch[Any]]:
+        from raycons.cluster.batches import Reader, all_batches
         from raycons.cluster.blocking_batches import Batch
 
         self._cluster.check_open()
-        return [Batch(self._client, *found) for found in self._client.run(all_batches)]
+        return [Batch(self._client, *found, Reader()) for found in self._client.run(all_batches)]
 
     def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
         return claimants(

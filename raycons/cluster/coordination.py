@@ -1,4 +1,4 @@
-"""The locks, elections, leases, queues and steps of an `AsyncCluster`."""
+"""The locks, elections, leases, queues, steps and batches of an `AsyncCluster`."""
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
@@ -22,10 +22,10 @@ from raycons.machines.kv.coordination import Who
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
-    from raycons.cluster.batches import AsyncBatch, Errors
+    from raycons.cluster.batch_results import Errors
+    from raycons.cluster.batches import AsyncBatch
     from raycons.cluster.fleet import Charter
 
-R = TypeVar("R")
 V = TypeVar("V")
 H = TypeVar("H", AsyncLock, AsyncElection, AsyncLease)
 
@@ -164,13 +164,10 @@ class AsyncCoordination:
         once.holder = self
         return once
 
-    # Parallel maps are not public yet: instances of a class keep their GPUs after the work, and a
-    # shorter list of inputs with keys deletes the results of the others.
-
-    async def _map(
+    async def map(
         self,
         name: str,
-        function: Callable[[Any], R],
+        function: Callable[..., Any],
         inputs: Iterable[Any] | AsyncIterable[Any],
         *,
         key: Callable[[Any], object] | None = None,
@@ -179,7 +176,8 @@ class AsyncCoordination:
         delay: float = 0.0,
         ordered: bool = True,
         errors: Errors = "raise",
-    ) -> AsyncBatch[R]:
+        bar: bool = True,
+    ) -> AsyncBatch[Any]:
         """Call `function` for each input on the Ray cluster, whatever ends in the meantime.
 
         Iterating over the returned batch gives the results. The work goes on without this program,
@@ -188,11 +186,12 @@ class AsyncCoordination:
 
         Args:
             name: the name of the batch.
-            function: a function, a Ray task with its options, or a class. A class is instantiated
-                once in each worker, and its instances are called.
+            function: a function, a Ray task with its options, or a class with `__call__`, also a
+                Ray actor class. Each worker makes one instance of a class, and calls it for each
+                input; `functools.partial` gives the class arguments.
             inputs: one for each call; they are stored, so give the names of large files.
             key: returns the key of an input, such as its path. The inputs may then change between
-                two runs: those with new keys run, and the results are those of the present ones.
+                two runs: new and changed ones run, and the results are those of the present ones.
             parallel: the number of workers; None: as many as the Ray cluster has room for, and one
                 for a class.
             attempts: how often to call the function for an input before its exception counts.
@@ -200,44 +199,47 @@ class AsyncCoordination:
             ordered: whether the results come in the order of the inputs, or as soon as they exist.
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.
+            bar: whether a terminal or notebook shows the progress while a loop waits for results.
 
         Raises:
             BadArgument: without `key`, the name belongs to a batch with other inputs. The error
                 names the first difference.
         """
-        from raycons.cluster.batch_functions import check_errors, wanted_batch
-        from raycons.cluster.batches import AsyncBatch, start_batch
+        from raycons.cluster.batch_functions import wanted_batch
+        from raycons.cluster.batches import AsyncBatch, Reader, start_batch
 
         self.check_open()
-        check_errors(errors)
+        reader = Reader(ordered, errors, bar).checked()
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
         found = await start_batch(self.client, self.charter.name, wanted, code, inputs, key)
-        batch: AsyncBatch[R] = AsyncBatch(self.client, *found, ordered, errors)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, *found, reader)
         batch.holder = self
         return batch
 
-    async def _batch(
-        self, name: str, *, ordered: bool = True, errors: Errors = "raise"
+    async def batch(
+        self, name: str, *, ordered: bool = True, errors: Errors = "raise", bar: bool = True
     ) -> AsyncBatch[Any]:
-        """The batch that a program has started with `map`; raises BadArgument if there is none."""
-        from raycons.cluster.batch_functions import check_errors
-        from raycons.cluster.batches import AsyncBatch, find_batch
+        """The batch that a program has started with `map`, which explains the arguments.
+
+        Raises BadArgument if there is none.
+        """
+        from raycons.cluster.batches import AsyncBatch, Reader, find_batch
 
         self.check_open()
-        check_errors(errors)
+        reader = Reader(ordered, errors, bar).checked()
         batch: AsyncBatch[Any] = AsyncBatch(
-            self.client, *await find_batch(self.client, name), ordered, errors
+            self.client, *await find_batch(self.client, name), reader
         )
         batch.holder = self
         return batch
 
-    async def _batches(self) -> list[AsyncBatch[Any]]:
+    async def batches(self) -> list[AsyncBatch[Any]]:
         """All batches, by name."""
-        from raycons.cluster.batches import AsyncBatch, all_batches
+        from raycons.cluster.batches import AsyncBatch, Reader, all_batches
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, *found) for found in await all_batches(self.client)
+            AsyncBatch(self.client, *found, Reader()) for found in await all_batches(self.client)
         ]
         for batch in batches:
             batch.holder = self

@@ -72,6 +72,10 @@ def _watches(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture
         yield from against_parameter(results, "watchers", figure)
 
 
+def _maps(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
+    yield from compared(results, "ratio", "Units a second, as a multiple of plain Ray tasks")
+
+
 def _peers(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     yield from ratio_pictures(results)
 
@@ -142,6 +146,13 @@ PARTS: dict[Family, Part] = {
         "The time from just before a write until the watchers of its key receive the change. The"
         " watchers are spread evenly over processes.",
         _watches,
+    ),
+    "map": Part(
+        "Parallel maps",
+        "A batch, whose inputs and results are stored, in turns with plain Ray tasks of the same"
+        " function. Read back: the time for a new program to get all results of the finished batch."
+        " Growth: the most memory that a process had, above that at the start.",
+        _maps,
     ),
     "peer": Part(
         "Beside others",

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
 from raycons.batches.answers import decode_failure, decode_result
 from raycons.batches.catalogue import Batches
+from raycons.batches.description import Description
 from raycons.batches.functions import stored_function
 from raycons.batches.intake import Intake
 from raycons.batches.keys import Recognition
 from raycons.batches.planner import Planner
-from raycons.batches.records import BatchRecords, Description
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
+from raycons.batches.starting import Starting
 from raycons.batches.worker import Worker
 from raycons.client.blocking import BlockingClient
 from raycons.client.holding import AsyncLease
@@ -63,12 +65,19 @@ def make(
             await draft.put_function(stored_function(by_value(function)))
             intake, recognition = Intake(draft, is_keyed=False), Recognition(None)
             for first in range(0, len(inputs), per_key):
-                await intake.take(recognition.inputs(inputs[first : first + per_key]))
+                await intake.take(map(recognition.input, inputs[first : first + per_key]))
                 await intake.end()
             assert await batches.make(draft, Description(name, len(inputs), attempts))
             return draft.id
 
     return client.run(stored)
+
+
+async def take(starting: Starting, inputs: Iterable[Any]) -> None:
+    """Give a start its next inputs."""
+    for each in inputs:
+        starting.add(each)
+    await starting.flush()
 
 
 def run_all(client: BlockingClient, id: str, total: int, attempts: int = 1) -> None:

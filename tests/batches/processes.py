@@ -23,18 +23,12 @@ import msgspec
 from raycons.batches.answers import decode_failure, decode_result, encode_failure
 from raycons.batches.catalogue import Batches
 from raycons.batches.conductor import Conductor, WorkerDied
+from raycons.batches.description import Description
 from raycons.batches.execution import Answer, Execute, Execution, Store
 from raycons.batches.failures import failures, retry_failures
 from raycons.batches.planner import Report, Run
 from raycons.batches.reading import AsTheyCome, InOrder, Reading
-from raycons.batches.records import (
-    DATA,
-    DRAFTS,
-    BatchRecords,
-    Description,
-    inlined,
-    with_inlined,
-)
+from raycons.batches.records import DATA, DRAFTS, BatchRecords, inlined, with_inlined
 from raycons.batches.starting import Starting
 from raycons.batches.unitsets import PAGE
 from raycons.client.kv import AsyncKv
@@ -44,6 +38,7 @@ from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError
 from raycons.transport.contract import PeerId
+from tests.batches.house import take
 from tests.client.cluster import ADDRESSES, Cluster, FakeTransport
 
 Page = tuple[str, int]  # the key, and the version of the content
@@ -136,6 +131,7 @@ class Tasks:
         self.world = world
         self.id = id
         self.workers: list[Process] = []
+        self.shortage = ""
         self.free = asyncio.Semaphore(2)
 
     async def slots(self, description: Description) -> int:
@@ -239,7 +235,7 @@ class World:
         await starting.begin()
         try:
             for first in range(0, len(pages), 15):
-                await starting.take(pages[first : first + 15])
+                await take(starting, pages[first : first + 15])
                 await asyncio.sleep(self.draw.uniform(0, 0.05))
             return await starting.end()
         finally:

@@ -12,9 +12,10 @@ import pytest
 from raycons.batches import conductor as module
 from raycons.batches.catalogue import Batches
 from raycons.batches.conductor import Conductor, WorkerDied
+from raycons.batches.description import Deleted, Description
 from raycons.batches.planner import Report, Run
 from raycons.batches.reading import AsTheyCome, InOrder, Reading
-from raycons.batches.records import BatchRecords, Deleted, Description
+from raycons.batches.records import BatchRecords
 from raycons.batches.worker import Worker
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
@@ -27,6 +28,8 @@ SQUARES = Description("squares", TOTAL)
 
 class Threads:
     """Hands whose processes are threads."""
+
+    shortage = ""
 
     def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
         self._worker = Worker(client, id, attempts=1)

@@ -6,22 +6,25 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 
 from raycons.batches.conductor import Conductor
+from raycons.batches.description import Description, Replaced
 from raycons.batches.functions import stored_function
 from raycons.batches.keys import Recognition
 from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.records import DATA, BatchRecords, Description, Replaced
+from raycons.batches.records import DATA, BatchRecords
 from raycons.batches.starting import Starting
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
 from raycons.client.pickles import by_value, loads
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from tests.batches.house import house
+from tests.batches.house import house, take
 from tests.batches.test_conductor import Threads, units_of
 
 Page = tuple[str, Any]  # its name, which is the key, and its content
@@ -45,7 +48,7 @@ async def begun(client: AsyncClient) -> Starting:
 async def start(client: AsyncClient, pages: Sequence[Page]) -> tuple[str, Description]:
     starting = await begun(client)
     try:
-        await starting.take(pages)
+        await take(starting, pages)
         return await starting.end()
     finally:
         await starting.close()
@@ -131,7 +134,7 @@ def test_a_start_goes_on_after_a_killed_one() -> None:
     async def killed(client: AsyncClient) -> int:
         await start(client, pages[:5])
         starting = await begun(client)
-        await starting.take(pages)  # stores the first 1,000 of the new ones
+        await take(starting, pages)  # stores the first 1,000 of the new ones
         id, _ = await start(client, pages)
         return len([each async for each in AsyncKv(client).scan(DATA + id.encode() + b"/in/")])
 
@@ -144,8 +147,8 @@ def test_programs_that_add_the_same_inputs_share_them() -> None:
     async def scenario(client: AsyncClient) -> None:
         for pages in ([("a", 1), ("b", 2)], [("b", 2), ("c", {1, 2}), ("d", 4)]):
             one, two = await begun(client), await begun(client)
-            await one.take(pages)
-            await two.take([*pages, ("e", 5)])
+            await take(one, pages)
+            await take(two, [*pages, ("e", 5)])
             (id, first), (same, second) = await one.end(), await two.end()
             assert id == same
             units = [
@@ -204,9 +207,12 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
 def test_keys_are_unique_and_stable() -> None:
     same = Recognition(lambda value: value)
     with pytest.raises(BadArgument, match="inputs 0 and 1 have the same key, 'a'"):
-        [*same.inputs(["a", "a"])]
+        [*map(same.input, ["a", "a"])]
     with pytest.raises(BadArgument, match="return a text, a number"):
-        [*same.inputs([object()])]
+        [*map(same.input, [object()])]
+    for one, other in ((Path("a/b"), "a/b"), (np.int64(7), 7), (np.str_("c"), "c")):
+        with pytest.raises(BadArgument, match="have the same key"):
+            [*map(same.input, [one, other])]
 
 
 def test_a_batch_keeps_or_lacks_its_keys() -> None:

@@ -8,11 +8,12 @@ import msgspec
 import pytest
 
 from raycons.batches.catalogue import Batches
+from raycons.batches.description import Cancelled, Deleted, Description
 from raycons.batches.execution import Answer, change_of
 from raycons.batches.failures import release_failures
 from raycons.batches.outlook import Outlook
 from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.records import BatchRecords, Cancelled, Deleted, Description
+from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection, encode
 from raycons.client.shell import AsyncClient
 from tests.batches.house import house, make

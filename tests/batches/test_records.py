@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import Any
 
@@ -10,8 +11,9 @@ import pytest
 from raycons.batches import worker
 from raycons.batches.catalogue import Batches
 from raycons.batches.coverage import Coverage
+from raycons.batches.description import Deleted, Description
 from raycons.batches.execution import Answer, Record, Store
-from raycons.batches.records import DATA, ROOT, BatchRecords, Deleted, Description
+from raycons.batches.records import DATA, ROOT, BatchRecords
 from raycons.batches.unitsets import PAGE
 from raycons.client.holding import AsyncLease
 from raycons.client.kv import AsyncKv
@@ -201,3 +203,17 @@ async def _opened(client: AsyncClient, id: str) -> BatchRecords:
 
 async def _store(records, before, change, _client):  # type: ignore[no-untyped-def]
     return await records.store(0, before, change)
+
+
+async def loop_of(number: int) -> tuple[int, int]:
+    """A unit."""
+    await asyncio.sleep(0)
+    return number, id(asyncio.get_running_loop())
+
+
+def test_the_units_of_an_async_function_are_awaited_on_one_loop() -> None:
+    with house() as client:
+        batch = make(client, "a", loop_of, range(3))
+        run_all(client, batch, 3)
+        numbers, loops = zip(*results(client, batch), strict=True)
+        assert (numbers, len({*loops})) == ((0, 1, 2), 1)

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import pytest
 
+from raycons.batches.description import Description
 from raycons.batches.functions import stored_function
-from raycons.batches.records import DATA, Description
+from raycons.batches.records import DATA
 from raycons.batches.starting import Starting
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
 from raycons.client.pickles import by_value
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from tests.batches.house import house, results, run_all
+from tests.batches.house import house, results, run_all, take
 
 
 def double(value: Any) -> Any:
@@ -34,7 +35,7 @@ async def start(client: AsyncClient, inputs: Iterable[Sequence[Any]]) -> tuple[s
     starting = await begin(client)
     try:
         for some in inputs:
-            await starting.take(some)
+            await take(starting, some)
         id, description = await starting.end()
     finally:
         await starting.close()
@@ -87,8 +88,8 @@ def test_two_programs_that_start_the_same_batch_share_it() -> None:
     async def scenario(client: AsyncClient) -> None:
         one, two, other = [await begin(client) for _ in range(3)]
         for each in (one, two):
-            await each.take([1, 2, 3])
-        await other.take([1, 5])
+            await take(each, [1, 2, 3])
+        await take(other, [1, 5])
         assert await one.end() == await two.end()
         with pytest.raises(BadArgument, match="its input 1 was 2 and is 5"):
             await other.end()
@@ -113,7 +114,7 @@ def test_a_changed_function_runs_the_units_that_are_left() -> None:
             client, Description("a", 0, source="new"), stored_function(by_value(triple))
         )
         await starting.begin()
-        await starting.take([1, 2])
+        await take(starting, [1, 2])
         _, description = await starting.end()
         await starting.close()
         return description.code, starting.is_other_source
@@ -130,3 +131,24 @@ def test_a_changed_function_runs_the_units_that_are_left() -> None:
 def triple(value: Any) -> Any:
     """Another unit."""
     return value * 3
+
+
+def test_an_input_is_stored_as_it_was_when_it_was_given() -> None:
+    def rows() -> Iterator[list[int]]:
+        row = [0]
+        for row[0] in range(3):  # as a reader does that has one buffer
+            yield row
+
+    with house() as client:
+        id, total = client.run(lambda client: start(client, [rows()]))  # type: ignore[list-item]
+        run_all(client, id, total)
+        assert results(client, id) == [[0, 0], [1, 1], [2, 2]]
+
+
+def test_large_inputs_do_not_pile_up_and_a_bad_one_is_named() -> None:
+    with house() as client:
+        starting = client.run(begin)
+        assert [starting.add(bytes(3 << 20)) for _ in range(2)] == [False, True]
+        with pytest.raises(BadArgument, match=r"input 2, <generator .* cannot be stored"):
+            starting.add(each for each in ())
+        client.run(lambda _: starting.close())

@@ -69,6 +69,10 @@ def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.Mon
     async def alone(cluster: object, after: int) -> Proof:
         return Proof("the lock never had two holders", True, "")
 
+    async def went_on(cluster: object) -> Proof:
+        return Proof("a job went on after kill -9 of its program", True, "")
+
+    monkeypatch.setattr(story, "job_goes_on", went_on)
     monkeypatch.setattr(story, "aio", SimpleNamespace(start=start, stop=nothing))
     monkeypatch.setattr(story, "observe", lambda: ENVIRONMENT)
     monkeypatch.setattr(story, "until_whole", nothing)

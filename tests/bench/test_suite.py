@@ -64,7 +64,7 @@ def run(path: Path, meter: Meter, plan: Plan = PLAN) -> Records:
     return records
 
 
-@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 390), ("full", 5400)])
+@pytest.mark.parametrize(("profile", "limit_s"), [("smoke", 15), ("quick", 420), ("full", 5400)])
 def test_a_profile_ends_in_time(profile: str, limit_s: float) -> None:
     plan = plan_of(profile)
     assert plan.expected_s < limit_s

@@ -391,6 +391,33 @@ def test_the_bench_of_actors_compares_a_durable_one_with_a_plain_one(console: Co
     assert report["durable_restart_ms"]["median"] > 0
 
 
+def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console) -> None:
+    report = console.json("bench", "map", "--name", "default", "--units", "50", "--rounds", "1")
+    assert report["ratio"]["median"] > 0
+    assert report["read_back_s"]["median"] > 0
+    assert console.json("batch") == []
+
+
+def test_a_batch_is_shown_retried_cancelled_and_deleted(running: Sandbox, console: Console) -> None:
+    program = "import raycons; raycons.connect('default').map('ints', int, ['1', '\\x1b[2J', '3'])"
+    subprocess.run(
+        [sys.executable, "-c", program], env=running.environment, timeout=TIMEOUT_S, check=True
+    )
+    shown = console.json("batch", "ints", "--watch", code=1)
+    assert [shown[name] for name in ("state", "done", "failed", "total")] == ["finished", 2, 1, 3]
+    assert console.json("batch") == [shown] == [console.json("batch", "ints")]
+    (failure,) = console.json("batch", "ints", "--failed")
+    assert (failure["number"], failure["input"]) == (1, r"'\x1b[2J'")
+    assert failure["error"].startswith("ValueError: invalid literal")
+    assert b"Traceback" in console.run("batch", "ints", "--failed").stdout
+    assert console.json("batch", "ints", "--retry") == {"name": "ints", "retried": 1}
+    assert console.json("batch", "ints", "--cancel") == {"name": "ints", "cancelled": True}
+    for wrong in (("--watch",), ("ints", "--retry", "--delete")):
+        assert console.run("batch", *wrong).returncode == 2
+    assert console.json("batch", "ints", "--delete") == {"name": "ints", "deleted": True}
+    assert b"there is no batch 'ints'" in console.run("batch", "ints").stderr
+
+
 def test_the_bench_of_queues_counts_each_item(console: Console) -> None:
     few = ("--name", "default", "--workers", "2", "--items", "50", "--batch", "4", "--rounds", "1")
     report = console.json("bench", "queue", *few)

@@ -31,7 +31,7 @@ import raycons
 import jobs
 
 cluster = raycons.connect("prod")
-found = list(cluster._map(sys.argv[1], jobs.work, range(20)))
+found = list(cluster.map(sys.argv[1], jobs.work, range(20)))
 assert found == [number * 2 for number in range(20)], found
 """
 

@@ -10,8 +10,9 @@ import pytest
 from raycons.batches.execution import Answer
 from raycons.batches.records import with_inlined
 from raycons.client.pickles import dumps
-from raycons.cluster import batches
-from raycons.cluster.batches import Results
+from raycons.cluster import batch_results
+from raycons.cluster.batch_bar import Bar
+from raycons.cluster.batch_results import Results
 from raycons.errors import Unavailable, Unreachable
 
 
@@ -31,11 +32,12 @@ class Read:
 
 
 def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batches, "RETRY_S", 0.0)
+    monkeypatch.setattr(batch_results, "RETRY_S", 0.0)
     records: Any = None
 
     async def read(reading: Any) -> list[int]:
-        return [result async for result in Results(reading, records, "raise")]
+        results: Any = Results(reading, records, "raise", Bar("a", None), records)
+        return [result async for result in results]
 
     assert asyncio.run(read(Read(1, Unavailable("no leader"), Unavailable("no leader"), 2))) == [
         1,

@@ -43,7 +43,7 @@ def test_instances_take_what_there_is_and_give_it_back(cluster: Cluster) -> None
     present = ray.cluster_resources()["CPU"]
     eventually(lambda: free_cpus() == present)
     task: Any = ray.remote(num_cpus=present)(Embedder)
-    batch = cluster._map("embed", task, ["a" * n for n in range(500)], parallel=3)
+    batch = cluster.map("embed", task, ["a" * n for n in range(500)], parallel=3)
     assert list(batch) == list(range(500))
     eventually(lambda: free_cpus() == present)
     batch.forget()
@@ -73,10 +73,19 @@ def test_no_unit_is_blamed_for_a_function_that_cannot_be_loaded(
         def __call__(self, number: int) -> int:
             return use(number)
 
-    batch: Any = cluster._map("loads", User if is_class else use, range(8))
+    batch: Any = cluster.map("loads", User if is_class else use, range(8))
     eventually(lambda: batch.progress().trouble)
     assert "the function cannot be loaded: " in batch.progress().trouble
     assert batch.progress().failed == 0
     mended.touch()
     assert list(batch) == list(range(8))
+    batch.forget()
+
+
+def test_a_batch_says_what_the_ray_cluster_lacks(cluster: Cluster) -> None:
+    task: Any = ray.remote(lambda number: number)
+    batch = cluster.map("lacks", task.options(resources={"telescope": 1}), range(3))
+    eventually(lambda: batch.progress().trouble)
+    assert batch.progress().trouble == "a worker needs 1 telescope, and the Ray cluster has 0"
+    assert list(cluster.map("lacks", task, range(3))) == [0, 1, 2]  # without a wait for the first
     batch.forget()

@@ -8,6 +8,7 @@ import signal
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -62,10 +63,10 @@ class Diary:
 
 def test_the_results_of_a_function(cluster: Cluster) -> None:
     offset = 5
-    batch = cluster._map("offset", lambda number: number + offset, (n for n in range(3000)))
+    batch = cluster.map("offset", lambda number: number + offset, (n for n in range(3000)))
     assert list(batch) == [n + offset for n in range(3000)]
     assert batch.progress()[:3] == (3000, 0, 3000)
-    assert sorted(cluster._batch("offset", ordered=False)) == list(batch)
+    assert sorted(cluster.batch("offset", ordered=False)) == list(batch)
     assert batch.forget()
 
 
@@ -79,7 +80,7 @@ def test_work_goes_on_after_workers_and_the_coordinator_were_killed(
         time.sleep(0.02)
         return unit * 2
 
-    batch = cluster._map("killed", work, range(600), parallel=2)
+    batch = cluster.map("killed", work, range(600), parallel=2)
     eventually(lambda: len(diary.lines()) > 50)
     os.kill(diary.lines()[-1][1], signal.SIGKILL)
     eventually(lambda: len(diary.lines()) > 250)
@@ -96,15 +97,15 @@ def test_instances_of_a_class_stay_loaded(cluster: Cluster, tmp_path: Path) -> N
     loads = Diary(tmp_path / "loads")
 
     class Embedder:
-        def __init__(self) -> None:
-            loads.note(0)
+        def __init__(self, model: int) -> None:
+            loads.note(model)
 
         def __call__(self, text: str) -> int:
             return len(text)
 
-    batch = cluster._map("embed", Embedder, ["a" * n for n in range(500)], parallel=2)
+    batch = cluster.map("embed", partial(Embedder, 7), ["a" * n for n in range(500)], parallel=2)
     assert list(batch) == list(range(500))
-    assert len(loads.lines()) <= 2
+    assert [model for model, _ in loads.lines()] in ([7], [7, 7])
     batch.forget()
 
 
@@ -116,13 +117,13 @@ def test_failed_units_raise_at_their_places_and_run_again(cluster: Cluster, tmp_
             raise ValueError(f"{number} is odd")
         return number // 2
 
-    batch = cluster._map("halves", halve, range(5))
+    batch = cluster.map("halves", halve, range(5))
     results = iter(batch)
     assert next(results) == 0
     with pytest.raises(ValueError, match="1 is odd"):
         next(results)
     assert next(results) == 1
-    assert len(list(cluster._batch("halves", errors="return"))) == 5
+    assert len(list(cluster.batch("halves", errors="return"))) == 5
     assert [(each.number, each.input) for each in batch.failed()] == [(1, 1), (3, 3)]
     mended.touch()
     assert batch.retry() == 2
@@ -136,7 +137,7 @@ def test_a_unit_that_kills_its_worker_is_given_up(cluster: Cluster) -> None:
             os._exit(1)
         return number
 
-    batch = cluster._map("deadly", die, range(8), errors="return")
+    batch = cluster.map("deadly", die, range(8), errors="return")
     found = list(batch)
     assert "its workers died" in str(found.pop(3))
     assert found == [0, 1, 2, 4, 5, 6, 7]
@@ -151,23 +152,23 @@ def test_inputs_may_change_if_they_have_keys(cluster: Cluster, tmp_path: Path) -
         return page[1]
 
     pages = [(f"page {n}", n) for n in range(20)]
-    assert list(cluster._map("pages", work, pages, key=lambda page: page[0])) == list(range(20))
+    assert list(cluster.map("pages", work, pages, key=lambda page: page[0])) == list(range(20))
     changed = [("new", 99), *reversed(pages[5:]), ("page 0", 100)]
-    batch = cluster._map("pages", work, changed, key=lambda page: page[0])
+    batch = cluster.map("pages", work, changed, key=lambda page: page[0])
     assert list(batch) == [99, *range(19, 4, -1), 100]
     assert Counter(unit for unit, _ in diary.lines()) == dict.fromkeys([*range(20), 99, 100], 1)
-    assert [each.name for each in cluster._batches()] == ["pages"]
+    assert [each.name for each in cluster.batches()] == ["pages"]
     batch.forget()
 
 
 def test_other_inputs_are_refused(cluster: Cluster) -> None:
-    batch = cluster._map("numbers", abs, [1, -2, 3])
+    batch = cluster.map("numbers", abs, [1, -2, 3])
     assert list(batch) == [1, 2, 3]
     with pytest.raises(raycons.BadArgument, match="its input 1 was -2 and is 2"):
-        cluster._map("numbers", abs, [1, 2, 3])
+        cluster.map("numbers", abs, [1, 2, 3])
     batch.forget()
-    assert list(cluster._map("numbers", abs, [1, 2, 3])) == [1, 2, 3]
-    cluster._batch("numbers").forget()
+    assert list(cluster.map("numbers", abs, [1, 2, 3])) == [1, 2, 3]
+    cluster.batch("numbers").forget()
 
 
 def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path: Path) -> None:
@@ -178,14 +179,18 @@ def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path:
             time.sleep(0.05)
         return number
 
-    batch = cluster._map("waits", wait, range(10))
+    batch = cluster.map("waits", wait, range(10))
     eventually(lambda: batch.progress().done)
     batch.cancel()
     for wait_for in (list, Batch.watch):
         with pytest.raises(raycons.BadArgument, match="was cancelled"):
             wait_for(batch)
+    assert batch.progress().cancelled
+    assert batch.retry() == 0
+    assert not batch.progress().cancelled
+    batch.cancel()
     go.touch()
-    assert list(cluster._map("waits", wait, range(10))) == list(range(10))
+    assert list(cluster.map("waits", wait, range(10))) == list(range(10))
     batch.forget()
 
 
@@ -196,10 +201,10 @@ def test_the_same_for_asyncio(cluster: Cluster) -> None:
 
     async def main() -> None:
         async with await raycons.aio.connect("batches") as handle:
-            batch = await handle._map("async", abs, numbers(), ordered=False)
+            batch = await handle.map("async", abs, numbers(), ordered=False)
             assert sorted([result async for result in batch]) == [*range(30)]
-            assert (await batch.progress()).done == 30
-            assert await (await handle._batch("async")).forget()
-            assert await handle._batches() == []
+            assert (await batch.progress()).done == (await batch.watch()).done == 30
+            assert await (await handle.batch("async")).forget()
+            assert await handle.batches() == []
 
     asyncio.run(main())

@@ -13,7 +13,9 @@ import raycons
 import raycons.aio
 from raycons.client.blocking import Kv, Txn
 from raycons.client.kv import AsyncKv, AsyncTxn
+from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
+from raycons.cluster.blocking_batches import Batch
 from raycons.cluster.handle import AsyncCluster
 from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
@@ -25,6 +27,11 @@ INTERNAL = {"open", "check_open", "client_settings", "passport", "remade_kv"}
 def signature(function: Callable[..., Any]) -> inspect.Signature:
     """Its parameters, and what it gives where the blocking face has it."""
     found = inspect.signature(function)
+    parameters = [
+        each.replace(annotation=str(each.annotation).removesuffix(" | AsyncIterable[Any]"))
+        for each in found.parameters.values()
+    ]
+    found = found.replace(parameters=parameters)
     return found.replace(return_annotation=str(found.return_annotation).replace("Async", ""))
 
 
@@ -44,6 +51,7 @@ def public(face: type | ModuleType) -> dict[str, Any]:
     ("blocking", "asynchronous"),
     [
         (Cluster, AsyncCluster),
+        (Batch, AsyncBatch),
         (Kv, AsyncKv),
         (Txn, AsyncTxn),
         (Synod, AsyncSynod),
@@ -54,7 +62,7 @@ def public(face: type | ModuleType) -> dict[str, Any]:
 )
 def test_handles_have_the_same_methods(blocking: type, asynchronous: type) -> None:
     ours, theirs = public(blocking), public(asynchronous)
-    assert {"status", "get", "commit", "chart", "crash"} & ours.keys()
+    assert {"status", "get", "commit", "chart", "crash", "retry"} & ours.keys()
     if asynchronous in (AsyncCluster, AsyncSynod):
         assert theirs.keys() & INTERNAL
         theirs = {name: each for name, each in theirs.items() if name not in INTERNAL}
@@ -70,7 +78,7 @@ def test_functions_have_the_same_parameters(name: str) -> None:
 
 
 def test_no_function_is_left_out() -> None:
-    named = {"start", "restore", "connect", "stop", "synod", "clusters", "transaction"}
+    named = {"start", "restore", "connect", "stop", "synod", "clusters", "transact", "transaction"}
     assert set(raycons.aio.__all__) == {"AsyncCluster", "AsyncSynod", *named}
     assert {"Cluster", "Synod", *named} <= set(raycons.__all__)
     functions = {name for name in raycons.__all__ if inspect.isfunction(getattr(raycons, name))}

@@ -24,7 +24,7 @@ def work(unit):
     return unit * 2
 
 kv_of(cluster).put("begun", b"yes")
-batch = cluster._map("all", work, range(TOTAL), parallel=3)
+batch = cluster.map("all", work, range(TOTAL), parallel=3)
 
 def ran():
     return [*map(str.split, diary.open())] if diary.exists() else []
@@ -56,7 +56,7 @@ END = """
 ray_cluster, nodes = three_nodes()
 cluster = raycons.start("prod")
 assert kv_of(cluster).get("begun") == b"yes"
-batch = cluster._batch("all")
+batch = cluster.batch("all")
 before = batch.progress().done
 assert before >= 500
 assert list(batch) == [unit * 2 for unit in range(TOTAL)]

@@ -31,7 +31,7 @@ from tests.report.suites import Maker, fill
 
 SECTIONS = (
     "throughput", "rate", "mix", "election", "simulated-election", "failover", "growth", "watch",
-    "peer",
+    "map", "peer",
 )  # fmt: skip
 
 

@@ -62,11 +62,10 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     Calls of durable actors are numbered by the time, which only has to rise for each caller. An
     actor compares them with its start, to know how long to wait for a missing one.
     Transactions over databases outlast all hosts, so their age is that of a date: they are deleted
-    after a week, and shown to people. So is the time at which the pace of a batch was measured.
+    after a week, and shown to people.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
-        "batches/conductor.py",
         "cli/transactions.py",
         "cluster/backup.py",
         "cluster/holders.py",

@@ -17,6 +17,7 @@ import msgspec
 
 from raycons import aio
 from raycons.aio import AsyncCluster
+from raycons.bench.demo.orphan import job_goes_on
 from raycons.bench.demo.results import keep
 from raycons.bench.failover import Milliseconds, Recovery, milliseconds
 from raycons.bench.faults import FaultsOnServer
@@ -45,8 +46,9 @@ HANDOVERS = 3
 PAUSE_S = 0.2
 WATCHED_S = 1.0  # measured before the first kill, after it, and after the member's return
 
-# The start, the load, the first kill, the others, the partition, the lock, the restart, the proofs.
-STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 3
+# The start, the load, the first kill, the others, the partition, the lock, the job, the restart,
+# the proofs.
+STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 1 + 3
 
 Progress = Callable[[str], None]
 
@@ -112,13 +114,15 @@ async def tell(progress: Progress, records: Records) -> DemoReport:
             begun = await cluster.kv().put(KEY, b"0")
             handovers_s = await handovers(cluster, HANDOVERS)
             alone = await never_two_holders(cluster, after=begun)
+            progress("kill -9 of a program in the middle of its parallel map")
+            went_on = await job_goes_on(cluster)
             progress("stopping all members, and starting them from their disks")
             await cluster.close()
             await aio.stop(name)
             restarted = time.perf_counter()
             cluster = await _start(name, root)
             restart_s = time.perf_counter() - restarted
-            proofs = [*await _proofs(cluster, ledger, progress), alone]
+            proofs = [*await _proofs(cluster, ledger, progress), alone, went_on]
             await witnesses.look(cluster.kv())
             await cluster.close()
         finally:

@@ -11,6 +11,8 @@ from raycons.bench.suite.growth import measuring as growth
 from raycons.bench.suite.growth.cases import GrowthCase
 from raycons.bench.suite.loads.cases import LoadCase
 from raycons.bench.suite.loads.clusters import Clusters
+from raycons.bench.suite.maps import measuring as maps
+from raycons.bench.suite.maps.cases import MapCase
 from raycons.bench.suite.peers.cases import PeerCase
 from raycons.bench.suite.peers.serving import Peers
 from raycons.bench.suite.plan import Planned
@@ -36,6 +38,8 @@ async def instruments() -> AsyncIterator[Measure]:
                     return await elections.fail_over(planned)
                 case WatchCase():
                     return await watches.measure(await clusters.cluster(planned.shape), planned)
+                case MapCase():
+                    return await maps.measure(await clusters.cluster(planned.shape), planned)
                 case PeerCase():
                     return await peers.measure(planned, number)
                 case _:

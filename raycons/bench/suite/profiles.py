@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from raycons.bench.suite.elections import cases as elections
 from raycons.bench.suite.growth import cases as growth
 from raycons.bench.suite.loads import cases as loads
+from raycons.bench.suite.maps import cases as maps
 from raycons.bench.suite.peers import cases as peers
 from raycons.bench.suite.plan import Plan, Planned
 from raycons.bench.suite.watches import cases as watches
@@ -21,7 +22,8 @@ def plan_of(profile: str) -> Plan:
         case "smoke":
             rounds, kinds = 1, (loads.smoke(),)
         case "quick":
-            rounds, kinds = 3, (loads.quick(), elections.quick(), watches.quick(), peers.quick())
+            rounds = 3
+            kinds = (loads.quick(), elections.quick(), watches.quick(), maps.quick(), peers.quick())
         case "full":
             rounds = 5
             kinds = (
@@ -29,6 +31,7 @@ def plan_of(profile: str) -> Plan:
                 elections.full(),
                 growth.full(),
                 watches.full(),
+                maps.full(),
                 peers.full(),
             )
         case _:

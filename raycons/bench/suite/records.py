@@ -48,6 +48,7 @@ Family = Literal[
     "partition",  # the same, for the clients of both sides at each level
     "growth",  # against the length of the log, or the number of keys
     "watch",  # the delivery of changes to watchers
+    "map",  # parallel maps, beside plain Ray tasks
     "peer",  # other systems, on the same host in the same run
 ]
 

@@ -12,7 +12,7 @@ from raycons.cli.bench.failovers import elections, failover
 from raycons.cli.bench.jobs import submit
 from raycons.cli.bench.loads import bound, read, write
 from raycons.cli.bench.partition import cap
-from raycons.cli.bench.programs import actor, queue
+from raycons.cli.bench.programs import actor, parallel_map, queue
 from raycons.cli.bench.suite import suite
 from raycons.cli.bench.transactions import transactions
 from raycons.cli.session import prepare
@@ -37,6 +37,7 @@ for command in (
     lock,
     watch,
     crowd,
+    parallel_map,
     actor,
     queue,
     transactions,

@@ -1,4 +1,4 @@
-"""`raycons bench actor` and `queue`: what durable programs cost."""
+"""`raycons bench map`, `actor` and `queue`: what durable programs cost."""
 
 from __future__ import annotations
 
@@ -14,7 +14,37 @@ from raycons.cli.output import Format, emit, fields, format_option
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
     from raycons.bench.actors import ActorReport
+    from raycons.bench.maps import MapReport
     from raycons.bench.queues import QueueReport
+
+
+@click.command(name="map")
+@click.option("--units", type=click.IntRange(min=1), default=10_000, show_default=True)
+@click.option(
+    "--unit-ms",
+    type=click.FloatRange(min=0),
+    default=0.0,
+    show_default=True,
+    help="How long each unit sleeps.",
+)
+@click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
+@cluster_options
+@format_option
+def parallel_map(units: int, unit_ms: float, rounds: int, place: Place, form: Format) -> None:
+    """Run `cluster.map` and plain Ray tasks of the same function, in turns.
+
+    A new program then reads the results back. Of the plain tasks, at most 10,000 run in a round.
+    """
+    from raycons.bench.maps import map_report
+
+    async def measure(cluster: AsyncCluster) -> MapReport:
+        with progress("plain tasks and a parallel map, in turns", rounds) as done:
+            return await map_report(
+                cluster.name, units=units, unit_ms=unit_ms, rounds=rounds, progress=done
+            )
+
+    report = on_cluster(place, measure)
+    emit(report, form, lambda: fields(report))
 
 
 @click.command()

@@ -1,0 +1,46 @@
+"""What a batch is apart from its data, and the errors for those whose answers will not come."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raycons.errors import BadArgument
+
+
+class Description(msgspec.Struct, frozen=True):
+    """A batch, apart from its data."""
+
+    name: str
+    total: int  # inputs
+    attempts: int = 1
+    delay_s: float = 0.0  # between two attempts
+    parallel: int = 0  # the number of workers; 0: as many as the cluster has room for
+    options: bytes = b""  # of the Ray tasks or actors, pickled
+    environment: bytes = b""  # the runtime environment of the program's Ray job, as JSON
+    is_class: bool = False  # the function is an instance of it, which stays loaded
+    code: int = 0  # a hash of the function as it is stored
+    source: str = ""  # a hash of the function's source text, if there is one
+    retried: int = 0  # units whose failures were stored up to this revision run again
+    is_cancelled: bool = False
+    is_keyed: bool = False  # units are known by their keys
+    selection: bytes = b""  # the units of the inputs, packed, if they have keys; see `selection`
+
+
+class Deleted(BadArgument):
+    """The batch was deleted."""
+
+
+class Cancelled(BadArgument):
+    """The batch was cancelled, and has no more answers."""
+
+
+class Replaced(BadArgument):
+    """The batch has other inputs now, without some that have no answer."""
+
+
+def replaced(description: Description) -> Replaced:
+    """The error for those who wait for an input that the batch has no longer."""
+    return Replaced(
+        f"batch {description.name!r} was started again without some of these inputs: "
+        f"cluster.batch({description.name!r}) has the present ones"
+    )

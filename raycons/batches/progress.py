@@ -1,0 +1,77 @@
+"""How far a batch is, and how fast it runs. Progress is what is recorded, not what was begun."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from typing import NamedTuple
+
+from raycons.batches.records import BatchRecords
+from raycons.batches.selection import Selection
+
+# The rate is that of the last seconds, or of the last runs if these took longer.
+RECENT_S = 20.0
+RECENT_RUNS = 32
+
+
+class Progress(NamedTuple):
+    """How far a batch is."""
+
+    done: int  # units with a result
+    failed: int
+    total: int
+    per_second: float = 0.0  # units, lately; 0: none
+    left_s: float | None = None  # the remaining time at this rate; None: unknown
+    trouble: str = ""  # why no unit can run now, such as a missing module; "": nothing keeps them
+    cancelled: bool = False  # before its end
+
+    @property
+    def finished(self) -> bool:
+        """Whether every unit has a result, or has failed."""
+        return self.done + self.failed == self.total
+
+
+async def progress_of(records: BatchRecords, selection: Selection) -> Progress:
+    """The progress of the selected units; raises Deleted."""
+    pages, pace = await asyncio.gather(records.pages(), records.pace())
+    _, description = await records.description()  # last: the pages of a deleted batch look empty
+    wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
+    recorded = sum((page.recorded & units).bit_count() for page, units in wanted)
+    failed = sum((page.failed & units).bit_count() for page, units in wanted)
+    counts = Progress(recorded - failed, failed, selection.total)
+    if counts.finished:
+        return counts._replace(left_s=0.0)
+    if description.is_cancelled:
+        return counts._replace(cancelled=True)
+    if pace.trouble or not pace.units_per_s:
+        return counts._replace(trouble=pace.trouble)
+    left_s = (counts.total - recorded) / pace.units_per_s
+    return counts._replace(per_second=pace.units_per_s, left_s=left_s)
+
+
+class Speedometer:
+    """The recent rate of a batch, whether its units take microseconds or hours.
+
+    >>> speedometer = Speedometer(now=0.0)
+    >>> speedometer.count(1, now=600.0)
+    >>> speedometer.count(1, now=1200.0)
+    >>> 3600 * speedometer.units_per_s(now=1440.0)
+    5.0
+    """
+
+    def __init__(self, now: float) -> None:
+        self._since = now
+        self._runs: deque[tuple[float, int]] = deque()  # when each ended, and its units
+        self._units = 0  # of them all
+
+    def count(self, units: int, now: float) -> None:
+        """A run has ended with so many answers."""
+        self._runs.append((now, units))
+        self._units += units
+        while len(self._runs) > RECENT_RUNS and self._runs[0][0] < now - RECENT_S:
+            self._since, old = self._runs.popleft()
+            self._units -= old
+
+    def units_per_s(self, now: float) -> float:
+        """The rate; it falls while no run ends."""
+        return self._units / (now - self._since) if now > self._since else 0.0

@@ -1,0 +1,1 @@
+"""Measures parallel maps beside plain Ray tasks."""

@@ -1,0 +1,173 @@
+"""`raycons batch`: parallel maps."""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+from rich.console import Group, RenderableType
+from rich.table import Table
+
+from raycons.cli.output import Format, Text, emit, format_option
+from raycons.cli.session import connected, running_option
+from raycons.errors import BadArgument
+
+if TYPE_CHECKING:
+    from raycons.cluster.blocking import Cluster
+    from raycons.cluster.blocking_batches import Batch
+
+
+class Shown(msgspec.Struct, frozen=True):
+    """A batch and its progress, for JSON."""
+
+    name: str
+    state: str  # running, waiting, cancelled or finished
+    done: int
+    failed: int
+    total: int
+    per_second: float
+    left_s: float | None
+    trouble: str  # why it is waiting
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """A failed unit, for JSON."""
+
+    number: int
+    input: str  # shortened
+    error: str
+    traceback: str
+
+
+class Changed(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What was done to a batch, for JSON."""
+
+    name: str
+    cancelled: bool = False
+    deleted: bool = False
+    retried: int | None = None  # units
+
+
+@click.command(name="batch")
+@click.argument("batch_name", metavar="[BATCH]", required=False)
+@click.option("--watch", is_flag=True, help="Show a progress bar until its end.")
+@click.option("--failed", is_flag=True, help="List its failed units with their errors.")
+@click.option("--retry", is_flag=True, help="Run its failed units again, and go on after --cancel.")
+@click.option("--cancel", is_flag=True, help="Run no more units; the results stay.")
+@click.option("--delete", is_flag=True, help="Delete it with its results.")
+@running_option
+@format_option
+def command(batch_name: str | None, name: str | None, form: Format, **flags: bool) -> int:
+    """List the batches that `cluster.map` has started, or show or change BATCH.
+
+    With --watch, the exit code is 1 if a unit has failed, or the batch was cancelled. Ctrl-C ends
+    only the command, not the batch.
+    """
+    chosen = [flag for flag, is_set in flags.items() if is_set]
+    if len(chosen) > 1:
+        raise click.UsageError(f"give either --{chosen[0]} or --{chosen[1]}")
+    if chosen and batch_name is None:
+        raise click.UsageError(f"--{chosen[0]} needs the name of a batch; `raycons batch` has them")
+    with connected(name) as cluster:
+        if batch_name is None:
+            found = _all(cluster)
+            emit(found, form, lambda: _table(found))
+            return 0
+        return _one(cluster.batch(batch_name), chosen[0] if chosen else "", form)
+
+
+def _one(batch: Batch[Any], action: str, form: Format) -> int:
+    named = f"batch {batch.name!r}"
+    match action:
+        case "failed":
+            failures = _failures(batch)
+            emit(failures, form, lambda: _failure_list(failures))
+        case "retry":
+            count = batch.retry()
+            changed = Changed(batch.name, retried=count)
+            emit(changed, form, lambda: f"{named} goes on; failed units to run again: {count:,}")
+        case "cancel":
+            batch.cancel()
+            emit(Changed(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
+        case "delete":
+            batch.forget()
+            emit(Changed(batch.name, deleted=True), form, lambda: f"{named} was deleted")
+        case _:
+            has_failed = action == "watch" and batch.watch().failed > 0
+            shown = _shown(batch)
+            emit(shown, form, lambda: _table([shown]))
+            return int(has_failed)
+    return 0
+
+
+def _all(cluster: Cluster) -> list[Shown]:
+    found = []
+    for batch in cluster.batches():
+        with suppress(BadArgument):  # it was deleted meanwhile
+            found.append(_shown(batch))
+    return found
+
+
+def _shown(batch: Batch[Any]) -> Shown:
+    progress = batch.progress()
+    state = "waiting" if progress.trouble else "running"
+    return Shown(
+        batch.name,
+        "finished" if progress.finished else "cancelled" if progress.cancelled else state,
+        progress.done,
+        progress.failed,
+        progress.total,
+        progress.per_second,
+        progress.left_s,
+        progress.trouble,
+    )
+
+
+def _table(found: Sequence[Shown]) -> RenderableType:
+    from raycons.cluster.batch_bar import duration, rate
+
+    if not found:
+        return "there are no batches: cluster.map(name, function, inputs) starts one"
+    table = Table()
+    for column in ("batch", "state"):
+        table.add_column(column, overflow="fold")
+    for column in ("done", "failed", "total", "rate", "left"):
+        table.add_column(column, justify="right")
+    for each in found:
+        table.add_row(
+            each.name,
+            each.state,
+            *(f"{count:,}" for count in (each.done, each.failed, each.total)),
+            rate(each.per_second) if each.per_second else "",
+            duration(each.left_s) if each.left_s else "",
+        )
+    return Group(table, *(f"{each.name} waits: {each.trouble}" for each in found if each.trouble))
+
+
+def _failures(batch: Batch[Any]) -> list[Failure]:
+    from raycons.batches.answers import described
+
+    short = reprlib.Repr()
+    short.maxstring = short.maxother = 200
+    return [
+        Failure(each.number, short.repr(each.input), *described(each.error))
+        for each in batch.failed()
+    ]
+
+
+def _failure_list(failures: Sequence[Failure]) -> RenderableType:
+    """All errors, and the traceback of the first one."""
+    if not failures:
+        return "no unit has failed"
+    table = Table()
+    table.add_column("unit", justify="right")
+    for column in ("input", "error"):
+        table.add_column(column, overflow="fold")
+    for each in failures:
+        table.add_row(str(each.number), each.input, each.error)
+    heading = Text(f"unit {failures[0].number} (--format json has all tracebacks):", "bold")
+    return Group(table, heading, failures[0].traceback.rstrip())

@@ -1,0 +1,115 @@
+"""The results of a batch, for a loop that waits for them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from typing import Literal, TypeVar
+
+from raycons.batches.answers import decode_failure, decode_result
+from raycons.batches.execution import Answer
+from raycons.batches.progress import Progress
+from raycons.batches.reading import Reading
+from raycons.batches.records import BatchRecords, inlined, with_inlined
+from raycons.cluster.batch_bar import Bar
+from raycons.errors import Overloaded, Unavailable, Unreachable
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+RETRY_S = 0.5
+
+Errors = Literal["raise", "return"]
+
+
+class Results(AsyncIterator[R]):
+    """The results of a batch. After the exception of a unit, the next result follows."""
+
+    def __init__(
+        self,
+        reading: Reading,
+        records: BatchRecords,
+        errors: Errors,
+        bar: Bar,
+        progress: Callable[[], Awaitable[Progress]],
+    ) -> None:
+        self.bar = bar
+        self._reading = reading
+        self._records = records
+        self._raises = errors == "raise"
+        self._progress = progress
+        self._answers: deque[Answer] = deque()  # that were read
+        self._fetching: asyncio.Task[None] | None = None
+
+    async def __anext__(self) -> R:
+        if not self.is_ready:
+            with self.bar:
+                while progress := await self.wait():
+                    self.bar.show(progress)
+        if self.is_ready:
+            return self.take()
+        if self.bar.was_shown:
+            self.bar.end(await self.progress())
+        raise StopAsyncIteration
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether `take` has the next result."""
+        return bool(self._answers) and inlined(self._answers[0].data) is not None
+
+    async def wait(self) -> Progress | None:
+        """Wait for the next result, or the end. Returns the progress if the bar is due before."""
+        if self.bar.due_at is None:
+            await self._fetch()
+            return None
+        # The fetch goes on meanwhile: it may take longer than the time between two looks.
+        fetching = self._fetching = self._fetching or asyncio.create_task(self._fetch())
+        try:
+            left_s = self.bar.due_at - time.monotonic()
+            if left_s <= 0 or not (await asyncio.wait([fetching], timeout=left_s))[0]:
+                return await self.progress()
+        except BaseException:
+            self._fetching = None
+            if not fetching.cancel() and not fetching.cancelled():
+                fetching.exception()  # the next fetch raises it again
+            raise
+        self._fetching = None
+        fetching.result()
+        return None
+
+    async def progress(self) -> Progress:
+        """The progress of the batch, as soon as the cluster answers."""
+        return await patiently(self._progress)
+
+    def take(self) -> R:
+        """The next result; raises what the unit raised, unless the user wants it as a result."""
+        answer = self._answers.popleft()
+        data = inlined(answer.data) or b""
+        if not answer.failed:
+            return decode_result(data)  # type: ignore[no-any-return]
+        error = decode_failure(data)
+        if self._raises:
+            raise error
+        return error  # type: ignore[return-value]
+
+    async def _fetch(self) -> None:
+        if not self._answers:
+            self._answers.extend(answer for _, answer in await patiently(self._reading.next))
+        if self._answers and not self.is_ready:
+            packed, failed = self._answers[0]
+            data = await patiently(partial(self._records.long, packed))
+            self._answers[0] = Answer(with_inlined(data), failed)
+
+
+async def patiently(call: Callable[[], Awaitable[T]]) -> T:
+    """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
+    while True:
+        try:
+            return await call()
+        except Unreachable:
+            raise
+        except (Unavailable, Overloaded):
+            await asyncio.sleep(RETRY_S)

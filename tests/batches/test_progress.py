@@ -1,0 +1,68 @@
+"""The progress of a batch is what is recorded, and its rate suits quick and slow units."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raycons.batches.catalogue import Batches
+from raycons.batches.description import Deleted
+from raycons.batches.progress import Progress, Speedometer, progress_of
+from raycons.batches.records import BatchRecords, Pace
+from raycons.batches.selection import Selection
+from raycons.client.shell import AsyncClient
+from raycons.errors import NoRoom
+from tests.batches.house import house, make, run_all
+
+
+def inverse(number: int) -> float:
+    """A unit, the first of which fails."""
+    return 1 / number
+
+
+def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
+    async def story(client: AsyncClient) -> None:
+        records, batches = BatchRecords(client, id), Batches(client)
+        everything = Selection([(0, 10)])
+        await records.put_pace(Pace(2.0))
+        assert await progress_of(records, everything) == Progress(3, 1, 10, 2.0, 3.0)
+        assert (await progress_of(records, Selection([(1, 3)]))).finished
+        await records.put_pace(Pace(2.0, "no GPU"))
+        assert await progress_of(records, everything) == Progress(3, 1, 10, trouble="no GPU")
+        await batches.change(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
+        assert await progress_of(records, everything) == Progress(3, 1, 10, cancelled=True)
+        await batches.delete("inverses", id)
+        with pytest.raises(Deleted):
+            await progress_of(records, everything)
+
+    with house() as client:
+        id = make(client, "inverses", inverse, range(10))
+        run_all(client, id, 4)
+        client.run(story)
+
+
+def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(steps: object) -> None:
+        raise NoRoom("full")
+
+    async def story(client: AsyncClient) -> None:
+        records, everything = BatchRecords(client, id), Selection([(0, 10)])
+        assert not (await progress_of(records, everything)).trouble
+        monkeypatch.setattr(records, "_write", refuse)
+        await records.put_pace(Pace(2.0))
+        assert "full" in (await progress_of(records, everything)).trouble
+
+    with house() as client:
+        id = make(client, "inverses", inverse, range(10))
+        client.run(story)
+
+
+@pytest.mark.parametrize("run_s", [0.05, 1.0, 3600.0])
+def test_the_rate_is_steady_between_runs_and_follows_a_change(run_s: float) -> None:
+    speedometer, now = Speedometer(0.0), 0.0
+    for units in (1, 7):
+        for _ in range(1000):
+            now += run_s
+            speedometer.count(units, now)
+        for later in (now, now + 0.9 * run_s):
+            assert speedometer.units_per_s(later) == pytest.approx(units / run_s, rel=0.05)
