@@ -15,7 +15,7 @@ from typing import Protocol
 
 from raycons.batches.description import Deleted, Description
 from raycons.batches.failures import release_failures
-from raycons.batches.planner import Planner, Report, Run
+from raycons.batches.planner import RUNS_PER_SLOT, Planner, Report, Run
 from raycons.batches.progress import Speedometer
 from raycons.batches.records import BatchRecords, Pace
 from raycons.client.patience import served
@@ -59,6 +59,7 @@ class Conductor:
         self._records = BatchRecords(client, id)
         self._description = description
         self._hands = hands
+        self._planner = Planner({}, slots=1)
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
         self._pause_s = FIRST_PAUSE_S
@@ -77,6 +78,7 @@ class Conductor:
             self._hands.stop()
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
+            self._planner = Planner({}, slots=1)
         self._wake.set()
 
     async def conduct(self) -> None:
@@ -94,7 +96,7 @@ class Conductor:
                 else:
                     if self._description is description:
                         self._hands.stop()
-                    while self._description is description and not self._is_deleted:
+                    while self._is_current(description):
                         await self._next_event(None)
             log.info("event=batch-deleted batch=%s", self._description.name)
         finally:
@@ -104,31 +106,42 @@ class Conductor:
 
     async def _work(self, description: Description) -> None:
         """Run until all units have an answer, or the description changes."""
-        records = self._records
+        records, planner = self._records, self._planner
         if description.retried:
             await served(partial(release_failures, records, description.retried))
         selection = await served(partial(records.selection, description))
-        pages = await served(records.pages)
-        planner = Planner(
-            selection.without({page: coverage.recorded for page, coverage in pages.items()}),
-            slots=await self._hands.slots(description),
-            attempts=description.attempts,
-            delay_s=description.delay_s,
-        )
-        self.trouble, self._speedometer = "", Speedometer(time.monotonic())
-        while True:
-            is_over = planner.is_done or self._is_deleted or self._description is not description
-            if is_over and not self._running:
+        self.trouble = ""
+        if planner.is_done:
+            self._speedometer = Speedometer(time.monotonic())
+        # Ray would start the runs that wait, unless they wait for an instance.
+        is_limited = description.parallel and not description.is_class
+        planner.runs_per_slot = 1 if is_limited else RUNS_PER_SLOT
+        # Look again at the end: an older run may have reported a failure that was released since.
+        while self._is_current(description):
+            pages = await served(records.pages)
+            missing = selection.without({page: each.recorded for page, each in pages.items()})
+            planner.replan(missing, attempts=description.attempts, delay_s=description.delay_s)
+            if planner.is_done:
+                return
+            await self._follow(planner, description)
+
+    async def _follow(self, planner: Planner, description: Description) -> None:
+        """Hand out runs until the plan has none left, or the description changes."""
+        while not planner.is_done:
+            planner.slots = await self._hands.slots(description)
+            if not self._is_current(description):
                 return
             now = time.monotonic()
-            while not is_over and now >= self._paused_until and (run := planner.next_run(now)):
+            while now >= self._paused_until and (run := planner.next_run(now)):
                 task = asyncio.create_task(self._carry_out(planner, run, description))
                 self._running.add(task)
                 task.add_done_callback(self._ended)
             waits = [at - now for at in (self._paused_until, planner.wake_at or 0.0) if at > now]
             await self._next_event(min([LOOK_S, *waits]))
-            planner.slots = await self._hands.slots(description)
             self._tell_pace()
+
+    def _is_current(self, description: Description) -> bool:
+        return self._description is description and not self._is_deleted
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)

@@ -13,6 +13,8 @@ from raycons.batches.sameness import same
 from raycons.batches.unitsets import PAGE
 from raycons.client.pickles import loads
 
+HELD_BYTES = 4 << 20  # of inputs that wait in memory for the next write
+
 
 class _New(NamedTuple):
     """An input without a unit."""
@@ -53,7 +55,8 @@ class Intake:
         self._refuse = refuse
         self._marks = Marks(is_keyed=is_keyed)
         self._new: list[_New] = []
-        self._new_bytes = 0
+        self._new_bytes = 0  # in their record
+        self._held_bytes = 0  # in memory, with those that are stored apart
         self._read: tuple[int, list[bytes]] = 0, []  # the last inputs that were compared
 
     async def begin(self) -> None:
@@ -85,7 +88,7 @@ class Intake:
                 self._new = []
             else:
                 await self._find_again()
-        self._new_bytes = 0
+        self._new_bytes = self._held_bytes = 0
 
     async def missing(self) -> str:
         """The first input of the batch that is missing at the end of the list; "": none is."""
@@ -98,10 +101,12 @@ class Intake:
     async def _add(self, new: Input, place: int) -> None:
         packed = await self._records.packed(new.pickled)
         size_bytes = len(packed) + 2 * DIGEST_BYTES
-        if len(self._new) == PAGE or self._new_bytes + size_bytes > self._records.record_bytes:
+        is_full = self._new_bytes + size_bytes > self._records.record_bytes
+        if is_full or len(self._new) == PAGE or self._held_bytes > HELD_BYTES:
             await self.end()
         self._new.append(_New(place, new, packed))
         self._new_bytes += size_bytes
+        self._held_bytes += len(new.pickled)
 
     async def _find_again(self) -> None:
         """Another program has added inputs, which may be the same."""

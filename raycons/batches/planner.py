@@ -74,8 +74,7 @@ class Planner:
         until it has had its `attempts`.
         """
         self.slots = slots
-        self._most_deaths = max(attempts, LEAST_DEATHS)
-        self._delay_s = delay_s
+        self.runs_per_slot = RUNS_PER_SLOT
         self._numbers = 0
         self._unit_s: float | None = None  # the duration of a unit; None: none has ended
         self._overhead_s = 0.0  # the duration of a run without its units
@@ -87,7 +86,25 @@ class Planner:
         self._runs_of: Counter[int] = Counter()  # by page
         self._careful: dict[int, int] = {}  # units whose worker has died, by page
         self._tries: dict[int, dict[int, int]] = {}  # by page, and by place in the page
-        for page, units in missing.items():
+        self.replan(missing, attempts=attempts, delay_s=delay_s)
+
+    def replan(self, missing: Mapping[int, int], *, attempts: int, delay_s: float) -> None:
+        """Plan for these units from now on. Runs under way go on, and delays last."""
+        self._wanted = missing
+        self._most_deaths = max(attempts, LEAST_DEATHS)
+        self._delay_s = delay_s
+        self._delayed = [each for each in self._delayed if each[2] & missing.get(each[1], 0)]
+        heapq.heapify(self._delayed)
+        free = dict(missing)
+        for page, units in (
+            *((run.page, run.units) for run in self._running.values()),
+            *(each[1:] for each in self._delayed),
+            *(each[:2] for each in self._given_up),
+        ):
+            free[page] = free.get(page, 0) & ~units
+        self._ready.clear()
+        self._ready_count = 0
+        for page, units in free.items():
             self._make_ready(page, units)
 
     @property
@@ -108,7 +125,7 @@ class Planner:
         if self._given_up:
             page, unit, reason = self._given_up.pop()
             return self._begin(page, unit, careful=True, given_up=reason)
-        if len(self._running) < RUNS_PER_SLOT * self.slots:
+        if len(self._running) < self.runs_per_slot * self.slots:
             for page, ready in self._ready.items():
                 if self._runs_of[page] < RUNS_PER_PAGE:
                     return self._cut(page, ready)
@@ -178,7 +195,7 @@ class Planner:
         return True
 
     def _make_ready(self, page: int, units: int) -> None:
-        if units:
+        if units := units & self._wanted.get(page, 0):
             self._ready[page] = self._ready.get(page, 0) | units
             self._ready_count += units.bit_count()
 

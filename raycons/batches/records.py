@@ -1,7 +1,6 @@
 """The data of a batch, in the cluster's key-value store.
 
 raycons/batches/made/ID              the description; see `catalogue`
-raycons/batches/data/ID/function     by value: nobody may be able to import it later
 raycons/batches/data/ID/in/UNIT      the inputs from this unit on
 raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
 raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `coverage`
@@ -18,7 +17,7 @@ from __future__ import annotations
 import secrets
 import zlib
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -43,7 +42,7 @@ DRAFTS = ROOT + b"drafts/"
 DATA = ROOT + b"data/"
 
 RECORDS_AT_ONCE = 8  # that a reader fetches, each with some hundred KB
-APART_BYTES = 1000  # a longer selection is stored apart from the description
+APART_BYTES = 1000  # a longer selection or function is stored apart from the description
 MARKS_AT_ONCE = 50  # with up to 32 KB each
 CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
 
@@ -124,14 +123,10 @@ class BatchRecords:
 
     # --- the function and the inputs --------------------------------------------------------------
 
-    async def put_function(self, function: bytes) -> None:
-        """Store the function, which has no pace yet."""
-        put = self._kv.op.put(self._data + b"function", await self.packed(function))
-        await self._write([put, self._pace_step(Pace())])
-
-    async def function(self) -> bytes:
-        """The stored function."""
-        return await self.unpacked(await self._get(self._data + b"function"))
+    async def function(self) -> tuple[str, bytes]:
+        """The present `Description.program`, and its function."""
+        description, function = await self._described(lambda each: each.function)
+        return description.program, function
 
     async def add_inputs(self, first: int, inputs: Sequence[bytes], digests: bytes) -> bool:
         """Store the inputs of the units from `first` on; each was `packed`.
@@ -192,6 +187,20 @@ class BatchRecords:
         if entry is None:
             raise self._deleted()
         return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=Description)
+
+    async def whole_description(self) -> Description:
+        """The description with its selection inside, where no later start can delete that."""
+        description, selection = await self._described(lambda each: each.selection or b"=")
+        if not description.is_keyed:
+            return description
+        return msgspec.structs.replace(description, selection=with_inlined(selection))
+
+    async def _described(self, part: Callable[[Description], bytes]) -> tuple[Description, bytes]:
+        """The description, and the value that a part of it stands for. Raises Deleted."""
+        while True:
+            _, description = await self.description()
+            with suppress(Deleted):  # another program has just replaced it
+                return description, await self.unpacked(part(description))
 
     async def selection(self, description: Description) -> Selection:
         """The units of the inputs; raises Deleted, and Replaced if the batch has others now."""
@@ -301,12 +310,9 @@ class BatchRecords:
     async def put_pace(self, pace: Pace) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""
         try:
-            await self._write([self._pace_step(pace)])
+            await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
         except NoRoom:
             await self._kv.delete(self._data + b"pace")
-
-    def _pace_step(self, pace: Pace) -> Step:
-        return self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))
 
     async def pace(self) -> Pace:
         """The last stored pace."""

@@ -27,9 +27,9 @@ import msgspec
 
 from raycons.batches.catalogue import Batches
 from raycons.batches.description import Deleted, Description
-from raycons.batches.intake import Intake, stored_inputs
+from raycons.batches.intake import HELD_BYTES, Intake, stored_inputs
 from raycons.batches.keys import Input, Recognition
-from raycons.batches.records import BatchRecords
+from raycons.batches.records import BatchRecords, Pace, with_inlined
 from raycons.batches.selection import encode
 from raycons.batches.unitsets import PAGE
 from raycons.client.holding import AsyncLease
@@ -37,7 +37,6 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, LeaseEnded
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
-ADDED_BYTES = 4 << 20  # of inputs that wait for `flush`
 
 
 class Starting:
@@ -85,7 +84,7 @@ class Starting:
         added = self._recognition.input(value)
         self._added.append(added)
         self._added_bytes += len(added.pickled)
-        return len(self._added) >= PAGE or self._added_bytes >= ADDED_BYTES
+        return len(self._added) >= PAGE or self._added_bytes >= HELD_BYTES
 
     async def flush(self) -> None:
         """Store the inputs that were added, or find them."""
@@ -101,18 +100,18 @@ class Starting:
         await self._intake.end()
         while self._found is None:
             assert self._draft is not None
-            await self._draft.put_function(self._function)
+            await self._draft.put_pace(Pace())
             made = await self._described(self._draft)
             if await self._batches.make(self._draft, made):
                 self._found = self._draft
-                return self._draft.id, made
+                return self._draft.id, self._whole(made)
             if await self._find():  # another program was faster
                 async for each in stored_inputs(self._draft, is_keyed=made.is_keyed):
                     await self._intake.take([each])
                 await self._intake.end()
         if not self._wanted.is_keyed and (difference := await self._intake.missing()):
             raise self._changed(difference)
-        return self._found.id, await self._renew(self._found)
+        return self._found.id, self._whole(await self._renew(self._found))
 
     async def close(self) -> None:
         """Delete what was stored without becoming a batch."""
@@ -146,8 +145,6 @@ class Starting:
 
     async def _renew(self, records: BatchRecords) -> Description:
         """Use the present inputs, function and options."""
-        if await records.function() != self._function:
-            await records.put_function(self._function)
         while True:
             revision, before = await records.description()
             self.is_other_source = before.source != self._wanted.source
@@ -155,8 +152,12 @@ class Starting:
             if renewed == before:
                 return before
             is_done = await self._batches.replace(records.id, revision, renewed)
-            if renewed.selection != before.selection:
-                await records.drop_long((before if is_done else renewed).selection)
+            for old, new in (
+                (before.selection, renewed.selection),
+                (before.function, renewed.function),
+            ):
+                if old != new:
+                    await records.drop_long(old if is_done else new)
             if is_done:
                 return renewed
 
@@ -167,6 +168,13 @@ class Starting:
         wanted = msgspec.structs.replace(self._wanted, total=len(self._intake.units))
         if before is not None:
             wanted = msgspec.structs.replace(wanted, retried=before.retried)
+        if before is not None and before.code == wanted.code:
+            wanted = msgspec.structs.replace(
+                wanted, function=before.function, program=before.program
+            )
+        else:
+            function = await records.packed_apart(self._function)
+            wanted = msgspec.structs.replace(wanted, function=function)
         if not wanted.is_keyed:
             return wanted
         units = encode(self._intake.units)
@@ -174,6 +182,13 @@ class Starting:
             if before is not None and await records.unpacked(before.selection) == units:
                 return msgspec.structs.replace(wanted, selection=before.selection)
         return msgspec.structs.replace(wanted, selection=await records.packed_apart(units))
+
+    def _whole(self, description: Description) -> Description:
+        """See `BatchRecords.whole_description`."""
+        if not description.is_keyed:
+            return description
+        selection = with_inlined(encode(self._intake.units))
+        return msgspec.structs.replace(description, selection=selection)
 
     def _changed(self, difference: str) -> BadArgument:
         return self._refused(f"began with other inputs: {difference}")

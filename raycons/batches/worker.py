@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import os
 import time
 import weakref
 from collections.abc import Awaitable, Callable
@@ -13,7 +14,7 @@ from typing import Any, TypeVar
 
 from raycons.batches.answers import encode_failure
 from raycons.batches.execution import Answer, Execute, Execution, Store
-from raycons.batches.functions import load_function, makes_function
+from raycons.batches.functions import PROGRAM_VARIABLE, load_function, makes_function
 from raycons.batches.planner import Report, Run
 from raycons.batches.records import BatchRecords, PageState, inlined
 from raycons.batches.unitsets import PAGE, lowest
@@ -82,7 +83,9 @@ class Worker:
         """Load the function, or make an instance of the class, unless this was done."""
         if self._function is not None:
             return
-        data = self._wait(self._records.function)
+        program, data = self._wait(self._records.function)
+        if os.environ.get(PROGRAM_VARIABLE, program) != program:
+            raise CannotRun("the function has changed, and gets other workers")
         try:
             function = load_function(data)
             self._function = function() if makes_function(function) else function

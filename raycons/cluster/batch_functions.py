@@ -5,22 +5,16 @@ from __future__ import annotations
 import inspect
 import math
 import reprlib
-import sys
-import sysconfig
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
-from pathlib import Path
 from pickle import PicklingError
-from types import CodeType, ModuleType
+from types import CodeType
 from typing import Any
 
 from raycons.batches.description import Description
-from raycons.batches.functions import makes_function, stored_function
+from raycons.batches.functions import StoredFunction, is_loading, makes_function, stored_function
 from raycons.client.names import check_quoted
-from raycons.client.pickles import by_value, dumps
+from raycons.client.pickles import dumps
 from raycons.cluster.batch_options import job_environment
 from raycons.errors import BadArgument
 
@@ -42,8 +36,6 @@ _KEPT = frozenset(
     }
 )
 
-_registering = threading.Lock()  # modules in cloudpickle, for one thread at a time
-
 
 def wanted_batch(
     name: str, function: Any, parallel: Any, attempts: Any, delay: Any
@@ -52,6 +44,11 @@ def wanted_batch(
 
     Raises BadArgument for invalid arguments.
     """
+    if is_loading():  # it would wait for the units that wait for this import
+        raise BadArgument(
+            "a module calls map while a worker imports it: call map from a function, or under "
+            '`if __name__ == "__main__":`'
+        )
     check_quoted("a batch", name, LONGEST_NAME)
     for what, number in (("parallel", 1 if parallel is None else parallel), ("attempts", attempts)):
         if isinstance(number, bool) or not isinstance(number, int) or number < 1:
@@ -63,6 +60,7 @@ def wanted_batch(
     is_class = makes_function(code)
     if is_class:
         options.pop("max_calls", None)
+    stored = _stored(code)
     description = Description(
         name,
         total=0,
@@ -73,8 +71,9 @@ def wanted_batch(
         options=dumps(options) if options else b"",
         environment=job_environment(),
         is_class=is_class,
+        program=stored.program,
     )
-    return description, stored_function(whole(code))
+    return description, stored.data
 
 
 def _unwrapped(function: Any) -> tuple[Any, dict[str, Any]]:
@@ -116,50 +115,11 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def whole(code: Any) -> bytes:
-    """A function or class by value, with the modules of the program that nobody has installed.
-
-    After a stop of the whole cluster, only installed packages can be imported.
-    """
+def _stored(code: Any) -> StoredFunction:
     try:
-        with _own_modules_by_value():
-            return by_value(code)
-    except Exception:  # noqa: BLE001  a module may have what cannot be pickled, such as a lock
-        try:
-            return by_value(code)
-        except (TypeError, PicklingError) as error:
-            raise BadArgument(
-                f"the function of a batch cannot be stored with all that it uses: {error}."
-                " Make locks and connections in the function, or in the __init__ of a class"
-            ) from error
-
-
-@contextmanager
-def _own_modules_by_value() -> Iterator[None]:
-    from ray import cloudpickle as untyped
-
-    cloudpickle: Any = untyped
-
-    with _registering:
-        registered = cloudpickle.list_registry_pickle_by_value()  # by the program, which keeps them
-        modules = [each for each in _own_modules() if each.__name__ not in registered]
-        for module in modules:
-            cloudpickle.register_pickle_by_value(module)
-        try:
-            yield
-        finally:
-            for module in modules:
-                cloudpickle.unregister_pickle_by_value(module)
-
-
-def _own_modules() -> Iterator[ModuleType]:
-    """The imported modules that belong to the program, and to no package."""
-    installed = {Path(path) for path in sysconfig.get_paths().values()}
-    installed |= {Path(path) for path in sys.path if path.endswith("-packages")}
-    for name, module in [*sys.modules.items()]:
-        file = getattr(module, "__file__", None)
-        if file is None or name == "__main__" or name != getattr(module, "__name__", ""):
-            continue
-        if name.partition(".")[0] not in ("raycons", "ray"):
-            if not installed.intersection(Path(file).parents):
-                yield module
+        return stored_function(code)
+    except (TypeError, PicklingError) as error:
+        raise BadArgument(
+            f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "
+            "and connections in the function, or in the __init__ of a class"
+        ) from error

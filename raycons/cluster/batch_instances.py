@@ -43,6 +43,7 @@ class Instances:
         self._starting: dict[Any, Task[None]] = {}
         self._waiting: deque[Future[Any]] = deque()  # runs
         self._retry_at = 0.0
+        self._is_retired = False
 
     async def take(self) -> Any:
         """A free actor; raises what kept the last one from starting if there is none."""
@@ -61,6 +62,8 @@ class Instances:
 
     def give_back(self, actor: Any) -> None:
         """The run of this actor has ended. Does nothing for an actor that was ended."""
+        if self._is_retired:
+            self.drop(actor)
         if actor not in self._ready:
             return
         while self._waiting:
@@ -77,17 +80,28 @@ class Instances:
             self._free.pop(actor, None)
             self._actors.end(actor)
 
-    def end(self) -> None:
-        """End all actors, and the waiting runs."""
+    @property
+    def is_gone(self) -> bool:
+        """Whether it was retired, and its last run has ended."""
+        return self._is_retired and not self._ready
+
+    def retire(self) -> None:
+        """End the waiting runs, and each actor as soon as it has no run."""
+        self._is_retired = True
         for actor, task in self._starting.items():
             task.cancel()
             self._actors.end(actor)
         self._starting.clear()
-        for idle in self._free.values():
+        for actor, idle in [*self._free.items()]:
             idle.cancel()
-        for actor in [*self._ready]:
             self.drop(actor)
         self._fail(CannotRun("the work was stopped"))
+
+    def end(self) -> None:
+        """End all actors, and the waiting runs."""
+        self.retire()
+        for actor in [*self._ready]:
+            self.drop(actor)
 
     async def _start(self, actor: Any) -> None:
         began_at = time.monotonic()

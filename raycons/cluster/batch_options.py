@@ -7,11 +7,13 @@ program would: the options of its function, within the runtime environment of it
 from __future__ import annotations
 
 import json
+import os
 import pickle
 from collections.abc import Mapping
 from typing import Any
 
 from raycons.batches.description import Description
+from raycons.batches.functions import PROGRAM_VARIABLE
 from raycons.cluster.shipping import environment
 from raycons.forks import without_ray
 
@@ -20,6 +22,8 @@ _LASTING = ("pip", "uv", "conda", "image_uri", "container", "env_vars")
 # Those that need files which the job has uploaded. Ray deletes them some time after the job.
 _UPLOADED = ("working_dir", "py_modules", "py_executable")
 _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one of them
+_INHERITED_VARIABLE = "RAYCONS_INHERITED"
+_OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, _INHERITED_VARIABLE)  # how such variables begin
 
 
 def job_environment() -> bytes:
@@ -29,16 +33,24 @@ def job_environment() -> bytes:
     if without_ray() or not ray.is_initialized():
         return b""
     present = dict(ray.get_runtime_context().runtime_env)
-    variables = present.get("env_vars") or {}  # Ray's own ones refer to the job
-    present["env_vars"] = {k: v for k, v in variables.items() if not k.startswith("__RAY")}
+    variables = present.get("env_vars") or {}
+    present["env_vars"] = {k: v for k, v in variables.items() if not k.startswith(_OF_ONE_JOB)}
     kept = {part: present[part] for part in (*_LASTING, *_UPLOADED) if present.get(part)}
     return json.dumps(kept, sort_keys=True).encode() if kept else b""
+
+
+def drop_inherited() -> None:
+    """In a worker: forget the variables of the program that happened to start the coordinator."""
+    for name in json.loads(os.environ.pop(_INHERITED_VARIABLE, "[]")):
+        os.environ.pop(name, None)
 
 
 class RayOptions:
     """The options for the descriptions of one batch."""
 
-    def __init__(self) -> None:
+    def __init__(self, inherited: bytes) -> None:
+        """`inherited` is the `job_environment` of the coordinator, which Ray gives to its tasks."""
+        self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
         self._without_files: bytes | None = None  # the job's environment whose files are gone
 
     def of(self, description: Description) -> dict[str, Any]:
@@ -48,13 +60,24 @@ class RayOptions:
         if self._without_files == description.environment:
             job = {part: job[part] for part in _LASTING if part in job}
         wanted = within(job, options.get("runtime_env") or {})
-        if whole := together(environment() or {}, wanted):
-            options["runtime_env"] = whole
+        variables = wanted.get("env_vars") or {}
+        ours = {
+            PROGRAM_VARIABLE: description.program,
+            _INHERITED_VARIABLE: json.dumps(sorted(self._inherited - variables.keys())),
+        }
+        options["runtime_env"] = together(
+            environment() or {}, wanted | {"env_vars": variables | ours}
+        )
         return options
 
     def version(self, description: Description) -> object:
         """A value that changes when workers need other options than they have."""
-        return description.options, description.environment, self._without_files
+        return (
+            description.program,
+            description.options,
+            description.environment,
+            self._without_files,
+        )
 
     def give_up_files(self, description: Description) -> None:
         """Ray could not make the environment. The function was stored with its modules."""

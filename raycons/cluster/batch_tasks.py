@@ -16,7 +16,13 @@ from raycons.batches.description import Description
 from raycons.batches.planner import Report, Run
 from raycons.batches.worker import CannotRun, Worker
 from raycons.cluster.batch_instances import Instances
-from raycons.cluster.batch_options import RayOptions, shortage, slots_for
+from raycons.cluster.batch_options import (
+    RayOptions,
+    drop_inherited,
+    job_environment,
+    shortage,
+    slots_for,
+)
 from raycons.cluster.hosts import bring_raycons
 from raycons.cluster.rays import unwrap
 from raycons.cluster.shipping import environment, lacks_raycons
@@ -48,6 +54,7 @@ def load(cluster: str, id: str, attempts: int, code: int) -> None:
 def _with_worker(cluster: str, id: str, attempts: int, code: int, call: Callable[[Worker], T]) -> T:
     from raycons.cluster.blocking import connect
 
+    drop_inherited()
     while True:
         with _lock:
             known = _clusters.get(cluster)
@@ -88,13 +95,14 @@ class RayHands:
         self.shortage = ""
         self._cluster = cluster
         self._id = id
-        self._options = RayOptions()
+        self._options = RayOptions(job_environment())
         self._tasks: set[Any] = set()  # references to those under way
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
         self._look: Future[Mapping[str, float]] | None = None
         self._looked_at = 0.0
         self._loaded: int | None = None  # the version of the function that a worker has loaded
         self._instances: Instances | None = None
+        self._retired: list[Instances] = []  # whose runs go on
         self._made_for: object = None  # what the instances depend on
 
     async def slots(self, description: Description) -> int:
@@ -183,7 +191,9 @@ class RayHands:
         )
         if self._instances is None or self._made_for != needs:
             if self._instances is not None:
-                self._instances.end()
+                self._instances.retire()
+                self._retired = [each for each in self._retired if not each.is_gone]
+                self._retired.append(self._instances)
             actors = _Actors(options, self._arguments(description))
             self._instances = Instances(actors, description.parallel)
             self._made_for = needs
@@ -198,8 +208,9 @@ class RayHands:
 
         for task in self._tasks:
             ray.cancel(task, force=True)
-        if self._instances is not None:
-            self._instances.end()
+        for instances in filter(None, (self._instances, *self._retired)):
+            instances.end()
+        self._instances, self._retired = None, []
 
 
 class _Actors:

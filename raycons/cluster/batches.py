@@ -235,7 +235,8 @@ async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
     found = await Batches(client).find(name)
     if found is None:
         raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
-    return found
+    id, _ = found
+    return id, await BatchRecords(client, id).whole_description()
 
 
 async def all_batches(client: AsyncClient) -> list[tuple[str, Description]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
+from unittest import mock
 
 from raycons.batches.answers import decode_failure, decode_result
 from raycons.batches.catalogue import Batches
@@ -13,13 +14,12 @@ from raycons.batches.functions import stored_function
 from raycons.batches.intake import Intake
 from raycons.batches.keys import Recognition
 from raycons.batches.planner import Planner
-from raycons.batches.records import BatchRecords
+from raycons.batches.records import BatchRecords, Pace
 from raycons.batches.selection import Selection
 from raycons.batches.starting import Starting
 from raycons.batches.worker import Worker
 from raycons.client.blocking import BlockingClient
 from raycons.client.holding import AsyncLease
-from raycons.client.pickles import by_value
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from tests.client.cluster import ADDRESSES, Cluster
@@ -48,6 +48,12 @@ def house(**settings: Any) -> Iterator[BlockingClient]:
         client.close()
 
 
+def stored(function: Callable[[Any], Any]) -> bytes:
+    """A function without the text of all tests, which this process has imported."""
+    with mock.patch("raycons.batches.functions._own_modules", tuple):
+        return stored_function(function).data
+
+
 def make(
     client: BlockingClient,
     name: str,
@@ -57,20 +63,23 @@ def make(
     per_key: int = 7,
 ) -> str:
     """Store a batch; returns its identity."""
+    code = stored(function)
 
-    async def stored(client: AsyncClient) -> str:
+    async def store(client: AsyncClient) -> str:
         batches = Batches(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
             draft = await batches.draft(lease)
-            await draft.put_function(stored_function(by_value(function)))
+            await draft.put_pace(Pace())
             intake, recognition = Intake(draft, is_keyed=False), Recognition(None)
             for first in range(0, len(inputs), per_key):
                 await intake.take(map(recognition.input, inputs[first : first + per_key]))
                 await intake.end()
-            assert await batches.make(draft, Description(name, len(inputs), attempts))
+            packed = await draft.packed_apart(code)
+            description = Description(name, len(inputs), attempts, function=packed)
+            assert await batches.make(draft, description)
             return draft.id
 
-    return client.run(stored)
+    return client.run(store)
 
 
 async def take(starting: Starting, inputs: Iterable[Any]) -> None:

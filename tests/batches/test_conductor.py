@@ -233,3 +233,35 @@ def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch
         raise ModuleNotFoundError
 
     assert conducted(story, refuse=never) == []
+
+
+def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
+    class OneHangs(Threads):
+        hanging: Run | None = None
+        released = asyncio.Event()
+
+        async def carry_out(self, run: Run, description: Description) -> Report:
+            self.hanging = self.hanging or run
+            if description.attempts == 1:
+                await self.released.wait()
+            return await super().carry_out(run, description)
+
+    async def scenario(client: AsyncClient) -> None:
+        records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
+        conductor = Conductor(client, id, two, hands)
+        task = asyncio.create_task(conductor.conduct())
+        async with asyncio.timeout(20):
+            while hands.hanging is None:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            assert len(conductor._running) == 2  # `parallel` is a limit
+            conductor.update(msgspec.structs.replace(SQUARES, attempts=2))
+            await records.wait_for_answer(TOTAL - 1)
+            assert await records.pages()
+            hands.released.set()
+            await read(client, records, conductor)
+        task.cancel()
+
+    with house() as client:
+        id = make(client, "squares", square, range(TOTAL))
+        hands = OneHangs(client, id, lambda: None)
+        client.run(scenario)

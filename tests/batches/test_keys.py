@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
@@ -14,17 +15,16 @@ import pytest
 
 from raycons.batches.conductor import Conductor
 from raycons.batches.description import Description, Replaced
-from raycons.batches.functions import stored_function
 from raycons.batches.keys import Recognition
 from raycons.batches.reading import AsTheyCome, InOrder
 from raycons.batches.records import DATA, BatchRecords
 from raycons.batches.starting import Starting
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
-from raycons.client.pickles import by_value, loads
+from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from tests.batches.house import house, take
+from tests.batches.house import house, stored, take
 from tests.batches.test_conductor import Threads, units_of
 
 Page = tuple[str, Any]  # its name, which is the key, and its content
@@ -39,7 +39,7 @@ def read(page: Page) -> Page:
 
 
 async def begun(client: AsyncClient) -> Starting:
-    function = stored_function(by_value(read))
+    function = stored(read)
     starting = Starting(client, Description("a", 0), function, lambda page: page[0])
     await starting.begin()
     return starting
@@ -192,7 +192,8 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
     async def scenario(client: AsyncClient) -> int:
         for seed in range(3):
             random.Random(seed).shuffle(pages)
-            id, description = await start(client, pages)
+            id, _ = await start(client, pages)
+        _, description = await BatchRecords(client, id).description()
         assert len(description.selection) < 100
         selection = await BatchRecords(client, id).selection(description)
         assert sorted(selection.units) == [*range(1000)]
@@ -217,9 +218,29 @@ def test_keys_are_unique_and_stable() -> None:
 
 def test_a_batch_keeps_or_lacks_its_keys() -> None:
     async def start_without(client: AsyncClient) -> None:
-        await Starting(client, Description("a", 0), stored_function(by_value(read))).begin()
+        await Starting(client, Description("a", 0), stored(read)).begin()
 
     with house() as client:
         client.run(lambda client: start(client, [("a", 1)]))
         with pytest.raises(BadArgument, match="has keys; start it as before"):
             client.run(start_without)
+
+
+def test_a_handle_keeps_its_inputs_and_the_store_one_function() -> None:
+    pages = [(f"page {n}", n) for n in range(1000)]
+
+    async def story(client: AsyncClient) -> None:
+        await start(client, pages)
+        id, reversed_ = await start(client, pages[::-1])  # whose selection is long
+        kv, sizes = AsyncKv(client), set()
+        for number in range(3):
+            starting = Starting(client, Description("a", 0), bytes([number]) * 5000, itemgetter(0))
+            await starting.begin()
+            await take(starting, [("new", 0), *pages[::-1]])
+            await starting.end()
+            sizes.add(len(await kv.range(prefix=DATA)))
+        assert len(sizes) == 1
+        assert (await BatchRecords(client, id).selection(reversed_)).total == 1000
+
+    with house() as client:
+        client.run(story)

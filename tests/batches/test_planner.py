@@ -124,3 +124,15 @@ def test_a_million_units_take_little_work() -> None:
                 runs += 1
     assert runs < 1100
     assert calls.count < 100_000
+
+
+def test_another_plan_leaves_out_the_runs_under_way() -> None:
+    planner = Planner(units(4), slots=1)
+    planner.runs_per_slot = 1
+    (slow,) = handed_out(planner)
+    assert slow.units == 0b0011
+    planner.slots = 9
+    planner.replan({0: 0b111110}, attempts=1, delay_s=0.0)
+    assert sum(run.units for run in handed_out(planner)) == 0b111100
+    planner.finished(slow, Report(recorded=0, raised=0, executed=0, took_s=0.0), 0.0)
+    assert [run.units for run in handed_out(planner)] == [0b10]  # the other is not wanted any more

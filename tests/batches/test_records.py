@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -55,7 +56,7 @@ def test_a_batch_runs_and_is_read_back() -> None:
         run_all(client, id, total)
         assert results(client, id) == [square(n) for n in range(total)]
         found = client.run(lambda client: Batches(client).find("squares"))
-        assert found == (id, Description("squares", total))
+        assert found == (id, Description("squares", total, function=ANY))
 
 
 def test_a_unit_that_raises_is_recorded_with_its_traceback() -> None:

@@ -9,15 +9,13 @@ from typing import Any
 import pytest
 
 from raycons.batches.description import Description
-from raycons.batches.functions import stored_function
 from raycons.batches.records import DATA
 from raycons.batches.starting import Starting
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
-from raycons.client.pickles import by_value
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from tests.batches.house import house, results, run_all, take
+from tests.batches.house import house, results, run_all, stored, take
 
 
 def double(value: Any) -> Any:
@@ -26,7 +24,7 @@ def double(value: Any) -> Any:
 
 
 async def begin(client: AsyncClient, name: str = "a") -> Starting:
-    starting = Starting(client, Description(name, 0), stored_function(by_value(double)))
+    starting = Starting(client, Description(name, 0), stored(double))
     await starting.begin()
     return starting
 
@@ -110,9 +108,7 @@ def test_a_batch_without_inputs_has_nothing_to_do() -> None:
 
 def test_a_changed_function_runs_the_units_that_are_left() -> None:
     async def renew(client: AsyncClient) -> tuple[int, bool]:
-        starting = Starting(
-            client, Description("a", 0, source="new"), stored_function(by_value(triple))
-        )
+        starting = Starting(client, Description("a", 0, source="new"), stored(triple))
         await starting.begin()
         await take(starting, [1, 2])
         _, description = await starting.end()

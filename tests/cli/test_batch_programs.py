@@ -169,7 +169,7 @@ import os, sys, time
 import ray, raycons
 
 ray.init(address="auto", runtime_env={"working_dir": "files"})
-import model
+import model  # as an installed package, which is not stored with the function
 
 go = os.path.abspath("go")
 
@@ -180,15 +180,7 @@ def work(number):
 
 raycons.connect("prod").map("triples", work, range(10))
 """
-MODEL = """
-import threading
-
-lock = threading.Lock()  # so this module cannot be stored with the function
-
-def triple(number):
-    with lock:
-        return 3 * number
-"""
+MODEL = "def triple(number):\n    return 3 * number\n"
 
 
 def test_a_module_that_is_missing_after_a_restart_fails_no_unit(
@@ -197,15 +189,18 @@ def test_a_module_that_is_missing_after_a_restart_fails_no_unit(
     """The files that the program had uploaded to Ray are gone, too."""
     (tmp_path / "files").mkdir()
     (tmp_path / "files" / "note").touch()
-    (tmp_path / "model.py").write_text(MODEL)
+    model = tmp_path / "site-packages" / "model.py"
+    model.parent.mkdir()
+    model.write_text(MODEL)
+    sandbox.environment["PYTHONPATH"] = str(model.parent)
     sandbox.json("up", "--name", "prod", "--replicas", "1")
     ended(begin(sandbox, tmp_path / "job.py", NEEDS_A_MODULE))
     sandbox.json("down", "--name", "prod")
-    (tmp_path / "model.py").unlink()
+    model.unlink()
     (tmp_path / "go").touch()
     sandbox.json("up", "--name", "prod")
     eventually(lambda: "No module named 'model'" in sandbox.json("batch", "triples")["trouble"])
-    (tmp_path / "model.py").write_text(MODEL)
+    model.write_text(MODEL)
     shown = sandbox.json("batch", "triples", "--watch")
     assert (shown["done"], shown["failed"]) == (10, 0)
 

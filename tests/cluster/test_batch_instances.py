@@ -120,3 +120,18 @@ def test_runs_that_wait_end_with_the_work() -> None:
 
     played(room, story)
     assert room.alive == set()
+
+
+def test_a_retired_instance_ends_after_its_run() -> None:
+    room = Room(2)
+
+    async def story(instances: Instances) -> None:
+        busy, idle = await asyncio.gather(instances.take(), instances.take())
+        instances.give_back(idle)
+        instances.retire()
+        assert room.alive == {busy}
+        instances.give_back(busy)
+        assert instances.is_gone
+        assert not room.alive
+
+    played(room, story)

@@ -1,4 +1,4 @@
-"""Functions of a program's own modules run after the program has ended, in workers of others."""
+"""Each program's units run its own code, also without its files, and beside those of others."""
 
 from __future__ import annotations
 
@@ -10,43 +10,68 @@ import pytest
 
 from tests.cli.sandbox import Sandbox
 
-HELPERS = "def double(number):\n    return number * 2\n"
-JOBS = """
-import threading
+SHAPES = """
+import enum, threading
 
-import helpers
+lock = threading.Lock()  # which cannot be pickled
 
-lock = threading.Lock()  # so this module cannot be pickled
+class Color(enum.Enum):
+    RED = 1
+    BLUE = 2
 
-
-def work(number):
+def look(color):
+    import later
     with lock:
-        return helpers.double(number)
+        return color is Color.RED, "WHO", later.who
 """
 PROGRAM = """
-import sys
+import enum, functools, os, sys
+import ray, raycons
+from own import shapes
 
-import raycons
+if "WHO" == "first":
+    ray.init(address="auto", runtime_env={"env_vars": {"SECRET": "of the first"}})
 
-import jobs
+def colors():
+    os.remove(shapes.__file__)  # the workers do not need it
+    yield from shapes.Color
 
 cluster = raycons.connect("prod")
-found = list(cluster.map(sys.argv[1], jobs.work, range(20)))
-assert found == [number * 2 for number in range(20)], found
+found = list(cluster.map("WHO", shapes.look, colors(), parallel=1))
+assert found == [(True, "WHO", "WHO"), (False, "WHO", "WHO")], found
+
+class Kind(enum.Enum):
+    A = 1
+    def who(self):
+        return "WHO"
+
+def work(fails, kind):
+    assert not fails
+    return kind is Kind.A, kind.who(), os.environ.get("SECRET")
+
+# The second program gets the input that the first has stored.
+batch = cluster.map("kinds", functools.partial(work, "WHO" == "first"), Kind, parallel=1)
+batch.retry()
+if "WHO" == "first":
+    assert batch.watch().failed == 1
+else:
+    assert list(batch) == [(True, "WHO", None)], list(batch)
 """
 
 
-@pytest.mark.timeout(200)
-def test_modules_of_the_program_are_found(sandbox: Sandbox, tmp_path: Path) -> None:
+@pytest.mark.timeout(250)
+def test_programs_with_modules_and_classes_of_the_same_names(
+    sandbox: Sandbox, tmp_path: Path
+) -> None:
     sandbox.json("up", "--name", "prod", "--replicas", "1", "--storage", "memory")
-    for name in ("first", "second"):  # the second finds the coordinator of the first
-        folder = tmp_path / name
-        folder.mkdir()
-        for file, text in (("helpers", HELPERS), ("jobs", JOBS), ("program", PROGRAM)):
-            (folder / f"{file}.py").write_text(text)
+    for who in ("first", "second"):  # the second finds the coordinator of the first
+        (tmp_path / who / "own").mkdir(parents=True)
+        for file, text in (("own/shapes", SHAPES), ("later", "who = 'WHO'"), ("program", PROGRAM)):
+            (tmp_path / who / f"{file}.py").write_text(text.replace("WHO", who))
         done = subprocess.run(
-            [sys.executable, folder / "program.py", name],
+            [sys.executable, tmp_path / who / "program.py"],
             env=sandbox.environment,
+            cwd=tmp_path,
             capture_output=True,
             text=True,
             timeout=90,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import pickle
+from typing import Any
 
 from raycons.batches.description import Description
 from raycons.cluster.batch_options import RayOptions
@@ -16,13 +17,22 @@ def described(job: object) -> Description:
     return Description("a", 1, options=pickle.dumps(OWN), environment=json.dumps(job).encode())
 
 
+def environment(options: RayOptions, job: object) -> dict[str, Any]:
+    """That of the tasks, without raycons' own variables."""
+    made = options.of(described(job))
+    assert made["num_gpus"] == 1
+    variables = made["runtime_env"]["env_vars"]
+    kept = {name: value for name, value in variables.items() if "RAYCONS" not in name}
+    return {**made["runtime_env"], "env_vars": kept}
+
+
 def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
-    options, description = RayOptions(), described(JOB)
+    options = RayOptions(inherited=b"")
     both = {"pip": ["torch"], "env_vars": {"A": "1", "B": "2"}}
-    assert options.of(description) == {"num_gpus": 1, "runtime_env": JOB | both}
-    before = options.version(description)
-    options.give_up_files(description)
-    assert options.of(description) == {"num_gpus": 1, "runtime_env": both}
-    assert options.version(description) != before
+    assert environment(options, JOB) == JOB | both
+    before = options.version(described(JOB))
+    options.give_up_files(described(JOB))
+    assert environment(options, JOB) == both
+    assert options.version(described(JOB)) != before
     next_job = JOB | {"working_dir": "gcs://other.zip"}
-    assert options.of(described(next_job))["runtime_env"] == next_job | both
+    assert environment(options, next_job) == next_job | both

@@ -58,7 +58,7 @@ cluster = raycons.start("prod")
 assert kv_of(cluster).get("begun") == b"yes"
 batch = cluster.batch("all")
 before = batch.progress().done
-assert before >= 500
+assert 500 <= before < TOTAL
 assert list(batch) == [unit * 2 for unit in range(TOTAL)]
 (home / "before").write_text(str(before))
 """.replace("TOTAL", str(TOTAL))

@@ -21,6 +21,7 @@ NAME = "squares"
 UNITS = 200
 UNIT_S = 0.02
 RUNS = "squares/runs"  # counts the calls of the function
+KILLED = "squares/killed"
 LOOK_S = 0.05
 WITHIN_S = 120.0
 
@@ -36,6 +37,8 @@ class Program:
         def square(number: int) -> int:
             kv.add(RUNS, 1)
             time.sleep(UNIT_S)
+            while number == UNITS - 1 and kv.get(KILLED) is None:  # however quick the host is
+                time.sleep(LOOK_S)
             return number * number
 
         cluster.map(NAME, square, range(UNITS), parallel=2)
@@ -58,6 +61,7 @@ async def job_goes_on(cluster: AsyncCluster) -> Proof:
         await until(lambda progress: progress.done > 0)
         os.kill(process, signal.SIGKILL)
         before = (await batch.progress()).done
+        await cluster.kv().put(KILLED, b"")
         await until(lambda progress: progress.finished)
     results = [result async for result in batch]
     await batch.forget()
