@@ -9,7 +9,7 @@ import msgspec
 from rich.console import Group
 from rich.table import Table
 
-from raycons.cli.output import Format, emit, format_option
+from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option
 
 
@@ -82,6 +82,7 @@ def forget(context: click.Context, database: str, name: str | None, form: Format
 
 def _show(name: str | None, form: Format, *, resolve: bool) -> None:
     from raycons.databases.listing import transactions as open_transactions
+    from raycons.databases.lockouts import warning
 
     with connected(name) as cluster:
         found = open_transactions(cluster, resolve=resolve)
@@ -94,6 +95,9 @@ def _show(name: str | None, form: Format, *, resolve: bool) -> None:
         [ShownDatabase(*each) for each in found.databases],
     )
     emit(report, form, lambda: _tables(report))
+    for database in found.databases:
+        if database.resolver:
+            note(f"warning: {warning(database.address, database.resolver)}")
 
 
 def _tables(report: Report) -> Group:

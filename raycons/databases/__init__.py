@@ -11,6 +11,10 @@ conflicts      the errors after which a transaction can run again
 other_clusters the key-value store of another cluster as a participant
 keyvalue       the deciding cluster's own store, which takes part in the entry that decides
 commit         carries out what the pure coordinator requests (`consensus.commitment`)
+registration   announces a process as a coordinator
+introductions  stores how to reach a database, once the resolver has reached it that way
+lockouts       the databases that the resolver no longer reaches
+passwords      passwords that change: `WithPassword`
 records        what the cluster stores about transactions
 resolver       finishes what lost coordinators have left
 """

@@ -95,7 +95,11 @@ def _options(connection: Connection) -> dict[str, str]:
     if not hasattr(connection, "pgconn"):  # psycopg2, whose libpq may know more options
         known = {each.keyword.decode() for each in pq.Conninfo.get_defaults()}
         info: Any = connection.info
-        used = info.dsn_parameters | {"password": info.password}
+        used = info.dsn_parameters
+        # `info.password` may be from a password file, which has to be read again after a change.
+        dsn = getattr(connection, "dsn", "")
+        if "password=" in dsn or "service" in used or os.environ.get("PGPASSWORD"):
+            used |= {"password": info.password}
         return {name: value for name, value in used.items() if name in known and value}
     return {
         each.keyword.decode(): each.val.decode()
@@ -161,6 +165,17 @@ def understood(conninfo: str) -> str:
     'host=db1 dbname=orders'
     """
     return re.sub(r"(^| )sslcertmode=allow(?= |$)", "", conninfo)
+
+
+@functools.lru_cache(1000)
+def with_password(conninfo: str, password: str | None) -> str:
+    """The string with another password; None: without one.
+
+    >>> with_password("dbname=orders password=secret", None)
+    'dbname=orders'
+    """
+    changed: str = make_conninfo(**conninfo_to_dict(conninfo) | {"password": password})
+    return changed
 
 
 @functools.lru_cache(1000)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -11,7 +13,8 @@ from raycons.cluster.blocking import Cluster
 from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.consensus.commitment.names import began_at, coordinator_of
 from raycons.consensus.commitment.recovery import OpenTransaction
-from raycons.databases.resolver import PROGRAM, Rounds
+from raycons.databases.resolver import PROGRAM, Rounds, resolver_reaches
+from raycons.errors import Unavailable
 
 RESOLVER_S = 3.0  # for its answer
 
@@ -52,9 +55,13 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> Listing:
                 await rounds.resolve(patience_s=0.0)
             survey = await rounds.look()
             owners = await rounds.records.coordinators()
-            silent = rounds.silent
+            silent, stored = rounds.silent, await rounds.records.databases()
         finally:
             await rounds.close()
+        if not no_resolver:  # its last look at an idle database may be a minute old
+            doubted = [*(silent.keys() & stored.keys()) - unreached.keys()]
+            reasons = await asyncio.gather(*(_ask(cluster.name, stored[at]) for at in doubted))
+            unreached.update(zip(doubted, reasons, strict=True))
         return Listing(
             tuple(_info(each, owners) for each in survey.transactions()),
             tuple(
@@ -64,6 +71,14 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> Listing:
         )
 
     return cluster._client.run(look)
+
+
+async def _ask(cluster: str, pickled: bytes) -> str:
+    """Why the resolver does not reach a database now; "" if it does, or does not say in time."""
+    with contextlib.suppress(TimeoutError, Unavailable):
+        async with asyncio.timeout(RESOLVER_S):
+            return await resolver_reaches(cluster, pickled) or ""
+    return ""
 
 
 def _info(each: OpenTransaction, owners: Mapping[str, Owner]) -> TransactionInfo:

@@ -6,19 +6,21 @@ Rules of this file
 - A lost connection is no answer. The database is asked over a new one.
 - SQL text can end the user's transaction, and the next statement begins another one. A setting that
   lasts as long as the transaction tells them apart.
-- After a crash, PostgreSQL may give the number of a lost transaction to another one.
+- After a crash, PostgreSQL may give the number of a lost transaction to another one. A prepared
+  transaction survives a crash: only a standby that takes over, on a new timeline, can lack it.
 """
 
 from __future__ import annotations
 
 import random
+from typing import NamedTuple
 
 import psycopg
 from psycopg import pq
 
 from raycons import errors
 from raycons.databases.conflicts import CONFLICTS
-from raycons.databases.conninfo import Connection
+from raycons.databases.conninfo import Connection, with_password
 from raycons.databases.drivers import Answer, run
 from raycons.databases.libpq import ConnectionLost
 from raycons.databases.participants import Away, EndedOtherwise
@@ -58,34 +60,49 @@ READER = """
 LIFE = "SELECT (extract(epoch FROM stats_reset) * 1000000)::bigint::text FROM pg_stat_bgwriter"
 
 
+# It changes when a standby is promoted, or a backup restored to a point in time.
+TIMELINE = """
+    SELECT CASE WHEN NOT pg_is_in_recovery()
+        THEN left(pg_walfile_name(pg_current_wal_insert_lsn()), 8) END
+"""
+
+# By the clock of the database, which all programs share.
+CONNECTED_AT = """
+    SELECT extract(epoch FROM coalesce(backend_start, now()))
+    FROM pg_stat_get_activity(pg_backend_pid())
+"""
+
+
+class Place(NamedTuple):
+    """Where a connection leads to; "" for what its server does not reveal."""
+
+    conninfo: str  # reaches the database without the connection
+    running: tuple[str | None, ...] = ()  # equal for two connections to the same database
+    waits_for_locks: bool = False  # the connection has a `lock_timeout` of its own
+    life: str = ""  # the answer to LIFE
+    identity: str = ""  # to `reaching.DATABASE_ID`
+    timeline: str = ""  # to TIMELINE
+    connected_at: str = ""  # to CONNECTED_AT
+
+
 class Part(Postgres):
     """A PostgreSQL database, and the user's transaction in it."""
 
-    def __init__(
-        self,
-        conninfo: str,
-        session: Connection,
-        life: str = "",
-        identity: str = "",
-        *,
-        waits_for_locks: bool = False,
-    ) -> None:
-        """`session` is the user's connection; `conninfo` reaches the database without it.
-
-        `life` is the answer to LIFE over that connection. `waits_for_locks`: it has a
-        `lock_timeout` of its own.
-        """
-        super().__init__(conninfo, identity)
+    def __init__(self, session: Connection, place: Place, password: bytes = b"") -> None:
+        """`session` is the user's connection; `password` is `WithPassword.pickled`, if any."""
+        conninfo = with_password(place.conninfo, None) if password else place.conninfo
+        super().__init__(conninfo, place.identity, password)
+        # A function outlasts any password; of two passwords, the later one is still valid.
+        self.precedence = f"{bool(password):d} {float(place.connected_at or 0):018.6f}"
         self._session: Connection | None = session
-        self._life = life
-        self._waits_for_locks = waits_for_locks
+        self._place = place
         self._may_be_prepared = False
         self._xid = ""  # of the session's transaction; "" if it has only read
 
     async def begin(self) -> None:
         """Mark the transaction that the user's connection has begun, and end its deadlocks."""
         commands = [MARK]
-        if not self._waits_for_locks:
+        if not self._place.waits_for_locks:
             limit_ms = 1000 * random.uniform(0.8, 1.2) * LOCK_S  # one of two should win
             commands.append(f"SET LOCAL lock_timeout = {limit_ms:.0f}")
         await self._in_session(*commands)
@@ -164,16 +181,19 @@ class Part(Postgres):
 
     async def _status(self) -> str | None:
         """What became of the user's transaction; raises OutcomeUnknown if nobody can know."""
+        question, answer, event = LIFE, self._place.life, "crashed"
+        if self._may_be_prepared and self._place.timeline:
+            question, answer, event = TIMELINE, self._place.timeline, "failed over"
         try:
             ((status,),) = await self._over_own(f"SELECT pg_xact_status('{self._xid}')")
-            ((life,),) = await self._over_own(LIFE)
+            ((now,),) = await self._over_own(question)
         except psycopg.errors.InvalidParameterValue:
             return "aborted"  # a server that has crashed does not know the number any more
         except psycopg.Error as error:
             raise Away(str(error)) from error  # it does not tell
         await self.close()
-        if status == "committed" and life != self._life:
-            raise errors.OutcomeUnknown("the database crashed during the commit")
+        if status == "committed" and (now or "") != answer:
+            raise errors.OutcomeUnknown(f"the database {event} during the commit")
         return str(status) if status else None
 
     async def _vote(self, command: str, tag: str) -> tuple[str | None, ...]:

@@ -62,6 +62,8 @@ class Participant(ABC):
     # The database itself, whatever its address: before the first commit, the resolver has to reach
     # it. None: the cluster does not check that.
     identity: str | None = None
+    # Of two copies for one database, the cluster keeps the one for which this sorts later.
+    precedence = ""
     commits_alone = False  # whether `commit_alone` works
     # Whether what was only read is valid once it has committed, and not before. A participant that
     # has written nothing then ends before the decision, otherwise after it.

@@ -32,21 +32,27 @@ class Postgres(Participant):
 
     commits_alone = True
 
-    def __init__(self, conninfo: str, identity: str = "") -> None:
-        """`conninfo` reaches the database `identity` (see `reaching.DATABASE_ID`) from anywhere."""
+    def __init__(self, conninfo: str, identity: str = "", password: bytes = b"") -> None:
+        """`conninfo` reaches the database `identity` (see `reaching.DATABASE_ID`) from anywhere.
+
+        `password` is `WithPassword.pickled`, if the user has given one.
+        """
         conninfo = understood(conninfo)
         self.address = address_of(conninfo)
         self.identity = identity
         self._conninfo = conninfo
+        self._password = password
         self._roles: dict[str, str] = {}  # the owners of prepared transactions
         self._using = asyncio.Lock()  # the connection, which has one role at a time
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Postgres, (self._conninfo,), {"identity": self.identity}
+        # A resolver of an earlier release takes one argument, and ignores the attributes.
+        password = {"_password": self._password} if self._password else {}
+        return Postgres, (self._conninfo,), {"identity": self.identity, **password}
 
     @cached_property
     def _reach(self) -> Reach:
-        return Reach(self._conninfo, self.identity or "")
+        return Reach(self._conninfo, self.identity or "", self._password)
 
     async def prepare(self, name: str) -> None:
         """Only a `Part` has work to prepare."""

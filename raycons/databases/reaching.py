@@ -20,6 +20,7 @@ from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_con
 
 from raycons.databases.libpq import execute, lost
 from raycons.databases.participants import Away
+from raycons.databases.passwords import fetch
 
 CONNECT_S = 3  # for each host
 STAGGER_S = 0.25  # before the next host is tried, too (RFC 8305)
@@ -42,10 +43,14 @@ Row = tuple[str | None, ...]
 class Reach:
     """Runs commands in a database, over a connection that it opens when it needs one."""
 
-    def __init__(self, conninfo: str, identity: str = "") -> None:
-        """`identity` is the answer to DATABASE_ID; "": any database will do."""
+    def __init__(self, conninfo: str, identity: str = "", password: bytes = b"") -> None:
+        """`identity` is the answer to DATABASE_ID; "": any database will do.
+
+        `password` is `WithPassword.pickled`, if the user has given one.
+        """
         self._conninfo = conninfo
         self._identity = identity
+        self._password = password
         self._connection: psycopg.AsyncConnection[Any] | None = None
 
     async def ask(self, command: str) -> list[Row]:
@@ -74,6 +79,8 @@ class Reach:
         options = conninfo_to_dict(self._conninfo, **OPTIONS)
         if not os.path.exists(str(options.get("passfile", ""))):  # noqa: ASYNC240 - libpq reads it
             options.pop("passfile", None)  # then libpq looks for the one of this user
+        if self._password:
+            options["password"] = await fetch(self._password)
         return await self._first(await conninfo_attempts_async(options))
 
     async def _first(self, places: Iterable[Mapping[str, Any]]) -> psycopg.AsyncConnection[Any]:

@@ -7,6 +7,9 @@ raycons/transactions/aborted/ID        the databases of an aborted transaction t
                                        it, because they did not answer its coordinator
 raycons/transactions/coordinators/ID   a process that coordinates; deleted soon after its death
 raycons/transactions/databases/ADDRESS how to reach a database: a pickled participant
+raycons/transactions/precedence/ADDRESS
+                                       the `precedence` of that participant; absent means ""
+raycons/transactions/unreached/ADDRESS why the resolver does not reach a database (`lockouts`)
 raycons/transactions/marks             the store's revisions at past times, which show how old a
                                        decision is
 raycons/transactions/forgotten         the last transaction whose decision was deleted
@@ -16,6 +19,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -39,11 +43,21 @@ OPEN = ROOT + b"open/"
 ABORTED = ROOT + b"aborted/"
 COORDINATORS = ROOT + b"coordinators/"
 DATABASES = ROOT + b"databases/"
+PRECEDENCE = ROOT + b"precedence/"
+UNREACHED = ROOT + b"unreached/"
 MARKS = ROOT + b"marks"
 FORGOTTEN = ROOT + b"forgotten"
 
 MARK_EVERY_S = 3600.0  # how often `forget` should run
 TOGETHER = 500  # the most keys that one transaction deletes
+
+
+class Stored(NamedTuple):
+    """How the cluster reaches a database."""
+
+    pickled: bytes  # empty if the cluster does not know the database
+    precedence: str  # see `Participant`
+    revision: int
 
 
 class Records:
@@ -193,14 +207,22 @@ class Records:
             _last(each): msgspec.msgpack.decode(each.value or b"", type=Owner) for each in found
         }
 
-    async def has_database(self, participant: Participant) -> bool:
-        """Whether the cluster can reach this database as it would by the participant."""
-        return await self.kv.get(_database_key(participant.address)) == dumps(participant)
+    async def database(self, address: str) -> Stored:
+        """What the cluster has stored about a database."""
+        entry = await self.kv.get_entry(_database_key(address))
+        if entry is None:
+            return Stored(b"", "", 0)
+        precedence = await self.kv.get(_database_key(address, PRECEDENCE), default=b"")
+        return Stored(entry.value or b"", precedence.decode(), entry.mod_revision)
 
-    async def add_database(self, participant: Participant) -> None:
-        """Store how to reach a database."""
-        if not await self.has_database(participant):
-            await self.kv.put(_database_key(participant.address), dumps(participant))
+    async def replace_database(self, stored: Stored, participant: Participant) -> bool:
+        """Store how to reach a database; returns False if `stored` is no longer current."""
+        kv, key = self.kv, _database_key(participant.address)
+        txn = kv.txn().when(kv.key(key).mod_revision == stored.revision)
+        precedence = _database_key(participant.address, PRECEDENCE)
+        txn.then(kv.op.put(key, dumps(participant)))
+        txn.then(kv.op.put(precedence, participant.precedence.encode()))
+        return (await txn.commit()).succeeded
 
     async def databases(self) -> Mapping[str, bytes]:
         """The pickled participants, by address."""
@@ -209,18 +231,20 @@ class Records:
 
     async def remove_database(self, address: str) -> bool:
         """Forget a database that will not return; returns whether it was known."""
-        return bool(await self.kv.delete(_database_key(address)))
+        known = await self.kv.delete(_database_key(address))
+        await self.kv.delete(_database_key(address, PRECEDENCE))
+        return bool(known)
 
 
 def participant_of(pickled: bytes) -> Participant:
-    """What `add_database` has stored."""
+    """What `replace_database` has stored."""
     participant = loads(pickled)
     assert isinstance(participant, Participant)
     return participant
 
 
-def _database_key(address: str) -> bytes:
-    return DATABASES + quote(address, safe="").encode()
+def _database_key(address: str, prefix: bytes = DATABASES) -> bytes:
+    return prefix + quote(address, safe="").encode()
 
 
 def _last(entry: Entry[bytes]) -> str:

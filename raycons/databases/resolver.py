@@ -28,9 +28,10 @@ from raycons.consensus.commitment.recovery import (
     Step,
     Survey,
 )
+from raycons.databases.introductions import Reaches
+from raycons.databases.lockouts import Lockouts
 from raycons.databases.participants import Participant, until_answered
 from raycons.databases.records import COORDINATORS, MARK_EVERY_S, Records, participant_of
-from raycons.databases.registration import Reaches
 from raycons.errors import RayconsError, Unavailable
 from raycons.forks import without_ray
 
@@ -71,7 +72,8 @@ class Rounds:
         self.silent = {at: reason for at, reason in self.silent.items() if at in databases}
         survey = Survey(records.cluster, databases, open, aborted)
         recorded = [*open.values(), *aborted.values()]
-        chosen = self.attention.choose(time.monotonic(), databases, recorded) - self._asked
+        chosen = self.attention.choose(time.monotonic(), databases, recorded, self.silent)
+        chosen -= self._asked
         self._asked |= chosen
         tasks = {at: self._begin(self._ask(survey, at, databases[at])) for at in chosen}
         self._current = survey
@@ -136,7 +138,7 @@ class Rounds:
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
             reason = reason_of(error)
             if address not in self.silent:
-                log.info("event=database-away address=%s error=%s", address, reason)
+                log.warning("event=database-away address=%s error=%s", address, reason)
             self.silent[address] = reason
         else:
             if self.silent.pop(address, None):
@@ -198,10 +200,16 @@ class Resolving:
     async def _go_round(self, client: AsyncClient) -> None:
         rounds, forget_at = Rounds(client, PROMPT_S), 0.0
         watching = asyncio.create_task(_watch_coordinators(rounds))
+        lockouts = Lockouts(rounds.records.kv)
         try:
+            await lockouts.read()
             while True:
                 survey = await rounds.resolve()
                 self.silent = rounds.silent
+                with contextlib.suppress(RayconsError):  # a full disk must not end the rounds
+                    await lockouts.note(
+                        {at: reason for at, reason in self.silent.items() if NO_ROOM not in reason}
+                    )
                 if time.monotonic() >= forget_at:
                     await rounds.records.forget({each.id for each in survey.transactions()})
                     forget_at = time.monotonic() + MARK_EVERY_S
@@ -277,13 +285,13 @@ def run_resolver(cluster: str) -> None:
     run_actor(PROGRAM, Resolver, cluster)
 
 
-async def resolver_reaches(cluster: str, pickled: bytes) -> str:
+async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
     """Why the resolver does not reach the database of a participant; "" if it does.
 
-    Also "" if it cannot be asked: it is of an earlier release, or this process was forked.
+    None if it cannot be asked: it is of an earlier release, or this process was forked.
     """
     if without_ray():
-        return ""
+        return None
     import ray
 
     try:
@@ -291,7 +299,7 @@ async def resolver_reaches(cluster: str, pickled: bytes) -> str:
             ray.get_actor, ray_name(cluster, PROGRAM, 0), namespace=NAMESPACE
         )
         if not hasattr(resolver, "reach"):
-            return ""
+            return None
         async with asyncio.timeout(START_S):
             return str(await _answer(resolver.reach.remote(pickled)))
     except (ValueError, TimeoutError, ray.exceptions.RayError) as error:

@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from contextlib import AsyncExitStack, ExitStack
-from typing import Any, NamedTuple
+from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
+import psycopg
 from psycopg import pq
-from psycopg.errors import InsufficientPrivilege
 
 from raycons.databases.conninfo import Connection, conninfo_of
-from raycons.databases.drivers import Answer, run
+from raycons.databases.drivers import run
 from raycons.databases.libpq import ConnectionLost
-from raycons.databases.part import LIFE, Part
+from raycons.databases.part import CONNECTED_AT, LIFE, TIMELINE, Part, Place
 from raycons.databases.participants import Away
 from raycons.databases.reaching import DATABASE_ID
 from raycons.errors import BadArgument, Unavailable
@@ -24,20 +24,11 @@ from raycons.errors import BadArgument, Unavailable
 XID = "raycons"  # for tpc_begin(), after which psycopg refuses the user's commit() and rollback()
 
 # The text of a time would depend on the connection's time zone.
-IDENTITY = """
+RUNNING = """
     SELECT extract(epoch FROM pg_postmaster_start_time())::text, oid
     FROM pg_database WHERE datname = current_database()
 """
-
-
-class Place(NamedTuple):
-    """Where a connection leads to."""
-
-    identity: tuple[str | None, ...]  # equal for two connections to the same database
-    conninfo: str
-    life: str  # see `part.LIFE`
-    waits_for_locks: bool  # see `Part`
-    database: str = ""  # see `reaching.DATABASE_ID`
+OPTIONAL = DATABASE_ID, TIMELINE, CONNECTED_AT  # a server may forbid them, or lack them
 
 
 _places: WeakKeyDictionary[Connection, Place] = WeakKeyDictionary()
@@ -94,45 +85,51 @@ async def explore(connections: Iterable[Connection]) -> None:
     """Ask the servers where these connections lead to."""
     for connection in connections:
         try:
-            limit, place, *found = await _look(connection)
+            _places[connection] = await _place_of(connection)
         except ConnectionLost as error:
             raise Unavailable(
                 f"a database did not answer, so nothing has begun: {error}"
             ) from error
-        waits = limit.row != ("0",)
-        life, *database = [each.row[0] or "" for each in found]
-        conninfo = await conninfo_of(connection)
-        _places[connection] = Place(place.row, conninfo, life, waits, *database)
 
 
-async def _look(connection: Connection) -> Sequence[Answer]:
-    """The connection's lock_timeout, IDENTITY, LIFE and, unless it is forbidden, DATABASE_ID."""
-    commands = "SHOW lock_timeout", IDENTITY, LIFE
+async def _place_of(connection: Connection) -> Place:
+    needed = "SHOW lock_timeout", RUNNING, LIFE
     try:
-        return await run(connection, *commands, DATABASE_ID)
-    except InsufficientPrivilege:
-        return await run(connection, *commands)
+        rows = [each.row for each in await run(connection, *needed, *OPTIONAL)]
+    except psycopg.Error:
+        rows = [each.row for each in await run(connection, *needed)]
+        rows += [await _if_permitted(connection, command) for command in OPTIONAL]
+    limit, running, *others = rows
+    answers = (row[0] or "" if row else "" for row in others)
+    return Place(await conninfo_of(connection), running, limit != ("0",), *answers)
 
 
-def participants_of(connections: Mapping[str, Connection]) -> dict[str, Part]:
-    """The participants of a new transaction; raises BadArgument if two are the same database."""
+async def _if_permitted(connection: Connection, command: str) -> tuple[str | None, ...]:
+    try:
+        (answer,) = await run(connection, command)
+    except psycopg.Error:
+        return ()
+    return answer.row
+
+
+def participants_of(
+    connections: Mapping[str, Connection], passwords: Mapping[str, bytes] | None = None
+) -> dict[str, Part]:
+    """The participants of a new transaction; raises BadArgument if two are the same database.
+
+    `passwords` has `WithPassword.pickled` for some of the names.
+    """
     found: dict[str, Part] = {}
     names: dict[Any, str] = {}
     for name, connection in connections.items():
         place = _places[connection]
-        other = names.setdefault(place.identity, name)
+        other = names.setdefault(place.running, name)
         if other != name:
             raise BadArgument(
                 f"{other!r} and {name!r} are the same database: use one connection for both, or "
                 "they would wait for each other's locks"
             )
-        found[name] = Part(
-            place.conninfo,
-            connection,
-            place.life,
-            place.database,
-            waits_for_locks=place.waits_for_locks,
-        )
+        found[name] = Part(connection, place, (passwords or {}).get(name, b""))
     return found
 
 

@@ -30,11 +30,12 @@ from raycons.cluster.settings import check_seconds
 from raycons.consensus.commitment.names import check_participant
 from raycons.databases.commit import Commit
 from raycons.databases.conflicts import conflict_of
-from raycons.databases.conninfo import note_source
+from raycons.databases.conninfo import note_source, with_password
 from raycons.databases.givens import Given, driver_connection, first_error, open_given, unfit
 from raycons.databases.keyvalue import AsyncKeyValue, KeyValue
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.participants import Participant
+from raycons.databases.passwords import WithPassword
 from raycons.databases.records import FORGOTTEN
 from raycons.databases.registration import Registration
 from raycons.databases.resolver import start_resolver
@@ -68,6 +69,11 @@ class _Transaction:
             if name == "kv":
                 raise BadArgument("t.kv is the cluster's own store: use another name")
         self._databases = databases
+        self._passwords = {
+            name: given.pickled
+            for name, given in databases.items()
+            if isinstance(given, WithPassword)
+        }
         self._timeout_s = timeout_s
         self._begun = False
         self._participants: dict[str, Participant] = {}
@@ -133,7 +139,7 @@ class Transaction(_Transaction):
             new = unknown(connections.values())
             if new:
                 self._cluster._client.run(lambda _: explore(new))
-            parts = participants_of(connections)
+            parts = participants_of(connections, self._passwords)
             for connection in connections.values():
                 opened.callback(_release, connection)
                 connection.tpc_begin(XID)
@@ -166,7 +172,7 @@ class Transaction(_Transaction):
         self, name: str, given: Any, opened: contextlib.ExitStack
     ) -> tuple[Any, psycopg.Connection[Any]]:
         """What the user works with, and its connection, which `opened` gives back."""
-        found = open_given(name, given, opened)
+        found = open_given(name, _unwrapped(given), opened)
         opened.callback(found.restore)
         found.begin()
         take(name, found.connection, opened)
@@ -228,7 +234,7 @@ class AsyncTransaction(_Transaction):
                 else:
                     self._shown[name], connections[name] = await _open_async(name, given, opened)
             await explore(unknown(connections.values()))
-            parts = participants_of(connections)
+            parts = participants_of(connections, self._passwords)
             for connection in connections.values():
                 opened.push_async_callback(_release_async, connection)
             await asyncio.gather(*(each.tpc_begin(XID) for each in connections.values()))
@@ -277,10 +283,22 @@ async def _to_end(coroutine: Coroutine[Any, Any, None]) -> None:
 # --- connections ----------------------------------------------------------------------------------
 
 
+def _unwrapped(given: Any) -> Any:
+    """The database inside a WithPassword; a connection string gets the password. May block."""
+    if not isinstance(given, WithPassword):
+        return given
+    if isinstance(given.database, str):
+        return with_password(given.database, given.current())
+    return given.database
+
+
 async def _open_async(
     name: str, given: Any, opened: contextlib.AsyncExitStack
 ) -> tuple[Any, psycopg.AsyncConnection[Any]]:
     """Like `Transaction._open`."""
+    if isinstance(given, WithPassword):
+        blocks = isinstance(given.database, str)
+        given = await asyncio.to_thread(_unwrapped, given) if blocks else given.database
     source = given
     if isinstance(given, str):
         given = await psycopg.AsyncConnection.connect(given)

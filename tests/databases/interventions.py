@@ -10,8 +10,15 @@ import pytest
 from raycons.consensus.commitment.coordinator import Request
 from raycons.databases.commit import Commit
 from raycons.databases.part import Part
+from raycons.databases.participants import Participant
+from raycons.databases.records import Records
 
 Do = Callable[[Commit, Request], Coroutine[Any, Any, Sequence[Request]]]
+
+
+async def add_database(records: Records, participant: Participant) -> None:
+    """Store how to reach a database, without asking a resolver."""
+    assert await records.replace_database(await records.database(participant.address), participant)
 
 
 def intervene(monkeypatch: pytest.MonkeyPatch, method: str, action: Callable[[], object]) -> None:

@@ -14,6 +14,7 @@ from raycons.cluster.blocking import Cluster
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import Records
+from tests.databases.interventions import add_database
 
 AWAY = Postgres("host=/nowhere dbname=orders user=app")
 
@@ -25,7 +26,7 @@ def waiting(cluster: Cluster) -> Iterator[str]:
 
     async def commit(client: AsyncClient) -> None:
         records = Records(client)
-        await records.add_database(AWAY)
+        await add_database(records, AWAY)
         await records.decide(id, Outcome.COMMIT, [AWAY.address])
 
     async def forget(client: AsyncClient) -> None:

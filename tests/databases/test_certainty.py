@@ -24,6 +24,7 @@ from raycons.databases.records import Records
 from raycons.databases.registration import Registration
 from raycons.transport.contract import Address
 from tests.client.cluster import ADDRESSES, Cluster
+from tests.databases.interventions import add_database
 
 ID = "0193ee0a1b2c-5e1f9c0a"
 
@@ -38,7 +39,7 @@ class Announced:
     async def begin(self, participants: Iterable[Participant], timeout_s: float) -> str:
         """Store the databases."""
         for each in participants:
-            await self.records.add_database(each)
+            await add_database(self.records, each)
         await self.records.forgotten()  # as the real one
         return ID
 

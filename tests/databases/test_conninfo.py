@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import psycopg
+import psycopg2
 import pytest
 import sqlalchemy
 from psycopg.conninfo import conninfo_to_dict
@@ -124,6 +126,10 @@ def test_only_passwords_of_files_are_not_stored(port: str, home: Path) -> None:
     found = stored(given)
     assert "password" not in found
     assert found["passfile"] == str(passwords)
+    for more, expected in (("", None), (" password=given", "given")):
+        with closing(psycopg2.connect(given + more)) as connection:
+            found = conninfo_to_dict(asyncio.run(conninfo_of(connection)))
+        assert found.get("password") == expected
 
 
 def test_addresses_have_no_secrets() -> None:

@@ -13,7 +13,7 @@ import pytest
 from raycons.bench.postgres import PostgresServer
 from raycons.client.shell import AsyncClient
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.part import Part
+from raycons.databases.part import Part, Place
 from raycons.databases.participants import Away, EndedOtherwise
 from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import explore, participants_of
@@ -79,7 +79,7 @@ def test_a_role_that_lasts_only_as_long_as_the_transaction(
             await connection.tpc_begin("raycons")
             await connection.execute("SET LOCAL ROLE tenant")
             await connection.execute("INSERT INTO orders VALUES (42)")
-            participant = Part(dsn, connection)
+            participant = Part(connection, Place(dsn))
             await participant.begin()
             assert await participant.has_written()
             await participant.prepare(NAME)
@@ -166,13 +166,45 @@ def test_a_standby_that_lacks_what_was_prepared(server: PostgresServer, others: 
     asyncio.run(order())
 
 
+def test_a_crash_after_the_commit_of_what_was_prepared(server: PostgresServer) -> None:
+    """Only the answer is lost, so nobody has to compare anything."""
+
+    async def order() -> None:
+        connection = await psycopg.AsyncConnection.connect(server.dsn)
+        await explore([connection])
+        await connection.execute("CREATE TABLE orders (id int)")
+        participant = participants_of({"orders": connection})["orders"]
+        await participant.begin()
+        assert await participant.has_written()
+        await participant.prepare(NAME)
+        with psycopg.connect(server.dsn, autocommit=True) as other:
+            other.execute(f"COMMIT PREPARED '{NAME}'")
+        server.end(signal.SIGKILL)
+        server.start()
+        with pytest.raises(Away):  # over the lost connection
+            await participant.commit(NAME)
+        await participant.commit(NAME)
+
+    asyncio.run(order())
+
+
+def test_a_server_that_forbids_some_questions(server: PostgresServer) -> None:
+    with psycopg.connect(server.dsn, autocommit=True) as admin:
+        admin.execute("CREATE ROLE app LOGIN")
+        admin.execute("REVOKE ALL ON FUNCTION pg_walfile_name FROM PUBLIC")
+    with psycopg.connect(server.dsn, user="app") as connection:
+        asyncio.run(explore([connection]))
+        place = participants_of({"orders": connection})["orders"]._place
+    assert (bool(place.identity), place.timeline, bool(place.connected_at)) == (True, "", True)
+
+
 def test_nothing_is_left_of_a_lost_connection_before_the_prepare(server: PostgresServer) -> None:
     """So nobody waits for the server to roll back."""
 
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
         await connection.execute("SELECT")
-        participant = Part(server.dsn, connection)
+        participant = Part(connection, Place(server.dsn))
         server.end(signal.SIGINT)
         with pytest.raises(Away):
             await participant.has_written()
@@ -193,7 +225,7 @@ def test_a_server_that_does_not_tell_the_outcome(server: PostgresServer) -> None
         dsn = f"{server.dsn} user=app"
         connection = await psycopg.AsyncConnection.connect(dsn)
         await connection.execute("INSERT INTO orders VALUES (42)")
-        participant = Part(dsn, connection)
+        participant = Part(connection, Place(dsn))
         await participant.begin()
         assert await participant.has_written()
         await connection.commit()

@@ -16,6 +16,7 @@ from raycons.databases.participants import Participant
 from raycons.databases.postgres import Postgres
 from raycons.databases.resolver import Rounds
 from tests.client.cluster import ADDRESSES, Cluster
+from tests.databases.interventions import add_database
 
 ID = "0193ee0a1b2c-5e1f9c0a"
 
@@ -50,7 +51,7 @@ def test_a_silent_database_does_not_delay_the_others(monkeypatch: pytest.MonkeyP
     async def scenario(client: AsyncClient) -> None:
         rounds = Rounds(client, prompt_s=0.05)
         names.append(str(Name(client.cluster, ID, "orders")))
-        await rounds.records.add_database(silent)
+        await add_database(rounds.records, silent)
         async with asyncio.timeout(30):
             for _ in range(3):
                 await rounds.resolve()
@@ -88,7 +89,7 @@ def test_a_faulty_participant_does_not_stop_the_resolver() -> None:
 
     async def scenario(client: AsyncClient) -> None:
         rounds = Rounds(client)
-        await rounds.records.add_database(Careless())
+        await add_database(rounds.records, Careless())
         await rounds.records.decide(ID, Outcome.COMMIT, [Careless.address])
         for _ in range(3):  # it remains silent
             survey = await rounds.look()

@@ -1,0 +1,96 @@
+"""The databases that the resolver does not reach, as the resolver notes and programs follow them.
+
+A program's own connections outlive a change of the password. Without these notes, it would not
+notice that nobody can finish its transactions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Container, Mapping
+from urllib.parse import quote, unquote
+
+from raycons.client.kv import AsyncKv
+from raycons.databases.records import UNREACHED
+from raycons.errors import RayconsError
+
+log = logging.getLogger(__name__)
+
+
+class Lockouts:
+    """One process's copy of the notes."""
+
+    def __init__(self, kv: AsyncKv[bytes]) -> None:
+        self.reasons: dict[str, str] = {}  # by address
+        self._kv = kv
+        self._following: asyncio.Task[None] | None = None
+
+    async def read(self) -> int:
+        """Read the notes; returns the store's revision."""
+        found = await self._kv.range(prefix=UNREACHED)
+        self.reasons = {_address(each.key): (each.value or b"").decode() for each in found}
+        return found.revision
+
+    async def note(self, reasons: Mapping[str, str]) -> None:
+        """Store that the resolver reaches all databases but these. Only the resolver calls it."""
+        for address in reasons.keys() - self.reasons.keys():
+            reason = reasons.get(address, "")
+            await self._kv.put(_key(address), reason.encode(errors="backslashreplace"))
+            self.reasons[address] = reason
+        for address in self.reasons.keys() - reasons.keys():
+            await self._kv.delete(_key(address))
+            del self.reasons[address]
+
+    @property
+    def followed(self) -> bool:
+        """Whether `reasons` changes with the notes."""
+        return self._following is not None and not self._following.done()
+
+    async def follow(self, used: Container[str], until: asyncio.Event) -> None:
+        """Keep `reasons` current in the background, and log new notes about the `used` ones."""
+        self.stop()
+        self._following = asyncio.create_task(self._follow(await self.read(), used, until))
+
+    def stop(self) -> None:
+        """Stop following."""
+        following, self._following = self._following, None
+        if following is not None:
+            following.cancel()
+
+    async def _follow(self, after: int, used: Container[str], until: asyncio.Event) -> None:
+        tasks = asyncio.create_task(self._watch(after, used)), asyncio.create_task(until.wait())
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for each in tasks:
+                each.cancel()
+
+    async def _watch(self, after: int, used: Container[str]) -> None:
+        with contextlib.suppress(RayconsError):  # the next transaction begins again
+            async for change in self._kv.watch(UNREACHED, after=after):
+                address = _address(change.key)
+                if change.value is None:
+                    self.reasons.pop(address, None)
+                    continue
+                reason = self.reasons[address] = change.value.decode()
+                if address in used:
+                    log.warning("event=resolver-locked-out address=%s error=%s", address, reason)
+
+
+def warning(address: str, reason: str) -> str:
+    """What a user has to know about a database that the resolver does not reach."""
+    return (
+        f"the resolver does not reach {address}, so a program that dies in a commit leaves its "
+        f"locks there: {reason}. If the password has changed, run a transaction over a new "
+        "connection; for one that expires, use raycons.databases.passwords.WithPassword"
+    )
+
+
+def _key(address: str) -> bytes:
+    return UNREACHED + quote(address, safe="").encode()
+
+
+def _address(key: bytes) -> str:
+    return unquote(key.removeprefix(UNREACHED).decode())
