@@ -46,6 +46,12 @@ SVG = ".svg"
     help="Only these kinds (docs/verification.md); by default all possible ones.",
 )
 @click.option("--seed", default=0, show_default=True, help="Selects the schedule of faults.")
+@click.option(
+    "--transactions",
+    is_flag=True,
+    help="Transfer money between two temporary PostgreSQL servers, and kill programs, databases, "
+    "the leader, the resolver and Ray.",
+)
 @click.option("--name", help="Use this running cluster instead of a temporary one.")
 @click.option("--replicas", default=3, show_default=True)
 @click.option(
@@ -81,6 +87,7 @@ def chaos(
     minutes: float,
     kinds: str | None,
     seed: int,
+    transactions: bool,
     name: str | None,
     replicas: int,
     nodes: int | None,
@@ -102,6 +109,17 @@ def chaos(
     the run. Its members are killed and paused only if they run on this host, and disconnected
     only if it was started with --fault-injection. Exit code 1 if a proof fails.
     """
+    if transactions:
+        from raycons.cli import chaos_transactions
+
+        others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture}
+        chaos_transactions.check_options(storage, protocol, others | {"ray-failures": failing})
+        settings = {"replicas": replicas, "protocol": protocol, "transport": transport}
+        plan = _plan(minutes, kinds, seed, failing)
+        with _progress(plan) as progress:
+            result = chaos_transactions.run(plan, settings | {"roles": roles}, progress)
+        emit(result, form, lambda: chaos_transactions.table(result))
+        return 0 if result.verdict else 1
     if picture is not None and picture.suffix.lower() != SVG:
         raise BadArgument(f"{picture.name}: the name of the picture ends in {SVG}")
     if picture is not None:
@@ -118,9 +136,8 @@ def chaos(
     from raycons.bench.arena import Shape
     from raycons.chaos.kinds import check_names
     from raycons.chaos.rays import failing_calls
-    from raycons.chaos.run import Plan
 
-    plan = Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing)
+    plan = _plan(minutes, kinds, seed, failing)
     check_names(plan.kinds)
     os.environ.update(failing_calls(failing))
     shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
@@ -132,6 +149,12 @@ def chaos(
         picture.write_text(svg(report))
     emit(report, form, lambda: _table(report))
     return 0 if report.verdict else 1
+
+
+def _plan(minutes: float, kinds: str | None, seed: int, failing: int) -> Plan:
+    from raycons.chaos.run import Plan
+
+    return Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing)
 
 
 def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:

@@ -1,0 +1,98 @@
+"""The processes of a run. The run itself joins no Ray, so it can kill all of Ray and go on."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from multiprocessing import Pipe
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any
+
+from raycons.errors import ClusterError
+
+ANSWER_S = 180.0  # enough for a new Ray and a cluster on a busy host
+POLL_S = 0.05
+
+# A program cannot leave a Ray that has ended if its parent is process 1, as a run may be.
+SHELL = "sh", "-c", '"$@"; exit $?', "sh"
+
+
+class Child:
+    """A module that runs as a program in a session of its own, and can be started again."""
+
+    def __init__(
+        self, module: str, order: object, log: Path, environment: Mapping[str, str]
+    ) -> None:
+        """The program receives `order` as the first message from `parent()`."""
+        self._module = module
+        self._order = order
+        self._log = log
+        self._environment = environment
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        """Start the program, without waiting for it."""
+        self._line, theirs = Pipe()
+        with theirs, self._log.open("ab") as log:
+            self._process = subprocess.Popen(
+                [*SHELL, sys.executable, "-m", self._module, str(theirs.fileno())],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                env=self._environment,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        self._line.send(self._order)
+
+    def ask(self, question: str) -> Any:
+        """The program's answer; raises ClusterError if there is none."""
+        with contextlib.suppress(EOFError, OSError):
+            self._line.send(question)
+            if self._line.poll(ANSWER_S):
+                return self._line.recv()
+        raise ClusterError(f"{self._module} does not answer: {self.last_words()}")
+
+    def last_words(self) -> str:
+        """The end of the program's output."""
+        return " / ".join(self._log.read_text(errors="replace").splitlines()[-3:])
+
+    def signal(self, number: int, only: int | None = None) -> int:
+        """Send a signal to the processes of the session, or to one of them; returns to how many."""
+        found = [] if self._process is None else [*_session(self._process.pid)]
+        chosen = [pid for pid in found if only in (None, pid)]
+        for pid in chosen:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, number)
+        return len(chosen)
+
+    def kill(self) -> None:
+        """Kill the program and all that it has started, if it runs."""
+        if self._process is not None:
+            while self.signal(signal.SIGKILL):
+                time.sleep(POLL_S)
+            self._process.wait()
+            self._process = None
+            self._line.close()
+
+
+def parent() -> Connection:
+    """In a child: the connection to the run, which ends with the run."""
+    descriptor = int(sys.argv[1])
+    os.set_inheritable(descriptor, False)
+    return Connection(descriptor)
+
+
+def _session(leader: int) -> Iterator[int]:
+    """The living processes of a session."""
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):  # the process has ended
+            state, _, _, session, *_ = stat.read_text().rpartition(")")[2].split()
+            if int(session) == leader and state != "Z":
+                yield int(stat.parent.name)

@@ -1,0 +1,245 @@
+"""A whole run: rounds of faults while programs transfer money, and then the proofs."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+import msgspec
+
+from raycons.chaos.proofs import Proof
+from raycons.chaos.run import Plan, Progress
+from raycons.chaos.schedule import Planned, Round, rounds
+from raycons.chaos.transactions import books, keeper, teller
+from raycons.chaos.transactions.children import Child
+from raycons.chaos.transactions.teller import Order, Told, read_journal
+from raycons.errors import BadArgument, ClusterError
+
+KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
+ALONE = frozenset({"ray"})
+TELLERS = 3
+PAUSE_S = 3.0  # longer than other faults, so that the cluster takes the program for dead
+RECOVER_S = 120.0  # until each program commits again
+CLEAN_S = 60.0  # until the resolver has finished what the last programs have left
+LOOK_S = 0.25
+
+
+class Database(Protocol):
+    """A PostgreSQL server that may be killed."""
+
+    @property
+    def dsn(self) -> str:
+        """The connection string."""
+
+    def end(self, number: int) -> None:
+        """Send a signal to the server, and wait until it has ended."""
+
+    def start(self) -> None:
+        """Start the server, and wait until it accepts connections."""
+
+
+class TransactionsReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a run."""
+
+    verdict: bool  # all proofs hold
+    proofs: list[Proof]
+    seed: int
+    rounds: int
+    faults: dict[str, int]  # how often each kind was injected
+    clients: int
+    acknowledged: int
+    unknown: int
+    refused: int
+    seconds: float
+
+
+def check_kinds(kinds: Sequence[str]) -> None:
+    """Raise BadArgument for a kind of fault that a run with transactions does not have."""
+    for kind in kinds:
+        if kind not in KINDS:
+            raise BadArgument(f"transactions have no fault {kind!r}, only {', '.join(KINDS)}")
+
+
+def unleash(
+    databases: Sequence[Database],
+    settings: Mapping[str, Any],
+    plan: Plan,
+    *,
+    scratch: Path,
+    progress: Progress,
+) -> TransactionsReport:
+    """Kill whatever takes part in transfers between two databases, and check their guarantees.
+
+    Args:
+        databases: two running servers without tables.
+        settings: the arguments of `raycons.start` for the cluster, which the run starts in a Ray of
+            its own.
+        plan: the parameters.
+        scratch: a directory with a short path, for Ray's sockets. Its folder `logs` gets the
+            journals and the output of the programs.
+        progress: called before each round, and before the proofs.
+
+    Raises:
+        ClusterError: Ray or the cluster does not start, or no transfer commits without faults.
+    """
+    faults: Counter[str] = Counter()
+    with contextlib.closing(_Bank(databases, settings, plan.seed, scratch)) as bank:
+        bank.open()
+        if stuck := bank.wait_for_commits():
+            raise ClusterError(f"no transfer commits, even without faults: {stuck[0]}")
+        begin, done = time.monotonic(), 0
+        for planned in rounds(plan.seed, plan.kinds or KINDS, ALONE):
+            past = time.monotonic() - begin
+            if past >= plan.seconds or stuck:
+                break
+            progress(past, " and ".join(each.kind for each in planned.faults))
+            faults.update(bank.carry_out(planned))
+            stuck, done = bank.wait_for_commits(), done + 1
+        seconds = time.monotonic() - begin
+        progress(plan.seconds, "killing all programs, and comparing the databases")
+        proofs = [books.proof("each program commits after each round", stuck, f"{done} rounds")]
+        proofs += bank.audit()
+        told = Counter(bank.told().values())
+    return TransactionsReport(
+        verdict=all(each.holds for each in proofs),
+        proofs=proofs,
+        seed=plan.seed,
+        rounds=done,
+        faults=dict(sorted(faults.items())),
+        clients=TELLERS * teller.THREADS,
+        acknowledged=told[Told.COMMITTED],
+        unknown=told[Told.UNKNOWN],
+        refused=told[Told.UNDONE],
+        seconds=round(seconds, 1),
+    )
+
+
+class _Bank:
+    """The databases, the programs, and the Ray of a run."""
+
+    def __init__(
+        self, databases: Sequence[Database], settings: Mapping[str, Any], seed: int, scratch: Path
+    ) -> None:
+        self._databases = databases
+        self._dsns = tuple(each.dsn for each in databases)
+        # No program may find another Ray or cluster of this host.
+        environment = {name: value for name, value in os.environ.items() if name != "RAY_ADDRESS"}
+        environment |= {"RAY_TMPDIR": str(scratch), "RAYCONS_HOME": str(scratch / "data")}
+        logs = scratch / "logs"
+        logs.mkdir()
+        self._keeper = Child(keeper.__name__, settings, logs / "keeper.log", environment)
+        self._journals = [logs / f"program-{number}.journal" for number in range(TELLERS)]
+        self._tellers = [
+            Child(
+                teller.__name__,
+                Order(self._dsns, journal, f"{seed}/{journal.stem}"),
+                journal.with_suffix(".log"),
+                environment,
+            )
+            for journal in self._journals
+        ]
+
+    def open(self) -> None:
+        """Create the tables, and start Ray, the cluster and the programs."""
+        for dsn in self._dsns:
+            books.create(dsn)
+        self._start_ray()
+        for journal, each in zip(self._journals, self._tellers, strict=True):
+            journal.touch()
+            each.start()
+
+    def close(self) -> None:
+        """Kill all that the run has started."""
+        for each in (*self._tellers, self._keeper):
+            each.kill()
+
+    def _start_ray(self) -> None:
+        self._keeper.start()
+        self._keeper.ask("leader")
+
+    def carry_out(self, planned: Round) -> list[str]:
+        """Inject the faults of a round, and lift them; returns the kinds that found a victim."""
+        time.sleep(planned.rest_s)
+        with contextlib.ExitStack() as faults:
+            hit = [one.kind for one in planned.faults if faults.enter_context(self._fault(one))]
+            time.sleep(planned.hold_s + PAUSE_S * ("pause" in hit))
+        return hit
+
+    @contextlib.contextmanager
+    def _fault(self, planned: Planned) -> Iterator[bool]:
+        program = self._tellers[int(planned.draw * len(self._tellers))]
+        database = self._databases[int(planned.draw * len(self._databases))]
+        match planned.kind:
+            case "program":
+                program.kill()
+                yield True
+                program.start()
+            case "pause":
+                yield bool(program.signal(signal.SIGSTOP))
+                program.signal(signal.SIGCONT)
+            case "database":
+                database.end(signal.SIGKILL)
+                yield True
+                database.start()
+            case "ray":
+                self._keeper.kill()
+                yield True
+                self._start_ray()
+            case actor:  # Ray starts it again
+                pid = self._keeper.ask(actor)
+                yield pid is not None and bool(self._keeper.signal(signal.SIGKILL, only=pid))
+
+    def wait_for_commits(self) -> list[str]:
+        """Wait until each program has committed another transfer; returns those that do not."""
+        before = [*map(_commits, self._journals)]
+
+        def stuck() -> list[str]:
+            return [
+                f"{journal.stem} ({each.last_words()})"
+                for journal, each, old in zip(self._journals, self._tellers, before, strict=True)
+                if _commits(journal) == old
+            ]
+
+        return _until_none(stuck, RECOVER_S)
+
+    def told(self) -> dict[str, Told]:
+        """What all programs were told, by transfer."""
+        return {id: told for each in self._journals for id, told in read_journal(each).items()}
+
+    def audit(self) -> list[Proof]:
+        """Kill all programs in the middle of their work, and check what remains."""
+        for each in self._tellers:
+            each.kill()
+        began = time.monotonic()
+        left_behind = _until_none(self._left_behind, CLEAN_S)
+        after = f"{time.monotonic() - began:.1f} s after the last program was killed"
+        left, right = map(books.read, self._dsns)
+        return [
+            books.proof("no lock and no open transaction is left", left_behind, after),
+            *books.proofs(left, right, self._keeper.ask("facts") or (), self.told()),
+        ]
+
+    def _left_behind(self) -> list[str]:
+        locks = [each for dsn in self._dsns for each in books.locks(dsn)]
+        if locks:
+            return locks
+        unfinished: list[str] | None = self._keeper.ask("unfinished")
+        return ["the cluster does not answer"] if unfinished is None else unfinished
+
+
+def _commits(journal: Path) -> int:
+    return journal.read_bytes().count(Told.COMMITTED.encode())
+
+
+def _until_none(look: Callable[[], list[str]], timeout_s: float) -> list[str]:
+    """Wait until `look` finds nothing; returns what it finds at the deadline."""
+    deadline = time.monotonic() + timeout_s
+    while (found := look()) and time.monotonic() < deadline:
+        time.sleep(LOOK_S)
+    return found

@@ -1,0 +1,85 @@
+"""`raycons chaos --transactions`: each proof can fail, and all hold while everything is killed."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import psycopg
+import pytest
+
+from raycons import errors
+from raycons.chaos.transactions.books import Book, proofs
+from raycons.chaos.transactions.run import KINDS
+from raycons.chaos.transactions.teller import Told, read_journal, told_by
+from raycons.cli.main import run
+from tests.cli.sandbox import Sandbox
+from tests.simulation.seeds import first_seed
+
+LEFT = Book({0: -12, 1: 0}, {"a": (0, -5), "b+": (0, -7)})
+RIGHT = Book({0: 12, 1: 0}, {"a": (0, 5), "b+": (0, 7)})
+TOLD = {"a": Told.COMMITTED, "b+": Told.UNKNOWN, "c": Told.UNDONE, "d": Told.UNKNOWN}
+
+
+def failing(
+    left: Book = LEFT, right: Book = RIGHT, facts: tuple[str, ...] = ("b+",), **told: Told
+) -> dict[str, str]:
+    found = proofs(left, right, facts, TOLD | told)
+    return {each.claim: each.detail.partition(": ")[2] for each in found if not each.holds}
+
+
+def test_each_proof_fails_where_its_claim_is_not_true() -> None:
+    money, whole = "no money appeared or vanished", "each transfer is everywhere or nowhere"
+    assert failing() == {}
+    assert failing(right=Book({0: 5, 1: 0}, {"a": (0, 5)})) == {money: "account 0", whole: "b+"}
+    assert failing(facts=()) == {whole: "b+"}
+    assert failing(facts=("b+", "e+")) == {whole: "e+"}
+    twice = (LEFT._replace(balances={0: -17, 1: 0}), RIGHT._replace(balances={0: 17, 1: 0}))
+    assert failing(*twice) == {money: "account 0"}
+    assert failing(d=Told.COMMITTED) == {"each acknowledged transfer is committed": "d"}
+    assert failing(a=Told.UNDONE) == {"nothing of a failed transfer is committed": "a"}
+    assert failing(a=Told.UNEXPECTED) == {"programs got only the documented errors": "a"}
+
+
+def test_what_errors_promise() -> None:
+    assert told_by(errors.CommitUnfinished()) is Told.COMMITTED
+    assert told_by(errors.OutcomeUnknown()) is Told.UNKNOWN
+    assert told_by(errors.Unavailable()) is told_by(psycopg.OperationalError()) is Told.UNDONE
+    assert told_by(errors.PartlyCommitted()) is told_by(KeyError()) is Told.UNEXPECTED
+
+
+def test_a_journal_whose_program_was_killed_while_it_wrote(tmp_path: Path) -> None:
+    (tmp_path / "journal").write_text("a committed\nb undone\nc comm")
+    assert read_journal(tmp_path / "journal") == {"a": Told.COMMITTED, "b": Told.UNDONE}
+
+
+@pytest.mark.parametrize(
+    ("option", "said"),
+    [
+        ("--name=prod", "not with --name"),
+        ("--nodes=3", "not with --nodes"),
+        ("--storage=memory", "only --storage disk"),
+        ("--protocol=caspaxos", "a protocol with a log"),
+        ("--faults=ray,deaf", "no fault 'deaf', only program"),
+    ],
+)
+def test_options_that_do_not_fit(
+    option: str, said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["chaos", "--transactions", option]) == 2
+    assert said in capsys.readouterr().err
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_no_money_and_no_lock_is_lost_while_everything_is_killed(sandbox: Sandbox) -> None:
+    arguments = "chaos", "--transactions", "--minutes", "2", "--seed", str(first_seed(0))
+    done = sandbox.run(*arguments, "--format", "json", timeout_s=850)
+    told = f"raycons {' '.join(arguments)}\n{(done.stdout + done.stderr).decode()}"
+    assert done.returncode == 0, told
+    report = json.loads(done.stdout)
+    assert [each["holds"] for each in report["proofs"]] == [True] * 7
+    # A slow host completes fewer rounds, and an actor that restarts is not killed again.
+    assert set(report["faults"]) <= set(KINDS)
+    assert len(report["faults"]) >= min(report["rounds"], len(KINDS)) - 2, told
+    assert report["acknowledged"] > 100, told
