@@ -16,7 +16,9 @@ from functools import partial
 from typing import Any
 
 from raycons.client.shell import AsyncClient
+from raycons.cluster.addresses import is_node_gone
 from raycons.cluster.joining import connect_cluster
+from raycons.cluster.rays import join_ray
 from raycons.cluster.revival import NAMESPACE, ray_name, run_actor, start_program
 from raycons.consensus.commitment.attention import Attention
 from raycons.consensus.commitment.coordinator import Outcome
@@ -32,7 +34,7 @@ from raycons.databases.introductions import Reaches
 from raycons.databases.lockouts import Lockouts
 from raycons.databases.participants import Participant, until_answered
 from raycons.databases.records import COORDINATORS, MARK_EVERY_S, Records, participant_of
-from raycons.errors import RayconsError, Unavailable
+from raycons.errors import ClusterError, RayconsError, Unavailable
 from raycons.forks import without_ray
 
 log = logging.getLogger(__name__)
@@ -42,6 +44,7 @@ ROUND_S = 0.5  # between two rounds
 PROMPT_S = 0.5  # a round of the resolver does not wait longer for a database
 NO_ROOM = "too many connections for"  # a role or a database, of which the program has the last one
 START_S = 30.0  # for Ray to start the resolver
+RETRIES = 10  # of a question while Ray restarts the resolver
 ANSWER_S = 5.0  # a database that has not listed its transactions by then is away
 
 
@@ -275,6 +278,7 @@ class Resolver:
 
 async def start_resolver(client: AsyncClient, cluster: str) -> Reaches:
     """Start the cluster's resolver unless it runs, and have the supervisor revive it."""
+    await _join_living_ray(cluster)
     program = partial(run_resolver, cluster)
     await start_program(client, PROGRAM, program, "the first transaction of a cluster")
     return partial(resolver_reaches, cluster)
@@ -288,9 +292,9 @@ def run_resolver(cluster: str) -> None:
 async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
     """Why the resolver does not reach the database of a participant; "" if it does.
 
-    None if it cannot be asked: it is of an earlier release, or this process was forked.
+    None if it cannot be asked: it is of an earlier release, or this process has no Ray.
     """
-    if without_ray():
+    if not await _join_living_ray(cluster):
         return None
     import ray
 
@@ -301,11 +305,26 @@ async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
         if not hasattr(resolver, "reach"):
             return None
         async with asyncio.timeout(START_S):
-            return str(await _answer(resolver.reach.remote(pickled)))
+            reach = resolver.reach.options(max_task_retries=RETRIES)
+            return str(await _answer(reach.remote(pickled)))
     except (ValueError, TimeoutError, ray.exceptions.RayError) as error:
         raise Unavailable(
             f"the resolver of cluster {cluster!r} does not answer: {error!r}"
         ) from error
+
+
+async def _join_living_ray(cluster: str) -> bool:
+    """Replace a Ray that has ended; returns whether this process has a living one.
+
+    A handle outlives its Ray if the members return at the same addresses.
+    """
+    if without_ray():
+        return False
+    try:
+        await asyncio.to_thread(join_ray, cluster)
+    except ClusterError:
+        return False
+    return not is_node_gone()  # only the user can leave a Ray that the user has joined
 
 
 async def _answer(reference: Any) -> Any:

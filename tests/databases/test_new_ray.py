@@ -1,12 +1,22 @@
-"""What is left to the resolver when all hosts of a Ray cluster end at once."""
+"""What the resolver and running programs do when all hosts of a Ray cluster end at once."""
 
 from __future__ import annotations
 
+import contextlib
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 
-from tests.cluster.test_nodes import JOIN, run, run_until_killed
+from tests.cli.sandbox import Sandbox
+from tests.cluster.test_nodes import JOIN, processes_of, run, run_until_killed
+from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
@@ -68,3 +78,61 @@ def test_a_new_ray_finishes_what_the_last_one_left(tmp_path: Path, bank: Bank) -
     has = [bank.ask(side, "SELECT n FROM accounts WHERE id < 3 ORDER BY id") for side in (0, 1)]
     assert has[0] == [(START,), (START - 1,), (START - 1,)]
     assert has[1] == [(START,), (START + 1,), (START + 1,)]
+
+
+PROGRAM = """
+import sys
+import raycons
+
+for left in sys.stdin:
+    try:
+        with raycons.transaction("prod", left=left, right=sys.argv[1]) as t:
+            for connection, change in ((t.left, -1), (t.right, +1)):
+                connection.execute("UPDATE accounts SET n = n + %s WHERE id = 0", (change,))
+        print("told: committed", flush=True)
+    except raycons.RayconsError as error:
+        print(f"told: {error!r}", flush=True)
+"""
+
+
+@pytest.mark.parametrize("ports", ["the same", "others"])
+def test_a_running_program_commits_after_a_restart_of_ray(
+    sandbox: Sandbox, bank: Bank, tmp_path: Path, ports: str
+) -> None:
+    """At the same ports its old handle finds the cluster, but its old Ray finds no resolver."""
+
+    def command(*arguments: str) -> bytes:
+        done = sandbox.run(*arguments, "--name", "prod", timeout_s=120)
+        assert done.returncode == 0, done.stderr.decode()
+        return done.stdout
+
+    def transfer(left: str) -> str:
+        assert program.stdin and program.stdout
+        print(left, file=program.stdin, flush=True)
+        return next(line for line in program.stdout if line.startswith("told: ")).strip()
+
+    command("up", "--replicas", "1")
+    (member,) = json.loads(command("status", "--format", "json"))["replicas"]
+    left, right = (server.dsn for server in bank.servers)
+    (tmp_path / "new").symlink_to(bank.servers[0].folder)
+    # Ray ends children of process 1 that leave it; the tests may be process 1.
+    line = ["sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-c", PROGRAM, right]
+    with (
+        subprocess.Popen(
+            line, stdin=PIPE, stdout=PIPE, env=sandbox.environment, text=True
+        ) as program,
+        contextlib.ExitStack() as taken,
+    ):
+        assert transfer(left) == "told: committed"
+        head = json.loads((sandbox.root / "data" / "local-ray.json").read_text())["pid"]
+        for pid in processes_of(head):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        eventually(lambda: not processes_of(head), within_s=60, what="all of Ray has ended")
+        if ports == "others":
+            port = int(member["address"].rpartition(":")[2])
+            taken.enter_context(socket.create_server(("", port)))
+        command("up")
+        assert transfer(left) == "told: committed"
+        assert transfer(f"{left} host={tmp_path / 'new'}") == "told: committed"
+    assert bank.money() == (START - 3, START + 3)
