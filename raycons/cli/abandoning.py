@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from raycons.cli.output import note
-from raycons.errors import ClusterNotFound, RayconsError, Unsupported
+from raycons.errors import ClusterNotFound, OutcomeUnknown, RayconsError, Unavailable, Unsupported
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -47,11 +47,14 @@ def check_abandoned(name: str, *, asks: bool) -> None:
 def _unfinished(name: str) -> Sequence[TransactionInfo]:
     """What remains open after an attempt to finish it; nothing if the cluster cannot say."""
     import raycons
-    from raycons.databases.listing import transactions
+    from raycons.databases.listing import last_known, transactions
 
     try:
         with raycons.connect(name, timeout=ANSWER_S) as cluster:
-            return transactions(cluster, resolve=True).transactions
+            try:
+                return transactions(cluster, resolve=True).transactions
+            except (Unavailable, OutcomeUnknown):  # a cluster without a majority is often destroyed
+                return last_known(cluster)
     except (ClusterNotFound, Unsupported):  # it does not run, or has no transactions
         return ()
     except RayconsError as error:

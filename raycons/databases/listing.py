@@ -7,12 +7,16 @@ import contextlib
 from collections.abc import Mapping
 from typing import NamedTuple
 
+import msgspec
+
 from raycons.client.coordinator import Owner
 from raycons.client.shell import AsyncClient
 from raycons.cluster.blocking import Cluster
 from raycons.cluster.revival import NAMESPACE, ray_name
+from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import began_at, coordinator_of
 from raycons.consensus.commitment.recovery import OpenTransaction
+from raycons.databases.records import ABORTED, OPEN
 from raycons.databases.resolver import PROGRAM, Rounds, resolver_reaches
 from raycons.errors import Unavailable
 
@@ -79,6 +83,17 @@ async def _ask(cluster: str, pickled: bytes) -> str:
         async with asyncio.timeout(RESOLVER_S):
             return await resolver_reaches(cluster, pickled) or ""
     return ""
+
+
+def last_known(cluster: Cluster) -> tuple[TransactionInfo, ...]:
+    """The decided transactions that are open by the records of any one member, without a quorum."""
+    kv = cluster.kv()
+    return tuple(
+        TransactionInfo(id, began_at(id), outcome, tuple(msgspec.msgpack.decode(each.value or b"")))
+        for outcome, prefix in ((Outcome.COMMIT, OPEN), (Outcome.ABORT, ABORTED))
+        for each in kv.range(prefix=prefix, level="stale")
+        for id in [each.key.removeprefix(prefix).decode()]
+    )
 
 
 def _info(each: OpenTransaction, owners: Mapping[str, Owner]) -> TransactionInfo:

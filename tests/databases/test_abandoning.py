@@ -14,6 +14,7 @@ from raycons.cluster.blocking import Cluster
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import Records
+from tests.cluster.yard import eventually
 from tests.databases.interventions import add_database
 
 AWAY = Postgres("host=/nowhere dbname=orders user=app")
@@ -36,6 +37,30 @@ def waiting(cluster: Cluster) -> Iterator[str]:
     cluster._client.run(commit)
     yield id
     cluster._client.run(forget)
+
+
+@pytest.mark.long
+def test_a_cluster_without_a_majority_still_has_its_decisions(
+    cluster: Cluster,
+    waiting: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    monkeypatch.setattr("raycons.stop", lambda name, **more: None)
+    members = cluster.members()
+    eventually(
+        lambda: len({cluster.digest(member) for member in members}) == 1,
+        within_s=60,
+        what="each member has the decision",
+    )
+    try:
+        for member in members:
+            cluster.fault(member, isolate=True, clients=False)
+        assert run(["down", "--name", cluster.name, "--destroy", "--yes"]) == 1
+    finally:
+        for member in members:
+            cluster.fault(member, isolate=False)
+    assert f"{waiting}  decision: commit, waits for {AWAY.address}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
