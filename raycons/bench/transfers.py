@@ -1,6 +1,7 @@
 """Measures transfers between two PostgreSQL servers, with raycons and with plain two-phase commit.
 
-Without raycons, nobody can finish what a lost program has prepared.
+Without raycons, nobody can finish what a lost program has prepared. Plain two-phase commit is
+also measured with one put between its phases, which shows what a durable decision costs by itself.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -25,6 +27,7 @@ Connection = psycopg.AsyncConnection[Any]
 Transfer = Callable[[Connection, Connection, int], Awaitable[None]]  # the servers, an account
 
 CHANGE = "UPDATE accounts SET n = n + %s WHERE id = %s"
+DECISION = "bench/transfers/decision"
 
 
 class Transfers(msgspec.Struct, frozen=True, kw_only=True):
@@ -32,6 +35,7 @@ class Transfers(msgspec.Struct, frozen=True, kw_only=True):
 
     clients: int
     p50_ratio: Spread  # the median latency with raycons divided by that without
+    with_put_ratio: Spread  # the same for plain two-phase commit with one put between its phases
     raycons_p50_ms: Spread
     plain_p50_ms: Spread
     raycons_per_second: Spread
@@ -61,23 +65,32 @@ async def transfer_report(
 
     Short turns suit a host with other work, whose speed changes within seconds.
     """
-    numbers = itertools.count()
+    numbers, kv = itertools.count(), cluster.kv()
 
     async def by_raycons(left: Connection, right: Connection, account: int) -> None:
         async with aio.transaction(cluster, left=left, right=right):
             await left.execute(CHANGE, (-1, account))
             await right.execute(CHANGE, (+1, account))
 
-    async def by_hand(left: Connection, right: Connection, account: int) -> None:
+    async def by_hand(
+        left: Connection,
+        right: Connection,
+        account: int,
+        between: Callable[[], Awaitable[object]] | None = None,
+    ) -> None:
         id = f"bench {next(numbers)}"
         for connection, change in ((left, -1), (right, +1)):
             await connection.tpc_begin(id)
             await connection.execute(CHANGE, (change, account))
         for connection in (left, right):
             await connection.tpc_prepare()
+        if between is not None:
+            await between()
         for connection in (left, right):
             await connection.tpc_commit()
 
+    with_put = partial(by_hand, between=lambda: kv.put(DECISION, b"commit"))
+    ways: tuple[Transfer, ...] = by_hand, with_put, by_raycons
     found: list[Transfers] = []
     for count in clients:
         async with AsyncExitStack() as stack:
@@ -93,10 +106,10 @@ async def transfer_report(
                 await _load(transfer, pairs, WARM_UP_S)
             taken = []
             for number in range(rounds):
-                plain = await _load(by_hand, pairs, seconds)
-                taken.append((plain, await _load(by_raycons, pairs, seconds)))
+                taken.append([await _load(way, pairs, seconds) for way in ways])
                 progress(len(found) * rounds + number + 1)
         found.append(_transfers(count, taken))
+    await kv.delete(DECISION)
     status = await cluster.status()
     return TransferReport(
         transfers=tuple(found),
@@ -131,14 +144,19 @@ async def _load(transfer: Transfer, pairs: Sequence[Sequence[Connection]], secon
     return await closed_loop(one, clients=len(pairs), seconds=seconds, warm_up_s=0)
 
 
-def _transfers(clients: int, taken: Sequence[tuple[Load, Load]]) -> Transfers:
+def _transfers(clients: int, taken: Sequence[Sequence[Load]]) -> Transfers:
+    plain, with_put, ours = zip(*taken, strict=True)
+
+    def ratio(loads: Sequence[Load]) -> Spread:
+        turns = zip(loads, plain, strict=True)
+        return spread([one.percentile_ms(50) / base.percentile_ms(50) for one, base in turns])
+
     return Transfers(
         clients=clients,
-        p50_ratio=spread(
-            [ours.percentile_ms(50) / plain.percentile_ms(50) for plain, ours in taken]
-        ),
-        raycons_p50_ms=spread([ours.percentile_ms(50) for _, ours in taken]),
-        plain_p50_ms=spread([plain.percentile_ms(50) for plain, _ in taken]),
-        raycons_per_second=spread([ours.operations_per_second for _, ours in taken], 0),
-        plain_per_second=spread([plain.operations_per_second for plain, _ in taken], 0),
+        p50_ratio=ratio(ours),
+        with_put_ratio=ratio(with_put),
+        raycons_p50_ms=spread([each.percentile_ms(50) for each in ours]),
+        plain_p50_ms=spread([each.percentile_ms(50) for each in plain]),
+        raycons_per_second=spread([each.operations_per_second for each in ours], 0),
+        plain_per_second=spread([each.operations_per_second for each in plain], 0),
     )

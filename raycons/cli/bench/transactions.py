@@ -69,11 +69,13 @@ def transactions(
 
 def _table(report: TransferReport) -> Table:
     table = Table(caption=f"median and range of {report.rounds} rounds", caption_justify="left")
-    for column in ("clients", "p50, ratio", "raycons, ms", "plain, ms", "raycons/s", "plain/s"):
+    ratios = "p50, ratio", "plain + a put, ratio"
+    for column in ("clients", *ratios, "raycons, ms", "plain, ms", "raycons/s", "plain/s"):
         table.add_column(column, justify="right")
     for each in report.transfers:
         figures = (
             each.p50_ratio,
+            each.with_put_ratio,
             each.raycons_p50_ms,
             each.plain_p50_ms,
             each.raycons_per_second,
