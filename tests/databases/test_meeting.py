@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import psycopg
 import pytest
@@ -12,7 +15,9 @@ import pytest
 import raycons
 from raycons.bench.postgres import PostgresServer
 from raycons.cluster.blocking import Cluster
+from raycons.databases.conninfo import address_of
 from raycons.databases.listing import forget, transactions
+from raycons.databases.records import DATABASES, Records, participant_of
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
 
@@ -53,6 +58,43 @@ def test_the_resolver_finds_another_database_than_the_program(
     assert bank.money() == (START, START)
     assert not bank.prepared()
     assert all(str(place) not in each.address for each in transactions(cluster).databases)
+
+
+def test_a_database_that_the_first_release_has_stored(cluster: Cluster, bank: Bank) -> None:
+    """The resolver finishes its transactions, and the next program replaces the record."""
+    dsn = f"host={bank.servers[0].folder}/ dbname=postgres user=postgres"
+    address = address_of(dsn)
+    pickled = f"craycons.databases.postgres\nPostgres\n(V{dsn} sslcertmode=allow\ntR.".encode()
+    key = DATABASES + quote(address, safe="").encode()
+    cluster._client.run(lambda client: Records(client).kv.put(key, pickled))
+    leave_prepared(cluster, dsn)
+    transactions(cluster, resolve=True)
+    eventually(lambda: not bank.prepared(), within_s=20, what="it is rolled back")
+    with raycons.transaction(cluster, left=dsn, right=bank.right) as t:
+        move(t.left, -1)
+        move(t.right, +1)
+    stored = cluster._client.run(lambda client: Records(client).database(address))
+    assert participant_of(stored.pickled).identity
+
+
+@pytest.mark.long
+def test_a_database_without_an_encoding_is_cleaned_up(cluster: Cluster, bank: Bank) -> None:
+    dsn = f"{bank.servers[0].dsn} dbname=bytes"
+    with psycopg.connect(bank.servers[0].dsn, autocommit=True) as admin:
+        admin.execute("CREATE DATABASE bytes ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
+    with raycons.transaction(cluster, left=dsn, right=bank.right) as t:
+        t.left.execute("CREATE TABLE orders (id int)")
+        move(t.right, +1)
+    leave_prepared(cluster, dsn)
+    eventually(lambda: not bank.prepared(), within_s=90, what="the resolver rolls it back")
+
+
+def leave_prepared(cluster: Cluster, dsn: str) -> None:
+    """Do what a program does that dies before its decision."""
+    name = f"raycons:{cluster.uuid}:{time.time_ns() // 10**6:012x}-dead:left"
+    with closing(psycopg.connect(dsn)) as dying:
+        dying.execute("CREATE TABLE never (id int)")
+        dying.execute(f"PREPARE TRANSACTION '{name}'".encode())
 
 
 def test_a_database_can_be_dropped_after_its_last_transaction(cluster: Cluster, bank: Bank) -> None:
