@@ -7,6 +7,7 @@ part           the user's transaction in a PostgreSQL database
 givens         what users pass for a database: connections of drivers, SQLAlchemy and Django
 sessions       checks the users' connections, and finds out where they lead to
 drivers        runs commands over them
+together       waits for several databases at the same time
 conflicts      the errors after which a transaction can run again
 other_clusters the key-value store of another cluster as a participant
 keyvalue       the deciding cluster's own store, which takes part in the entry that decides

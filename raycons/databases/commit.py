@@ -33,6 +33,7 @@ from raycons.databases.participants import (
     until_answered,
 )
 from raycons.databases.registration import Registration
+from raycons.databases.together import together
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +104,7 @@ class Commit:
             except Exception as error:  # noqa: BLE001 - a participant may raise anything
                 self._errors[name] = error
 
-        await asyncio.gather(*(ask(*each) for each in self._participants.items()))
+        await together(ask(*each) for each in self._participants.items())
         return wrote
 
     async def _begin(self) -> None:
@@ -125,7 +126,7 @@ class Commit:
             except Exception as error:  # noqa: BLE001 - its database ends what is not prepared
                 log.warning("event=not-ended participant=%s error=%s", name, error)
 
-        await asyncio.gather(*map(end, names))
+        await together(map(end, names))
 
     def _ending(self, name: str, outcome: Outcome | None) -> Callable[[], Awaitable[object]]:
         """Ends a participant that has nothing prepared."""
@@ -138,10 +139,7 @@ class Commit:
 
     async def _carry_out(self, requests: Sequence[Request]) -> None:
         while requests:
-            if len(requests) == 1:
-                requests = await self._do(requests[0])
-            else:
-                requests = [*chain(*await asyncio.gather(*map(self._do, requests)))]
+            requests = [*chain(*await together(map(self._do, requests)))]
 
     async def _do(self, request: Request) -> Sequence[Request]:
         """Carry out a request and report its result; returns what follows."""

@@ -24,6 +24,12 @@ FITTING = (
     "raycons.databases.participants.Participant"
 )
 
+FITTING_ASYNC = (
+    "give an async connection or pool of psycopg 3, an AsyncConnection of SQLAlchemy with "
+    "postgresql+psycopg://, a connection string, another cluster, or a "
+    "raycons.databases.participants.Participant; raycons.transaction takes blocking clients"
+)
+
 
 class Given:
     """A connection that needs nothing else."""
@@ -164,15 +170,16 @@ def driver_connection(given: Any) -> Any:
     return getattr(proxy, "driver_connection", given)
 
 
-def unfit(name: str, given: Any, other: str) -> str:
+def unfit(name: str, given: Any, other: str, fitting: str = FITTING) -> str:
     """The error for what cannot take part, or only in the `other` kind of transaction."""
     kind = type(given)
     driver = kind.__module__.partition(".")[0]
-    if isinstance(given, psycopg.Connection | psycopg.AsyncConnection) or hasattr(given, "getconn"):
+    is_async = isinstance(given, psycopg.AsyncConnection)
+    if is_async or is_blocking(given) or hasattr(given, "getconn"):
         return f"{name!r} is a {kind.__name__}, which needs {other}"
     if driver == "asyncpg":
         return (
             f"{name!r} is a {kind.__name__} of asyncpg, which cannot take part: connect with "
             "psycopg.AsyncConnection, or with SQLAlchemy's postgresql+psycopg://"
         )
-    return f"{name!r} is {given!r}: {FITTING}"
+    return f"{name!r} is {given!r}: {fitting}"

@@ -99,9 +99,12 @@ class Part(Postgres):
         self._may_be_prepared = False
         self._xid = ""  # of the session's transaction; "" if it has only read
 
-    async def begin(self) -> None:
-        """Mark the transaction that the user's connection has begun, and end its deadlocks."""
-        commands = [MARK]
+    async def begin(self, *first: str) -> None:
+        """Mark the transaction of the user's connection, and end its deadlocks.
+
+        The commands `first` begin the transaction, unless the connection has begun it.
+        """
+        commands = [*first, MARK]
         if not self._place.waits_for_locks:
             limit_ms = 1000 * random.uniform(0.8, 1.2) * LOCK_S  # one of two should win
             commands.append(f"SET LOCAL lock_timeout = {limit_ms:.0f}")

@@ -17,6 +17,7 @@ raycons/transactions/forgotten         the last transaction whose decision was d
 
 from __future__ import annotations
 
+import functools
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
@@ -243,6 +244,7 @@ def participant_of(pickled: bytes) -> Participant:
     return participant
 
 
+@functools.lru_cache(1000)  # each decision needs it, and `quote` is slow
 def _database_key(address: str, prefix: bytes = DATABASES) -> bytes:
     return prefix + quote(address, safe="").encode()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
 from collections.abc import Iterable, Mapping
@@ -19,9 +18,11 @@ from raycons.databases.libpq import ConnectionLost
 from raycons.databases.part import CONNECTED_AT, LIFE, TIMELINE, Part, Place
 from raycons.databases.participants import Away
 from raycons.databases.reaching import DATABASE_ID
+from raycons.databases.together import together
 from raycons.errors import BadArgument, Unavailable
 
 XID = "raycons"  # for tpc_begin(), after which psycopg refuses the user's commit() and rollback()
+_XID = psycopg.Xid.from_string(XID)
 
 # The text of a time would depend on the connection's time zone.
 RUNNING = """
@@ -29,6 +30,10 @@ RUNNING = """
     FROM pg_database WHERE datname = current_database()
 """
 OPTIONAL = DATABASE_ID, TIMELINE, CONNECTED_AT  # a server may forbid them, or lack them
+
+
+class NotBegun(Unavailable, psycopg.OperationalError):
+    """A connection was lost before the block; programs may expect either kind of error."""
 
 
 _places: WeakKeyDictionary[Connection, Place] = WeakKeyDictionary()
@@ -87,9 +92,7 @@ async def explore(connections: Iterable[Connection]) -> None:
         try:
             _places[connection] = await _place_of(connection)
         except ConnectionLost as error:
-            raise Unavailable(
-                f"a database did not answer, so nothing has begun: {error}"
-            ) from error
+            raise NotBegun(f"a database did not answer, so nothing has begun: {error}") from error
 
 
 async def _place_of(connection: Connection) -> Place:
@@ -133,9 +136,22 @@ def participants_of(
     return found
 
 
-async def begin(parts: Iterable[Part]) -> None:
-    """Mark the transactions that the users' connections have begun."""
+def guard(connection: Connection) -> tuple[str, ...]:
+    """Do what `tpc_begin(XID)` does, but return its command instead of sending it.
+
+    `Part.begin` sends it with its own, which saves a round trip. This needs two private names of
+    psycopg 3. With a driver that lacks them it does nothing, and returns no command.
+    """
+    inside: Any = connection
+    if getattr(inside, "_tpc", True) is not None or not hasattr(inside, "_get_tx_start_command"):
+        return ()
+    inside._tpc = _XID, False
+    return (inside._get_tx_start_command().decode(),)
+
+
+async def begin(parts: Mapping[str, Part], commands: Mapping[str, tuple[str, ...]]) -> None:
+    """Begin and mark the transactions of the users' connections; `commands` are from `guard`."""
     try:
-        await asyncio.gather(*(part.begin() for part in parts))
+        await together(part.begin(*commands[name]) for name, part in parts.items())
     except Away as away:
-        raise Unavailable(f"a database did not answer, so nothing has begun: {away}") from away
+        raise NotBegun(f"a database did not answer, so nothing has begun: {away}") from away

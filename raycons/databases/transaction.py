@@ -31,7 +31,14 @@ from raycons.consensus.commitment.names import check_participant
 from raycons.databases.commit import Commit
 from raycons.databases.conflicts import conflict_of
 from raycons.databases.conninfo import note_source, with_password
-from raycons.databases.givens import Given, driver_connection, first_error, open_given, unfit
+from raycons.databases.givens import (
+    FITTING_ASYNC,
+    Given,
+    driver_connection,
+    first_error,
+    open_given,
+    unfit,
+)
 from raycons.databases.keyvalue import AsyncKeyValue, KeyValue
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.participants import Participant
@@ -43,6 +50,7 @@ from raycons.databases.sessions import (
     XID,
     begin,
     explore,
+    guard,
     participants_of,
     take,
     unknown,
@@ -140,10 +148,12 @@ class Transaction(_Transaction):
             if new:
                 self._cluster._client.run(lambda _: explore(new))
             parts = participants_of(connections, self._passwords)
-            for connection in connections.values():
+            commands = {name: guard(each) for name, each in connections.items()}
+            for name, connection in connections.items():
                 opened.callback(_release, connection)
-                connection.tpc_begin(XID)
-            self._cluster._client.run(lambda _: begin(parts.values()))
+                if not commands[name]:
+                    connection.tpc_begin(XID)
+            self._cluster._client.run(lambda _: begin(parts, commands))
             self._participants.update(parts)
             self._opened = opened.pop_all()
         return self
@@ -235,10 +245,12 @@ class AsyncTransaction(_Transaction):
                     self._shown[name], connections[name] = await _open_async(name, given, opened)
             await explore(unknown(connections.values()))
             parts = participants_of(connections, self._passwords)
-            for connection in connections.values():
+            commands = {name: guard(each) for name, each in connections.items()}
+            for name, connection in connections.items():
                 opened.push_async_callback(_release_async, connection)
-            await asyncio.gather(*(each.tpc_begin(XID) for each in connections.values()))
-            await begin(parts.values())
+                if not commands[name]:
+                    await connection.tpc_begin(XID)
+            await begin(parts, commands)
             self._participants.update(parts)
             self._opened = opened.pop_all()
         return self
@@ -310,7 +322,7 @@ async def _open_async(
         opened.push_async_callback(pool.putconn, given)
     connection = driver_connection(given)
     if not isinstance(connection, psycopg.AsyncConnection):
-        raise BadArgument(unfit(name, given, "raycons.transaction"))
+        raise BadArgument(unfit(name, connection, "raycons.transaction", FITTING_ASYNC))
     note_source(connection, source)
     take(name, connection, opened)
     return given, connection

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -23,6 +24,7 @@ from sqlalchemy.orm import (
 )
 
 import raycons
+from raycons import aio
 from raycons.cluster.blocking import Cluster
 from raycons.databases.conflicts import conflict_of
 from raycons.errors import BadArgument, Conflict, Refused
@@ -227,6 +229,22 @@ def test_django_runs_its_hooks_after_the_commit(
         transfer(fails=True)
     assert seen == [START - 1]
     assert left.get_autocommit()
+
+
+def test_asyncio_names_the_clients_that_it_takes(
+    cluster: Cluster, bank: Bank, opened: ExitStack
+) -> None:
+    async def main() -> None:
+        async with await aio.connect(cluster.name) as handle:
+            for kind, said in {
+                "psycopg2": "which needs raycons.transaction",
+                "connection psycopg": "which needs raycons.transaction",
+                "engine psycopg": "give an async connection or pool of psycopg 3",
+            }.items():
+                with pytest.raises(BadArgument, match=said):
+                    await aio.transaction(handle, left=given(kind, bank, opened)[0]).__aenter__()
+
+    asyncio.run(main())
 
 
 def test_what_cannot_take_part(cluster: Cluster, bank: Bank, opened: ExitStack) -> None:

@@ -188,6 +188,7 @@ def test_a_crash_after_the_commit_of_what_was_prepared(server: PostgresServer) -
     asyncio.run(order())
 
 
+@pytest.mark.long
 def test_a_server_that_forbids_some_questions(server: PostgresServer) -> None:
     with psycopg.connect(server.dsn, autocommit=True) as admin:
         admin.execute("CREATE ROLE app LOGIN")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import multiprocessing
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -86,6 +87,36 @@ def test_one_writer_needs_no_second_phase(
     with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:
         t.right.execute("SELECT n FROM accounts")
     assert bank.money() == (START + 5, START)
+
+
+def test_a_database_is_asked_once_more_than_by_plain_two_phase_commit(
+    cluster: Cluster, bank: Bank, tmp_path: Path
+) -> None:
+    """The question is whether it has written. The rest of the guard travels with BEGIN."""
+
+    def transfer() -> None:
+        with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:
+            move(t.left, -1)
+            move(t.right, +1)
+
+    transfer()  # finds out where the connections lead to
+    with (tmp_path / "trace").open("w") as trace:
+        bank.left.pgconn.trace(trace.fileno())
+        transfer()
+        bank.left.pgconn.untrace()
+    assert (tmp_path / "trace").read_text().count("ReadyForQuery") == 5
+
+
+@pytest.mark.parametrize("caught", [raycons.Unavailable, psycopg.OperationalError])
+def test_a_connection_that_was_lost_before_the_block(
+    cluster: Cluster, bank: Bank, caught: type[Exception]
+) -> None:
+    with raycons.transaction(cluster, left=bank.left, right=bank.right):
+        pass
+    bank.ask(0, f"SELECT pg_terminate_backend({bank.left.info.backend_pid}, 30000)")
+    with pytest.raises(caught), raycons.transaction(cluster, left=bank.left, right=bank.right):
+        pytest.fail("it began")
+    assert bank.right.execute("SELECT 1").fetchone() == (1,)
 
 
 def test_a_row_and_a_fact_change_together(cluster: Cluster, bank: Bank) -> None:
@@ -197,6 +228,7 @@ def test_the_bench_compares_with_plain_two_phase_commit(cluster: Cluster, bank: 
     report = asyncio.run(measure())
     assert [each.clients for each in report.transfers] == [1, 3]
     assert all(each.p50_ratio.median > 0 for each in report.transfers)
+    assert all(each.with_put_ratio.median > 0 for each in report.transfers)
 
 
 async def away(participant: OtherCluster, name: str) -> None:
