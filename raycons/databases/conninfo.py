@@ -56,10 +56,12 @@ _sources: WeakKeyDictionary[Connection, Mapping[str, Any]] = WeakKeyDictionary()
 def note_source(connection: Connection, source: Any) -> None:
     """Remember from what the user's connection was made.
 
-    `source` is a connection string, a pool of psycopg, or a connection or an engine of SQLAlchemy.
-    Anything else is ignored.
+    `source` is a connection string, a pool of psycopg or a connection that it has lent, or a
+    connection or an engine of SQLAlchemy. Anything else is ignored.
     """
     given: Mapping[str, Any] | None = None
+    if isinstance(source, psycopg.BaseConnection):
+        source = getattr(source, "_pool", None)
     engine: Any = getattr(source, "engine", None)
     if isinstance(source, str):
         given = conninfo_to_dict(source)
@@ -174,7 +176,8 @@ def with_password(conninfo: str, password: str | None) -> str:
     >>> with_password("dbname=orders password=secret", None)
     'dbname=orders'
     """
-    changed: str = make_conninfo(**conninfo_to_dict(conninfo) | {"password": password})
+    options: dict[str, Any] = conninfo_to_dict(conninfo) | {"password": password}
+    changed: str = make_conninfo(**options)
     return changed
 
 

@@ -86,6 +86,13 @@ def test_all_hosts_of_a_list(port: str, kind: str, monkeypatch: pytest.MonkeyPat
     assert (found["host"], found["port"], found["hostaddr"]) == (hosts, ports, "")
 
 
+def test_all_hosts_of_the_pool_that_has_lent_a_connection(port: str) -> None:
+    given = f"host=localhost,127.0.0.1 port=1,{port} dbname=postgres user=postgres"
+    with ConnectionPool(given, min_size=1) as pool, pool.connection() as connection:
+        note_source(connection, connection)
+        assert "host=localhost,127.0.0.1" in asyncio.run(conninfo_of(connection))
+
+
 def test_a_source_that_led_elsewhere(port: str) -> None:
     """Such as an engine of SQLAlchemy whose `creator` makes the connections."""
     given = f"host=localhost port={port} dbname=postgres user=postgres"
