@@ -18,6 +18,9 @@ from raycons.errors import RayconsError
 
 log = logging.getLogger(__name__)
 
+LASTS_S = 1.0  # a shorter failure is not noted: the database has only ended a connection
+EVENT = "event=resolver-cannot-reach address=%s error=%s"
+
 
 class Lockouts:
     """One process's copy of the notes."""
@@ -25,6 +28,7 @@ class Lockouts:
     def __init__(self, kv: AsyncKv[bytes]) -> None:
         self.reasons: dict[str, str] = {}  # by address
         self._kv = kv
+        self._since: dict[str, float] = {}  # by address: when the resolver's failures began
         self._following: asyncio.Task[None] | None = None
 
     async def read(self) -> int:
@@ -33,12 +37,14 @@ class Lockouts:
         self.reasons = {_address(each.key): (each.value or b"").decode() for each in found}
         return found.revision
 
-    async def note(self, reasons: Mapping[str, str]) -> None:
+    async def note(self, reasons: Mapping[str, str], now: float) -> None:
         """Store that the resolver reaches all databases but these. Only the resolver calls it."""
-        for address in reasons.keys() - self.reasons.keys():
-            reason = reasons.get(address, "")
-            await self._kv.put(_key(address), reason.encode(errors="backslashreplace"))
-            self.reasons[address] = reason
+        self._since = {address: self._since.get(address, now) for address in reasons}
+        for address, reason in reasons.items():
+            if address not in self.reasons and now - self._since[address] >= LASTS_S:
+                log.warning(EVENT, address, reason)
+                await self._kv.put(_key(address), reason.encode(errors="backslashreplace"))
+                self.reasons[address] = reason
         for address in self.reasons.keys() - reasons.keys():
             await self._kv.delete(_key(address))
             del self.reasons[address]
@@ -76,7 +82,7 @@ class Lockouts:
                     continue
                 reason = self.reasons[address] = change.value.decode()
                 if address in used:
-                    log.warning("event=resolver-locked-out address=%s error=%s", address, reason)
+                    log.warning(EVENT, address, reason)
 
 
 def warning(address: str, reason: str) -> str:

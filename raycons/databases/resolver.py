@@ -141,7 +141,7 @@ class Rounds:
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
             reason = reason_of(error)
             if address not in self.silent:
-                log.warning("event=database-away address=%s error=%s", address, reason)
+                log.info("event=database-away address=%s error=%s", address, reason)
             self.silent[address] = reason
         else:
             if self.silent.pop(address, None):
@@ -210,9 +210,8 @@ class Resolving:
                 survey = await rounds.resolve()
                 self.silent = rounds.silent
                 with contextlib.suppress(RayconsError):  # a full disk must not end the rounds
-                    await lockouts.note(
-                        {at: reason for at, reason in self.silent.items() if NO_ROOM not in reason}
-                    )
+                    unreached = {at: why for at, why in self.silent.items() if NO_ROOM not in why}
+                    await lockouts.note(unreached, time.monotonic())
                 if time.monotonic() >= forget_at:
                     await rounds.records.forget({each.id for each in survey.transactions()})
                     forget_at = time.monotonic() + MARK_EVERY_S
@@ -299,7 +298,7 @@ async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
     import ray
 
     try:
-        resolver = await asyncio.to_thread(
+        resolver: Any = await asyncio.to_thread(
             ray.get_actor, ray_name(cluster, PROGRAM, 0), namespace=NAMESPACE
         )
         if not hasattr(resolver, "reach"):

@@ -131,7 +131,7 @@ def test_a_resolver_that_is_locked_out(
     role.change("second")
     said = f"the resolver does not reach {role.address}, .*password authentication failed"
     eventually(lambda: role.is_noted(cluster), within_s=WAIT_S, what="the program hears of it")
-    assert f"event=resolver-locked-out address={role.address}" in caplog.text
+    assert f"event=resolver-cannot-reach address={role.address}" in caplog.text
     for program in (None, role.program()):
         with pytest.warns(RuntimeWarning, match=said):
             role.transfer(old, program)

@@ -12,8 +12,10 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import Name
 from raycons.consensus.commitment.recovery import Prepared
+from raycons.databases.lockouts import LASTS_S, Lockouts
 from raycons.databases.participants import Participant
 from raycons.databases.postgres import Postgres
+from raycons.databases.records import Records
 from raycons.databases.resolver import Rounds
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.databases.interventions import add_database
@@ -62,6 +64,23 @@ def test_a_silent_database_does_not_delay_the_others(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(Postgres, "prepared", prepared)
     monkeypatch.setattr(Postgres, "roll_back", roll_back)
+    run(scenario)
+
+
+def test_only_a_failure_that_lasts_is_noted_for_programs() -> None:
+    async def scenario(client: AsyncClient) -> None:
+        resolver, program = (Lockouts(Records(client).kv) for _ in range(2))
+        for now, reasons, noted in (
+            (0.0, {"a/b": "closed"}, {}),
+            (LASTS_S, {}, {}),
+            (2 * LASTS_S, {"a/b": "closed"}, {}),
+            (3 * LASTS_S, {"a/b": "refused"}, {"a/b": "refused"}),
+            (4 * LASTS_S, {}, {}),
+        ):
+            await resolver.note(reasons, now)
+            await program.read()
+            assert program.reasons == noted
+
     run(scenario)
 
 

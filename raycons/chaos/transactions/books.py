@@ -40,9 +40,9 @@ def create(database: str) -> None:
 def read(database: str) -> Book:
     """What is committed in a database."""
     with psycopg.connect(database) as connection:
-        balances = dict(connection.execute("SELECT id, n FROM accounts").fetchall())
+        balances = connection.execute("SELECT id, n FROM accounts").fetchall()
         rows = connection.execute("SELECT id, account, change FROM transfers").fetchall()
-    return Book(balances, {id: (account, change) for id, account, change in rows})
+    return Book(dict(balances), {id: (account, change) for id, account, change in rows})
 
 
 def locks(database: str) -> list[str]:

@@ -31,8 +31,9 @@ def resolver(cluster: Cluster) -> int | None:
     import ray
 
     with contextlib.suppress(ray.exceptions.RayError, ValueError):
-        actor = ray.get_actor(ray_name(cluster.name, PROGRAM, 0), namespace=NAMESPACE)
-        return int(ray.get(actor.pid.remote(), timeout=CALL_S))
+        actor: Any = ray.get_actor(ray_name(cluster.name, PROGRAM, 0), namespace=NAMESPACE)
+        pid: Any = ray.get(actor.pid.remote(), timeout=CALL_S)
+        return int(pid)
     return None
 
 
