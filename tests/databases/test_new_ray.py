@@ -82,9 +82,12 @@ def test_a_new_ray_finishes_what_the_last_one_left(tmp_path: Path, bank: Bank) -
 
 PROGRAM = """
 import sys
-import raycons
+import ray, raycons
 
-for left in sys.stdin:
+for number, left in enumerate(sys.stdin):
+    if sys.argv[2] == "ray.init" and number < 2:
+        ray.shutdown()  # as the error advises: raycons does not leave a Ray that the user joined
+        ray.init(address=open(sys.argv[3]).read())
     try:
         with raycons.transaction("prod", left=left, right=sys.argv[1]) as t:
             for connection, change in ((t.left, -1), (t.right, +1)):
@@ -95,9 +98,11 @@ for left in sys.stdin:
 """
 
 
-@pytest.mark.parametrize("ports", ["the same", "others"])
+@pytest.mark.parametrize(
+    ("ports", "joins_by"), [("the same", "raycons"), ("others", "raycons"), ("others", "ray.init")]
+)
 def test_a_running_program_commits_after_a_restart_of_ray(
-    sandbox: Sandbox, bank: Bank, tmp_path: Path, ports: str
+    sandbox: Sandbox, bank: Bank, tmp_path: Path, ports: str, joins_by: str
 ) -> None:
     """At the same ports its old handle finds the cluster, but its old Ray finds no resolver."""
 
@@ -106,17 +111,25 @@ def test_a_running_program_commits_after_a_restart_of_ray(
         assert done.returncode == 0, done.stderr.decode()
         return done.stdout
 
+    def up() -> int:
+        """Start Ray and the cluster; returns the session of Ray's processes."""
+        command("up", "--replicas", "1")
+        ray = json.loads((sandbox.root / "data" / "local-ray.json").read_text())
+        (tmp_path / "address").write_text(ray["address"])
+        return int(ray["pid"])
+
     def transfer(left: str) -> str:
         assert program.stdin and program.stdout
         print(left, file=program.stdin, flush=True)
         return next(line for line in program.stdout if line.startswith("told: ")).strip()
 
-    command("up", "--replicas", "1")
+    head = up()
     (member,) = json.loads(command("status", "--format", "json"))["replicas"]
     left, right = (server.dsn for server in bank.servers)
     (tmp_path / "new").symlink_to(bank.servers[0].folder)
     # Ray ends children of process 1 that leave it; the tests may be process 1.
-    line = ["sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-c", PROGRAM, right]
+    line = ["sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-c", PROGRAM]
+    line += [right, joins_by, str(tmp_path / "address")]
     with (
         subprocess.Popen(
             line, stdin=PIPE, stdout=PIPE, env=sandbox.environment, text=True
@@ -124,7 +137,6 @@ def test_a_running_program_commits_after_a_restart_of_ray(
         contextlib.ExitStack() as taken,
     ):
         assert transfer(left) == "told: committed"
-        head = json.loads((sandbox.root / "data" / "local-ray.json").read_text())["pid"]
         for pid in processes_of(head):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -132,7 +144,7 @@ def test_a_running_program_commits_after_a_restart_of_ray(
         if ports == "others":
             port = int(member["address"].rpartition(":")[2])
             taken.enter_context(socket.create_server(("", port)))
-        command("up")
+        up()
         assert transfer(left) == "told: committed"
         assert transfer(f"{left} host={tmp_path / 'new'}") == "told: committed"
     assert bank.money() == (START - 3, START + 3)
