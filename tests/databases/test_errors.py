@@ -21,6 +21,7 @@ from raycons.databases.interface import TIMEOUT_S
 from raycons.databases.listing import forget, transactions
 from raycons.databases.part import Part
 from raycons.databases.participants import Participant, Prepared
+from raycons.databases.records import Records
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
@@ -247,15 +248,13 @@ def end_by_hand(bank: Bank, command: str) -> None:
 def test_a_part_that_is_ended_by_hand_against_the_decision(
     cluster: Cluster, bank: Bank, monkeypatch: pytest.MonkeyPatch, commits: bool
 ) -> None:
-    kv = cluster.kv()
-
     def transfer() -> None:
         with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:
             t.kv.get("rate")
             move(t.left, -1)
             move(t.right, +1)
             if not commits:
-                kv.put("rate", b"3")
+                cluster._client.run(lambda client: Records(client).kv.put("rate", b"3"))
 
     method, command = ("commit", "ROLLBACK") if commits else ("roll_back", "COMMIT")
     intervene(monkeypatch, method, lambda: end_by_hand(bank, command))

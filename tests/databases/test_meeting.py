@@ -16,7 +16,7 @@ import raycons
 from raycons.bench.postgres import PostgresServer
 from raycons.cluster.blocking import Cluster
 from raycons.databases.conninfo import address_of
-from raycons.databases.listing import forget, transactions
+from raycons.databases.listing import DatabaseInfo, forget, transactions
 from raycons.databases.records import DATABASES, Records, participant_of
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
@@ -61,15 +61,14 @@ def test_the_resolver_finds_another_database_than_the_program(
 
 
 def test_a_database_that_the_first_release_has_stored(cluster: Cluster, bank: Bank) -> None:
-    """The resolver finishes its transactions, and the next program replaces the record."""
+    """The resolver reaches it, and the next program replaces the record."""
     dsn = f"host={bank.servers[0].folder}/ dbname=postgres user=postgres"
     address = address_of(dsn)
     pickled = f"craycons.databases.postgres\nPostgres\n(V{dsn} sslcertmode=allow\ntR.".encode()
     key = DATABASES + quote(address, safe="").encode()
-    cluster._client.run(lambda client: Records(client).kv.put(key, pickled))
-    leave_prepared(cluster, dsn)
-    transactions(cluster, resolve=True)
-    eventually(lambda: not bank.prepared(), within_s=20, what="it is rolled back")
+    with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:  # starts a resolver
+        t.kv.put(key, pickled)
+    assert DatabaseInfo(address, "", "") in transactions(cluster).databases
     with raycons.transaction(cluster, left=dsn, right=bank.right) as t:
         move(t.left, -1)
         move(t.right, +1)
@@ -85,16 +84,11 @@ def test_a_database_without_an_encoding_is_cleaned_up(cluster: Cluster, bank: Ba
     with raycons.transaction(cluster, left=dsn, right=bank.right) as t:
         t.left.execute("CREATE TABLE orders (id int)")
         move(t.right, +1)
-    leave_prepared(cluster, dsn)
-    eventually(lambda: not bank.prepared(), within_s=90, what="the resolver rolls it back")
-
-
-def leave_prepared(cluster: Cluster, dsn: str) -> None:
-    """Do what a program does that dies before its decision."""
     name = f"raycons:{cluster.uuid}:{time.time_ns() // 10**6:012x}-dead:left"
     with closing(psycopg.connect(dsn)) as dying:
-        dying.execute("CREATE TABLE never (id int)")
+        dying.execute("INSERT INTO orders VALUES (42)")
         dying.execute(f"PREPARE TRANSACTION '{name}'".encode())
+    eventually(lambda: not bank.prepared(), within_s=90, what="the resolver rolls it back")
 
 
 def test_a_database_can_be_dropped_after_its_last_transaction(cluster: Cluster, bank: Bank) -> None:

@@ -98,6 +98,13 @@ for number, left in enumerate(sys.stdin):
 """
 
 
+def occupy(port: int) -> socket.socket | None:
+    """Listen at a port; None while the kernel keeps it for a process that was killed."""
+    with contextlib.suppress(OSError):
+        return socket.create_server(("", port))
+    return None
+
+
 @pytest.mark.parametrize(
     ("ports", "joins_by"), [("the same", "raycons"), ("others", "raycons"), ("others", "ray.init")]
 )
@@ -129,11 +136,10 @@ def test_a_running_program_commits_after_a_restart_of_ray(
     (tmp_path / "new").symlink_to(bank.servers[0].folder)
     # Ray ends children of process 1 that leave it; the tests may be process 1.
     line = ["sh", "-c", '"$@"; exit $?', "sh", sys.executable, "-c", PROGRAM]
+    environment = sandbox.environment | {"RAY_AUTH_MODE": "token"}  # as `raycons up` asks
     line += [right, joins_by, str(tmp_path / "address")]
     with (
-        subprocess.Popen(
-            line, stdin=PIPE, stdout=PIPE, env=sandbox.environment, text=True
-        ) as program,
+        subprocess.Popen(line, stdin=PIPE, stdout=PIPE, env=environment, text=True) as program,
         contextlib.ExitStack() as taken,
     ):
         assert transfer(left) == "told: committed"
@@ -143,7 +149,7 @@ def test_a_running_program_commits_after_a_restart_of_ray(
         eventually(lambda: not processes_of(head), within_s=60, what="all of Ray has ended")
         if ports == "others":
             port = int(member["address"].rpartition(":")[2])
-            taken.enter_context(socket.create_server(("", port)))
+            taken.enter_context(eventually(lambda: occupy(port), within_s=90, what="it is free"))
         up()
         assert transfer(left) == "told: committed"
         assert transfer(f"{left} host={tmp_path / 'new'}") == "told: committed"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import secrets
 import threading
-import time
 import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -25,6 +24,7 @@ from raycons.databases.participants import Away
 from raycons.databases.passwords import WithPassword, fetch
 from raycons.databases.records import Records
 from raycons.databases.registration import Registration
+from raycons.databases.resolver import resolver_reaches
 from raycons.errors import BadArgument
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
@@ -72,12 +72,9 @@ class Role:
         registration = program._cluster.client.companions[Registration]
         return self.address in registration._databases.lockouts.reasons
 
-    def check_that_the_resolver_cleans_up(self, password: str) -> None:
-        name = f"raycons:{self._cluster.uuid}:{time.time_ns() // 10**6:012x}-dead:left"
-        with closing(self.connect(password)) as dying:
-            move(dying, -1, account=1)
-            dying.execute(f"PREPARE TRANSACTION '{name}'".encode())
-        eventually(lambda: not self._bank.prepared(), within_s=WAIT_S, what="it is rolled back")
+    def resolver_logs_in(self) -> bool:
+        """Whether it can with what the cluster has stored for this role."""
+        return asyncio.run(resolver_reaches(self._cluster.name, self.stored())) == ""
 
 
 @pytest.fixture
@@ -104,7 +101,7 @@ def test_an_old_connection_does_not_bring_its_password_back(role: Role) -> None:
         for program in (None, role.program()):
             role.transfer(old, program)
     assert b"password=second" in role.stored()
-    role.check_that_the_resolver_cleans_up("second")
+    assert role.resolver_logs_in()
 
 
 def test_of_two_valid_tokens_the_later_one_is_kept(cluster: Cluster, bank: Bank) -> None:
@@ -156,8 +153,9 @@ def test_the_resolver_gets_the_password_by_itself(role: Role, tmp_path: Path, so
     role.transfer(role.connect("first"), role.program())  # a later connection, but a mere password
     assert b"first" not in role.stored()
     role.change("second")
+    assert not role.resolver_logs_in()
     file.write_text("second\n")
-    role.check_that_the_resolver_cleans_up("second")
+    assert role.resolver_logs_in()
 
 
 @pytest.mark.long
@@ -167,8 +165,9 @@ def test_the_password_file_of_libpq(role: Role, tmp_path: Path) -> None:
     file.write_text("*:*:*:*:first\n")
     role.transfer(f"{role.dsn} passfile={file}")
     role.change("second")
+    assert not role.resolver_logs_in()
     file.write_text("*:*:*:*:second\n")
-    role.check_that_the_resolver_cleans_up("second")
+    assert role.resolver_logs_in()
 
 
 def test_a_function_that_fails_in_the_resolver(role: Role, bank: Bank, tmp_path: Path) -> None:
