@@ -59,6 +59,7 @@ def start() -> LocalRay:
                 *(sys.executable, "-m", "ray.scripts.scripts", "start", "--head", "--block"),
                 *(f"--port={port}", f"--node-ip-address={host}", "--include-dashboard=false"),
                 "--disable-usage-stats",
+                "--dashboard-agent-listen-port=0",  # its fixed one may be among those drawn
             ],
             stdin=subprocess.DEVNULL,
             stdout=output,
