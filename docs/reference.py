@@ -30,6 +30,7 @@ MODULES = {
     "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
     "raycons.databases.transaction": ("Transaction", "AsyncTransaction"),
     "raycons.databases.participants": ("Participant", "Prepared", "Away"),
+    "raycons.databases.passwords": ("WithPassword",),
     "raycons.verify": None,
     "raycons.charts": None,
 }
