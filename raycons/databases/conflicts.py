@@ -16,7 +16,9 @@ CONFLICTS = ("40", "55P03")
 
 def sqlstate_of(error: BaseException) -> str:
     """PostgreSQL's code for an error of psycopg, or of SQLAlchemy or Django, which wrap those."""
-    inside = getattr(error, "orig", None) or error.__cause__
+    # Any other exception with such a cause is the program's own answer to it.
+    of_django = type(error).__module__.startswith("django.db")
+    inside = error.__cause__ if of_django else getattr(error, "orig", None)
     for each in (error, inside):
         code = getattr(each, "sqlstate", None) or getattr(each, "pgcode", None)
         if isinstance(code, str):

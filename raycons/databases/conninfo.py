@@ -128,15 +128,16 @@ async def _hosts(connection: Connection, used: Mapping[str, str]) -> dict[str, s
         for name, variable in HOSTS.items()
     }
     given["port"] = given["port"] or _defaults()["port"]
+    port = used.get("port") or _defaults()["port"]
     for name in ("host", "hostaddr"):
         places = zip(given[name].split(","), cycle(given["port"].split(",")), strict=False)
-        if used.get(name) and (used[name], used["port"]) in places:
+        if used.get(name) and (used[name], port) in places:
             return given
     host = used.get("host") or connection.info.host
     address = used.get("hostaddr", "")
     if address and await _resolves(host, address):
         address = ""
-    return {"host": host, "hostaddr": address, "port": used["port"]}
+    return {"host": host, "hostaddr": address, "port": port}
 
 
 async def _resolves(host: str, address: str) -> bool:

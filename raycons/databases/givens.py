@@ -6,6 +6,7 @@ still holds back, and afterwards whether its transaction was committed.
 
 from __future__ import annotations
 
+import re
 import sys
 from contextlib import ExitStack
 from inspect import iscoroutinefunction
@@ -16,7 +17,7 @@ from psycopg.conninfo import make_conninfo
 
 from raycons.databases.conninfo import note_source
 from raycons.databases.drivers import is_blocking
-from raycons.errors import BadArgument
+from raycons.errors import BadArgument, Refused
 
 FITTING = (
     "give a connection of psycopg 3, psycopg2, SQLAlchemy or Django, an engine or a session of "
@@ -55,9 +56,31 @@ class Given:
 class SessionGiven(Given):
     """A session of SQLAlchemy."""
 
-    def flush(self) -> None:
+    def __init__(self, shown: Any) -> None:
+        super().__init__(shown, driver_connection(shown.connection()))
+        self._session = shown() if callable(shown) else shown  # inside a `scoped_session`
+        self._has_others = False  # connections, which no transaction of raycons would prepare
+        self._events = sys.modules["sqlalchemy.event"]
+
+    def begin(self) -> None:
         """See Given."""
+        self._events.listen(self._session, "after_begin", self._began)
+
+    def flush(self) -> None:
+        """See Given; raises Refused if the session has used a second database."""
         self.shown.flush()
+        if self._has_others:
+            raise Refused(
+                "nothing of the transaction is committed: a session has used another bind than "
+                "its own; give the transaction one session for each database"
+            )
+
+    def restore(self) -> None:
+        """See Given."""
+        self._events.remove(self._session, "after_begin", self._began)
+
+    def _began(self, session: Any, transaction: Any, connection: Any) -> None:
+        self._has_others |= driver_connection(connection) is not self.connection
 
     def end(self, *, committed: bool) -> None:
         """See Given."""
@@ -123,8 +146,8 @@ def open_given(name: str, given: Any, opened: ExitStack) -> Given:
 
 
 def _found(name: str, given: Any) -> Given:
-    if _is("sqlalchemy.orm", "Session", given) or _is("sqlalchemy.orm", "scoped_session", given):
-        return SessionGiven(given, driver_connection(given.connection()))
+    if _is_session(given):
+        return SessionGiven(given)
     if hasattr(given, "ensure_connection"):
         if given.in_atomic_block:
             raise BadArgument(
@@ -140,7 +163,17 @@ def _with_hosts(given: Any) -> Any:
     if hasattr(given, "ensure_connection"):
         options = given.get_connection_params()
         return make_conninfo(**{name: options.get(name) for name in ("host", "port")})
-    return given.connection() if _is("sqlalchemy.orm", "Session", given) else given
+    return given.connection() if _is_session(given) else given
+
+
+def _is_session(given: Any) -> bool:
+    return _is("sqlalchemy.orm", "Session", given) or _is("sqlalchemy.orm", "scoped_session", given)
+
+
+def refuse_url_of_sqlalchemy(name: str, given: Any) -> None:
+    """Raise BadArgument for such a URL; the error of psycopg would show its password."""
+    if isinstance(given, str) and re.match(r"\w+\+\w+://", given):
+        raise BadArgument(f"{name!r} is a URL of SQLAlchemy: give an engine, or postgresql://...")
 
 
 def first_error(error: BaseException) -> BaseException:
@@ -182,4 +215,4 @@ def unfit(name: str, given: Any, other: str, fitting: str = FITTING) -> str:
             f"{name!r} is a {kind.__name__} of asyncpg, which cannot take part: connect with "
             "psycopg.AsyncConnection, or with SQLAlchemy's postgresql+psycopg://"
         )
-    return f"{name!r} is {given!r}: {fitting}"
+    return f"{name!r} is of type {kind.__name__}: {fitting}"  # its text may have a password

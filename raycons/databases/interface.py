@@ -82,10 +82,13 @@ def transact(
     """
     pause_s = pauses()
     while True:
+        t = transaction(cluster, timeout=timeout, **databases)
         try:
-            with transaction(cluster, timeout=timeout, **databases) as t:
+            with t:
                 return function(t)
         except Conflict:
+            if t._committed:  # the error is that of a library's hook after the commit
+                raise
             time.sleep(next(pause_s))
 
 

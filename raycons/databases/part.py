@@ -12,6 +12,7 @@ Rules of this file
 
 from __future__ import annotations
 
+import math
 import random
 from typing import NamedTuple
 
@@ -40,10 +41,15 @@ MARK = "SET LOCAL raycons.transaction = 'open'"
 # database sees.
 LOCK_S = 10.0
 
-# The number is NULL if nothing has changed in the database.
+# The number is NULL if nothing has changed in the database. Deferred constraints wait for locks in
+# the commit: such a wait has to end as a conflict, before the database is taken for silent.
 WRITTEN = """
-    SELECT pg_current_xact_id_if_assigned(), current_setting('raycons.transaction', true)
+    SELECT pg_current_xact_id_if_assigned(), current_setting('raycons.transaction', true),
+        set_config('lock_timeout', least({limit_ms}, nullif(
+            1000 * extract(epoch FROM current_setting('lock_timeout')::interval), 0
+        ))::bigint::text, true)
 """
+LONGEST_MS = 2**31 - 1  # of a setting
 
 # About a transaction without a number: whether it is serializable, and a number after all if it has
 # changed foreign tables.
@@ -88,8 +94,14 @@ class Place(NamedTuple):
 class Part(Postgres):
     """A PostgreSQL database, and the user's transaction in it."""
 
-    def __init__(self, session: Connection, place: Place, password: bytes = b"") -> None:
-        """`session` is the user's connection; `password` is `WithPassword.pickled`, if any."""
+    def __init__(
+        self, session: Connection, place: Place, password: bytes = b"", phase_s: float = math.inf
+    ) -> None:
+        """`session` is the user's connection; `password` is `WithPassword.pickled`, if any.
+
+        `phase_s` is the limit for each phase of the commit.
+        """
+        self._phase_s = phase_s
         conninfo = with_password(place.conninfo, None) if password else place.conninfo
         super().__init__(conninfo, place.identity, password)
         # A function outlasts any password; of two passwords, the later one is still valid.
@@ -112,7 +124,8 @@ class Part(Postgres):
 
     async def has_written(self) -> bool:
         """See Participant; raises Refused if a statement has failed or has ended it."""
-        xid, mark = await self._vote(WRITTEN, "SELECT 1")
+        limit_ms = round(min(1 + 1000 * random.uniform(0.6, 0.8) * self._phase_s, LONGEST_MS))
+        xid, mark, _ = await self._vote(WRITTEN.format(limit_ms=limit_ms), "SELECT 1")
         if mark != "open":
             raise errors.Refused(ENDED)
         if xid is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 from collections.abc import Iterable, Mapping
@@ -116,11 +117,13 @@ async def _if_permitted(connection: Connection, command: str) -> tuple[str | Non
 
 
 def participants_of(
-    connections: Mapping[str, Connection], passwords: Mapping[str, bytes] | None = None
+    connections: Mapping[str, Connection],
+    passwords: Mapping[str, bytes] | None = None,
+    phase_s: float = math.inf,
 ) -> dict[str, Part]:
     """The participants of a new transaction; raises BadArgument if two are the same database.
 
-    `passwords` has `WithPassword.pickled` for some of the names.
+    `passwords` has `WithPassword.pickled` for some of the names; `phase_s` is as for `Part`.
     """
     found: dict[str, Part] = {}
     names: dict[Any, str] = {}
@@ -132,7 +135,7 @@ def participants_of(
                 f"{other!r} and {name!r} are the same database: use one connection for both, or "
                 "they would wait for each other's locks"
             )
-        found[name] = Part(connection, place, (passwords or {}).get(name, b""))
+        found[name] = Part(connection, place, (passwords or {}).get(name, b""), phase_s)
     return found
 
 

@@ -37,6 +37,7 @@ from raycons.databases.givens import (
     driver_connection,
     first_error,
     open_given,
+    refuse_url_of_sqlalchemy,
     unfit,
 )
 from raycons.databases.keyvalue import AsyncKeyValue, KeyValue
@@ -72,8 +73,11 @@ class _Transaction:
         check_seconds("timeout", timeout_s)
         if not databases:
             raise BadArgument("name at least one database: transaction(cluster, orders=...)")
-        for name in databases:
+        for name, given in databases.items():
             check_participant(name)
+            refuse_url_of_sqlalchemy(
+                name, given.database if isinstance(given, WithPassword) else given
+            )
             if name == "kv":
                 raise BadArgument("t.kv is the cluster's own store: use another name")
         self._databases = databases
@@ -147,7 +151,7 @@ class Transaction(_Transaction):
             new = unknown(connections.values())
             if new:
                 self._cluster._client.run(lambda _: explore(new))
-            parts = participants_of(connections, self._passwords)
+            parts = participants_of(connections, self._passwords, self._timeout_s)
             commands = {name: guard(each) for name, each in connections.items()}
             for name, connection in connections.items():
                 opened.callback(_release, connection)
@@ -164,7 +168,7 @@ class Transaction(_Transaction):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        failed = error or self._flush()
+        failed = self._flush() if error is None else error  # which may be false, as an empty list
         if failed is not None:
             failed = first_error(failed)
         with self._opened:
@@ -200,16 +204,16 @@ class Transaction(_Transaction):
         return None
 
     def _end(self, failed: BaseException | None) -> None:
-        def end(client: AsyncClient) -> Coroutine[Any, Any, None]:
+        async def end(client: AsyncClient) -> None:  # it goes on after Ctrl-C
             ending = self._ending(client, self._cluster.name)
-            return ending.run() if failed is None else ending.undo()
+            try:
+                await (ending.run() if failed is None else ending.undo())
+                self._committed = failed is None
+            except CommitUnfinished:
+                self._committed = True
+                raise
 
-        try:
-            self._cluster._client.run_to_end(end)
-            self._committed = failed is None
-        except CommitUnfinished:
-            self._committed = True
-            raise
+        self._cluster._client.run_to_end(end)
 
 
 class AsyncTransaction(_Transaction):
@@ -244,7 +248,7 @@ class AsyncTransaction(_Transaction):
                 else:
                     self._shown[name], connections[name] = await _open_async(name, given, opened)
             await explore(unknown(connections.values()))
-            parts = participants_of(connections, self._passwords)
+            parts = participants_of(connections, self._passwords, self._timeout_s)
             commands = {name: guard(each) for name, each in connections.items()}
             for name, connection in connections.items():
                 opened.push_async_callback(_release_async, connection)

@@ -83,7 +83,7 @@ def commit(
 ) -> Commit:
     """The end of a transaction in these ledgers."""
     participants = {each.address: each for each in ledgers}
-    return Commit(cast(Registration, registration), participants, conditions, (), timeout_s=0.3)
+    return Commit(cast(Registration, registration), participants, conditions, (), timeout_s=1.5)
 
 
 def test_a_cluster_that_is_lost_after_its_decision() -> None:

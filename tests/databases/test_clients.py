@@ -231,6 +231,54 @@ def test_django_runs_its_hooks_after_the_commit(
     assert left.get_autocommit()
 
 
+def test_a_conflict_after_the_commit_repeats_nothing(
+    cluster: Cluster, bank: Bank, opened: ExitStack
+) -> None:
+    left, write = given("django", bank, opened)
+    conflicts = [Conflict("of another transaction")]
+
+    def hook() -> None:
+        if conflicts:
+            raise conflicts.pop()
+
+    def withdraw(t: Any) -> None:
+        write(t.left, -1)
+        left.on_commit(hook)
+
+    with pytest.raises(Conflict):
+        raycons.transact(withdraw, cluster, left=left)
+    assert bank.money()[0] == START - 1
+
+
+def test_an_exception_that_is_false_rolls_back(cluster: Cluster, bank: Bank) -> None:
+    class Problems(Exception):
+        def __len__(self) -> int:
+            return 0
+
+    def withdraw(t: Any) -> None:
+        move(t.left, -1)
+        raise Problems
+
+    with pytest.raises(Problems):
+        raycons.transact(withdraw, cluster, left=bank.left, right=bank.right)
+    assert bank.money() == (START, START)
+
+
+def test_a_session_with_a_second_bind_is_refused(
+    cluster: Cluster, bank: Bank, opened: ExitStack
+) -> None:
+    binds = {Account: engine(bank, opened, "psycopg")}
+    session = opened.enter_context(Session(engine(bank, opened, "psycopg"), binds=binds))
+
+    def transfer(t: Any) -> None:
+        by_object(t.left, -1)
+        move(t.right, +1)
+
+    with pytest.raises(Refused, match="one session for each database"):
+        raycons.transact(transfer, cluster, left=session, right=bank.right)
+    assert bank.money() == (START, START)
+
+
 def test_asyncio_names_the_clients_that_it_takes(
     cluster: Cluster, bank: Bank, opened: ExitStack
 ) -> None:
@@ -259,8 +307,12 @@ def test_what_cannot_take_part(cluster: Cluster, bank: Bank, opened: ExitStack) 
         begin(Connection())
     lite = sqlalchemy.create_engine("sqlite://")
     opened.callback(lite.dispose)
-    with pytest.raises(BadArgument, match=r"'left' is <sqlite3.* of psycopg 3, psycopg2"):
+    with pytest.raises(BadArgument, match=r"'left' is of type Connection.* of psycopg 3, psycopg2"):
         begin(lite)
+    for secret in ({"password": "hunter2"}, "postgresql+psycopg://app:hunter2@db1/orders"):
+        with pytest.raises(BadArgument) as caught:
+            begin(secret)
+        assert "hunter2" not in str(caught.value)
     left, write = given("psycopg2", bank, opened)
     write(left, -1)
     with pytest.raises(BadArgument, match="'left' is already in a transaction: commit it or"):

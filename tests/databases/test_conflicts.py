@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import django.db
 import psycopg
 import pytest
 import sqlalchemy
@@ -47,6 +48,12 @@ def test_errors_that_mean_something_else_are_left_alone() -> None:
     assert conflict_of(psycopg.errors.UniqueViolation("twice")) is None
     assert conflict_of(ZeroDivisionError()) is None
     assert conflict_of(Conflict()) is None
+    busy = RuntimeError("the program's own answer")
+    busy.__cause__ = psycopg.errors.LockNotAvailable("NOWAIT")
+    assert conflict_of(busy) is None
+    wrapped = django.db.OperationalError("NOWAIT")
+    wrapped.__cause__ = busy.__cause__
+    assert conflict_of(wrapped) is not None
 
 
 def test_errors_that_another_library_has_wrapped() -> None:
@@ -93,6 +100,24 @@ def test_conflicts_and_refusals_at_the_commit(cluster: Cluster, checked: Bank) -
     with pytest.raises(Refused, match="left: the shop is closed"):
         write("INSERT INTO shop VALUES (1)")
     assert bank.money() == (START, START)
+
+
+def test_a_deferred_constraint_stops_waiting_before_the_commit_does(
+    cluster: Cluster, checked: Bank
+) -> None:
+    def write(timeout: float, *statements: str) -> None:
+        databases = {"left": checked.left, "right": checked.right}
+        with raycons.transaction(cluster, timeout=timeout, **databases) as t:
+            move(t.right, +1)
+            for statement in statements:
+                t.left.execute(statement)
+
+    write(60.0, "UPDATE houses SET id = 1")  # the first one has more to do
+    with psycopg.connect(checked.servers[0].dsn) as other:
+        other.execute("SELECT FROM houses FOR UPDATE")
+        with pytest.raises(Conflict, match="lock timeout"):
+            write(3.0, "INSERT INTO rooms VALUES (1)")
+    assert not checked.left.closed
 
 
 def test_a_deadlock_that_no_database_sees(

@@ -57,7 +57,9 @@ def test_connections_that_cannot_begin(cluster: Cluster, bank: Bank) -> None:
     bank.left.autocommit = False
     with pytest.raises(BadArgument, match="'a' and 'b' are the same database: use one connection"):
         begin(a=bank.left, b=f"{bank.servers[0].dsn} options='-c TimeZone=Asia/Tokyo'")
-    with pytest.raises(BadArgument, match="'left' is 7: give a connection of psycopg 3, psyc"):
+    with pytest.raises(
+        BadArgument, match="'left' is of type int: give a connection of psycopg 3, psyc"
+    ):
         begin(left=7)
     with pytest.raises(BadArgument, match=r"t\.kv is the cluster's own store"):
         begin(kv=bank.left)

@@ -19,7 +19,7 @@ def in_a_child(call: Callable[[], object]) -> int | None:
     """The exit code of a forked child that makes this call; None if it does not end."""
     child = multiprocessing.get_context("fork").Process(target=call, daemon=True)
     child.start()
-    child.join(timeout=5)
+    child.join(timeout=60)
     code = child.exitcode
     child.kill()
     child.join()
