@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import datetime
 import reprlib
 from collections.abc import Callable, Iterator, Sequence
-from datetime import date
 from decimal import Decimal
 from enum import Enum
 from hashlib import blake2b
@@ -106,7 +106,7 @@ class Recognition:
 def _plain(key: object) -> object:
     """A key in built-in types; raises BadArgument for one that may look different next time.
 
-    >>> _plain((PurePath("a/b"), UUID(int=7), date(2026, 1, 31), 4))
+    >>> _plain((PurePath("a/b"), UUID(int=7), datetime.date(2026, 1, 31), 4))
     ('a/b', '00000000-0000-0000-0000-000000000007', '2026-01-31', 4)
     """
     match key:
@@ -116,7 +116,7 @@ def _plain(key: object) -> object:
             return tuple(map(_plain, key))
         case Enum():
             return key.name
-        case str() | PurePath() | UUID() | date() | Decimal():
+        case str() | PurePath() | UUID() | datetime.date() | Decimal():
             return str(key)
         case Integral():  # of numpy
             return int(key)

@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Literal, TypeVar
 
@@ -35,7 +36,10 @@ class Results(AsyncIterator[R]):
         errors: Errors,
         bar: Bar,
         progress: Callable[[], Awaitable[Progress]],
+        timeout_s: float | None = None,
     ) -> None:
+        """`timeout_s` limits each wait for a result."""
+        self._timeout_s = timeout_s
         self.bar = bar
         self._reading = reading
         self._records = records
@@ -47,7 +51,8 @@ class Results(AsyncIterator[R]):
     async def __anext__(self) -> R:
         if not self.is_ready:
             with self.bar:
-                while progress := await self.wait():
+                since = time.monotonic()
+                while progress := await self.wait(since):
                     self.bar.show(progress)
         if self.is_ready:
             return self.take()
@@ -60,8 +65,15 @@ class Results(AsyncIterator[R]):
         """Whether `take` has the next result."""
         return bool(self._answers) and inlined(self._answers[0].data) is not None
 
-    async def wait(self) -> Progress | None:
-        """Wait for the next result, or the end. Returns the progress if the bar is due before."""
+    async def wait(self, since: float) -> Progress | None:
+        """Wait for the next result, or the end. Returns the progress if the bar is due before.
+
+        Raises TimeoutError if the caller, who has waited `since` then, has no more time.
+        """
+        async with time_limit(self._timeout_s, since, "its next result"):
+            return await self._wait()
+
+    async def _wait(self) -> Progress | None:
         if self.bar.due_at is None:
             await self._fetch()
             return None
@@ -102,6 +114,16 @@ class Results(AsyncIterator[R]):
             packed, failed = self._answers[0]
             data = await patiently(partial(self._records.long, packed))
             self._answers[0] = Answer(with_inlined(data), failed)
+
+
+@asynccontextmanager
+async def time_limit(timeout_s: float | None, since: float, what: str) -> AsyncIterator[None]:
+    """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting."""
+    try:
+        async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()):
+            yield
+    except TimeoutError:
+        raise TimeoutError(f"the batch goes on, but {what} took over {timeout_s:g} s") from None
 
 
 async def patiently(call: Callable[[], Awaitable[T]]) -> T:

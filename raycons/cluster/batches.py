@@ -6,12 +6,16 @@
 `raycons.batches` has the parts that work without Ray.
 """
 
+# ruff: noqa: ASYNC109 - as all calls of a cluster, these raise errors that say what is certain
+
 from __future__ import annotations
 
 import asyncio
 import sys
+import time
 import warnings
 from collections.abc import AsyncIterable, Callable, Iterable
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
@@ -32,8 +36,10 @@ from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_bar import Bar, Log, find_screen
 from raycons.cluster.batch_coordinator import start_coordinator
-from raycons.cluster.batch_results import Errors, Results, patiently
-from raycons.errors import BadArgument
+from raycons.cluster.batch_results import Errors, Results, patiently, time_limit
+from raycons.cluster.deadline import within
+from raycons.cluster.settings import check_seconds
+from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 
 R = TypeVar("R")
 
@@ -46,9 +52,12 @@ class Reader(NamedTuple):
     ordered: bool = True
     errors: Errors = "raise"
     bar: bool = True
+    timeout_s: float | None = None
 
     def checked(self) -> Reader:
-        """Itself; raises BadArgument for an unknown way to deal with what units raise."""
+        """Itself; raises BadArgument if it is invalid."""
+        if self.timeout_s is not None:
+            check_seconds("timeout", self.timeout_s)
         if self.errors not in ("raise", "return"):
             raise BadArgument(f'errors is {self.errors!r}; give "raise" or "return"')
         return self
@@ -85,58 +94,64 @@ class AsyncBatch(NotPicklable, Generic[R]):
         return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
 
     def __aiter__(self) -> Results[R]:
-        ordered, errors, has_bar = self._reader
+        ordered, errors, has_bar, timeout_s = self._reader
         reading = (InOrder if ordered else AsTheyCome)(self._records, self._description)
         bar = Bar(self.name, find_screen() if has_bar else None)
-        return Results(reading, self._records, errors, bar, self.progress)
+        return Results(reading, self._records, errors, bar, self.progress, timeout_s)
 
-    async def progress(self) -> Progress:
+    async def progress(self, *, timeout: float | None = None) -> Progress:
         """How many units have a result or have failed, and how fast the others follow.
 
         Raises:
             BadArgument: the batch was deleted.
         """
-        return await progress_of(self._records, await self._selection())
+        async with limited(timeout):
+            return await progress_of(self._records, await self._selection())
 
-    async def watch(self) -> Progress:
+    async def watch(self, *, timeout: float | None = None) -> Progress:
         """Show a progress bar until all units have a result or have failed; returns the end.
 
         Without a terminal or a notebook, it writes lines to standard error.
 
         Raises:
             BadArgument: the batch was cancelled or deleted, or has other inputs now.
+            TimeoutError: it has not ended after `timeout` seconds, and goes on.
         """
-        watching = Watching(self)
+        watching = Watching(self, timeout)
         with watching.bar as bar:
             while not (progress := await watching.look()).finished:
                 bar.show(progress)
             bar.end(progress)
         return progress
 
-    async def failed(self) -> list[FailedUnit]:
+    async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
         """The units that have failed, in the order of the inputs."""
         found = []
-        for place, unit, answer in await failures(self._records, await self._selection()):
-            (packed,) = await self._records.inputs(unit, unit + 1)
-            value = readable(await self._records.unpacked(packed))
-            error = decode_failure(await self._records.unpacked(answer.data))
-            found.append(FailedUnit(place, value, error))
+        async with limited(timeout):
+            for place, unit, answer in await failures(self._records, await self._selection()):
+                (packed,) = await self._records.inputs(unit, unit + 1)
+                value = readable(await self._records.unpacked(packed))
+                error = decode_failure(await self._records.unpacked(answer.data))
+                found.append(FailedUnit(place, value, error))
         return found
 
-    async def retry(self) -> int:
+    async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
-        batches, selection = Batches(self._client), await self._selection()
-        count = await retry_failures(batches, self._records, selection)
-        await self._change(is_cancelled=False)
+        async with limited(timeout, OutcomeUnknown):
+            batches, selection = Batches(self._client), await self._selection()
+            count = await retry_failures(batches, self._records, selection)
+            await self._change(is_cancelled=False)
         return count
 
-    async def cancel(self) -> None:
+    async def cancel(self, *, timeout: float | None = None) -> None:
         """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
-        await self._change(is_cancelled=True)
+        async with limited(timeout, OutcomeUnknown):
+            await self._change(is_cancelled=True)
 
-    async def forget(self) -> bool:
+    async def forget(self, *, timeout: float | None = None) -> bool:
         """Delete the batch with its results; returns whether it existed."""
-        return await Batches(self._client).delete(self.name, self._records.id)
+        async with limited(timeout, OutcomeUnknown):
+            return await Batches(self._client).delete(self.name, self._records.id)
 
     async def _change(self, **fields: Any) -> None:
         await Batches(self._client).change(
@@ -155,7 +170,10 @@ class AsyncBatch(NotPicklable, Generic[R]):
 class Watching:
     """Looks at the progress of a batch as often as its bar wants."""
 
-    def __init__(self, batch: AsyncBatch[Any]) -> None:
+    def __init__(self, batch: AsyncBatch[Any], timeout_s: float | None) -> None:
+        if timeout_s is not None:
+            check_seconds("timeout", timeout_s)
+        self._timeout_s, self._since = timeout_s, time.monotonic()
         screen = find_screen() or Log(sys.stderr)
         self.bar = Bar(batch.name, screen)
         self._every_s = screen.every_s
@@ -164,12 +182,22 @@ class Watching:
 
     async def look(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
-        if self._outlook is None:
-            self._outlook = Outlook(self._batch._records, await self._batch._selection())
-        else:
-            await patiently(self._outlook.check)
-            await asyncio.sleep(self._every_s)
-        return await patiently(self._batch.progress)
+        async with time_limit(self._timeout_s, self._since, "its end"):
+            if self._outlook is None:
+                self._outlook = Outlook(self._batch._records, await self._batch._selection())
+            else:
+                await patiently(self._outlook.check)
+                await asyncio.sleep(self._every_s)
+            return await patiently(self._batch.progress)
+
+
+def limited(
+    timeout_s: float | None, error: type[RayconsError] = Unavailable
+) -> AbstractAsyncContextManager[None]:
+    """A limit for all requests of a call; None: each has the client's own."""
+    if timeout_s is None:
+        return nullcontext()
+    return within(timeout_s, "the cluster did not answer: repeat the call", error)
 
 
 def readable(pickled: bytes) -> Any:
@@ -239,7 +267,10 @@ async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
     return id, await BatchRecords(client, id).whole_description()
 
 
-async def all_batches(client: AsyncClient) -> list[tuple[str, Description]]:
+async def all_batches(
+    client: AsyncClient, timeout_s: float | None
+) -> list[tuple[str, Description]]:
     """The identities and descriptions of all batches, by name."""
-    found = await Batches(client).all()
+    async with limited(timeout_s):
+        found = await Batches(client).all()
     return sorted(found.items(), key=lambda each: each[1].name)

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import Any, Generic, TypeVar
 
@@ -50,28 +51,28 @@ class Batch(NotPicklable, Generic[R]):
     def __iter__(self) -> Iterator[R]:
         return BlockingResults(self._client, self._wait(_results))
 
-    def progress(self) -> Progress:
-        return self._wait(lambda batch: batch.progress())
+    def progress(self, *, timeout: float | None = None) -> Progress:
+        return self._wait(lambda batch: batch.progress(timeout=timeout))
 
-    def watch(self) -> Progress:
-        watching = self._wait(_watching)
+    def watch(self, *, timeout: float | None = None) -> Progress:
+        watching = self._wait(lambda batch: _watching(batch, timeout))
         with watching.bar as bar:
             while not (progress := self._client.run(lambda _: watching.look())).finished:
                 bar.show(progress)
             bar.end(progress)
         return progress
 
-    def failed(self) -> list[FailedUnit]:
-        return self._wait(lambda batch: batch.failed())
+    def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
+        return self._wait(lambda batch: batch.failed(timeout=timeout))
 
-    def retry(self) -> int:
-        return self._wait(lambda batch: batch.retry())
+    def retry(self, *, timeout: float | None = None) -> int:
+        return self._wait(lambda batch: batch.retry(timeout=timeout))
 
-    def cancel(self) -> None:
-        self._wait(lambda batch: batch.cancel())
+    def cancel(self, *, timeout: float | None = None) -> None:
+        self._wait(lambda batch: batch.cancel(timeout=timeout))
 
-    def forget(self) -> bool:
-        return self._wait(lambda batch: batch.forget())
+    def forget(self, *, timeout: float | None = None) -> bool:
+        return self._wait(lambda batch: batch.forget(timeout=timeout))
 
     def _wait(self, call: Callable[[AsyncBatch[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))
@@ -89,8 +90,8 @@ async def _results(batch: AsyncBatch[R]) -> Results[R]:
     return aiter(batch)
 
 
-async def _watching(batch: AsyncBatch[Any]) -> Watching:
-    return Watching(batch)
+async def _watching(batch: AsyncBatch[Any], timeout_s: float | None) -> Watching:
+    return Watching(batch, timeout_s)
 
 
 class BlockingResults(Iterator[R]):
@@ -104,7 +105,8 @@ class BlockingResults(Iterator[R]):
         results, bar = self._results, self._results.bar
         if not results.is_ready:
             with bar:
-                while progress := self._client.run(lambda _: results.wait()):
+                since = time.monotonic()
+                while progress := self._client.run(lambda _: results.wait(since)):
                     bar.show(progress)
         if results.is_ready:
             return results.take()

@@ -129,34 +129,42 @@ class Coordination:
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,
+        timeout: float | None = None,
     ) -> Batch[Any]:
         from raycons.cluster.batch_functions import wanted_batch
         from raycons.cluster.batches import Reader
         from raycons.cluster.blocking_batches import Batch, start_batch
 
         self._cluster.check_open()
-        reader = Reader(ordered, errors, bar).checked()
+        reader = Reader(ordered, errors, bar, timeout).checked()
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key)
         return Batch(self._client, *found, reader)
 
     def batch(
-        self, name: str, *, ordered: bool = True, errors: Errors = "raise", bar: bool = True
+        self,
+        name: str,
+        *,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
     ) -> Batch[Any]:
         from raycons.cluster.batches import Reader, find_batch
         from raycons.cluster.blocking_batches import Batch
 
         self._cluster.check_open()
-        reader = Reader(ordered, errors, bar).checked()
+        reader = Reader(ordered, errors, bar, timeout).checked()
         found = self._client.run(lambda client: find_batch(client, name))
         return Batch(self._client, *found, reader)
 
-    def batches(self) -> list[Batch[Any]]:
+    def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
         from raycons.cluster.batches import Reader, all_batches
         from raycons.cluster.blocking_batches import Batch
 
         self._cluster.check_open()
-        return [Batch(self._client, *found, Reader()) for found in self._client.run(all_batches)]
+        found = self._client.run(lambda client: all_batches(client, timeout))
+        return [Batch(self._client, *each, Reader()) for each in found]
 
     def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
         return claimants(

@@ -177,6 +177,7 @@ class AsyncCoordination:
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,
+        timeout: float | None = None,
     ) -> AsyncBatch[Any]:
         """Call `function` for each input on the Ray cluster, whatever ends in the meantime.
 
@@ -200,6 +201,8 @@ class AsyncCoordination:
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.
             bar: whether a terminal or notebook shows the progress while a loop waits for results.
+            timeout: a loop raises TimeoutError if the next result takes more seconds; the batch
+                goes on. None: no limit.
 
         Raises:
             BadArgument: without `key`, the name belongs to a batch with other inputs. The error
@@ -209,7 +212,7 @@ class AsyncCoordination:
         from raycons.cluster.batches import AsyncBatch, Reader, start_batch
 
         self.check_open()
-        reader = Reader(ordered, errors, bar).checked()
+        reader = Reader(ordered, errors, bar, timeout).checked()
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
         found = await start_batch(self.client, self.charter.name, wanted, code, inputs, key)
         batch: AsyncBatch[Any] = AsyncBatch(self.client, *found, reader)
@@ -217,7 +220,13 @@ class AsyncCoordination:
         return batch
 
     async def batch(
-        self, name: str, *, ordered: bool = True, errors: Errors = "raise", bar: bool = True
+        self,
+        name: str,
+        *,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
     ) -> AsyncBatch[Any]:
         """The batch that a program has started with `map`, which explains the arguments.
 
@@ -226,20 +235,21 @@ class AsyncCoordination:
         from raycons.cluster.batches import AsyncBatch, Reader, find_batch
 
         self.check_open()
-        reader = Reader(ordered, errors, bar).checked()
+        reader = Reader(ordered, errors, bar, timeout).checked()
         batch: AsyncBatch[Any] = AsyncBatch(
             self.client, *await find_batch(self.client, name), reader
         )
         batch.holder = self
         return batch
 
-    async def batches(self) -> list[AsyncBatch[Any]]:
+    async def batches(self, *, timeout: float | None = None) -> list[AsyncBatch[Any]]:
         """All batches, by name."""
         from raycons.cluster.batches import AsyncBatch, Reader, all_batches
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, *found, Reader()) for found in await all_batches(self.client)
+            AsyncBatch(self.client, *found, Reader())
+            for found in await all_batches(self.client, timeout)
         ]
         for batch in batches:
             batch.holder = self

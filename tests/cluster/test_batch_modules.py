@@ -59,6 +59,7 @@ else:
 """
 
 
+@pytest.mark.long
 @pytest.mark.timeout(250)
 def test_programs_with_modules_and_classes_of_the_same_names(
     sandbox: Sandbox, tmp_path: Path

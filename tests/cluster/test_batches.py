@@ -175,12 +175,16 @@ def test_a_cancelled_batch_goes_on_with_the_next_map(cluster: Cluster, tmp_path:
     go = tmp_path / "go"
 
     def wait(number: int) -> int:
-        while number == 7 and not go.exists():
+        while number == 9 and not go.exists():
             time.sleep(0.05)
         return number
 
     batch = cluster.map("waits", wait, range(10))
     eventually(lambda: batch.progress().done)
+    with pytest.raises(TimeoutError, match="its next result took over"):
+        list(cluster.batch("waits", timeout=0.1))
+    with pytest.raises(TimeoutError, match="its end took over"):
+        batch.watch(timeout=0.1)
     batch.cancel()
     for wait_for in (list, Batch.watch):
         with pytest.raises(raycons.BadArgument, match="was cancelled"):

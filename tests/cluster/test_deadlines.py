@@ -21,6 +21,7 @@ from raycons.client.kv import AsyncKv, AsyncTxn
 from raycons.client.locks import AsyncElection
 from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue
 from raycons.cluster import blocking, connection, fleet, handle, lifecycle
+from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
 from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.steps import AsyncOnce
@@ -33,6 +34,7 @@ from tests.cluster.test_dropped_handles import handle_on
 
 HANDLES = (
     AsyncCluster,
+    AsyncBatch,
     AsyncKv,
     AsyncTxn,
     AsyncSynod,
