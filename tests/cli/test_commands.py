@@ -391,6 +391,16 @@ def test_the_bench_of_actors_compares_a_durable_one_with_a_plain_one(console: Co
     assert report["durable_restart_ms"]["median"] > 0
 
 
+def test_the_bench_of_large_requests_leaves_the_keys_of_others(console: Console) -> None:
+    few = ("bench", "large", "--name", "default", "--keys", "1200", "--puts", "1100")
+    console.json("kv", "put", "t/mine", "1")
+    assert b"keys under 't/'" in console.run(*few).stderr
+    console.json("kv", "delete", "t/mine")
+    report = console.json(*few)
+    assert len(report) == 5
+    assert all(0 < each["p50_ms"] <= each["max_ms"] for each in report)
+
+
 def test_the_bench_of_maps_compares_them_with_plain_tasks(console: Console) -> None:
     report = console.json("bench", "map", "--name", "default", "--units", "50", "--rounds", "1")
     assert report["ratio"]["median"] > 0
