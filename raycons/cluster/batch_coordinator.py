@@ -115,11 +115,10 @@ async def start_coordinator(client: AsyncClient, cluster: str) -> None:
 
 def run_coordinator(cluster: str) -> None:
     """Start the coordinator's actor unless it runs. Raises an error if its host lacks raycons."""
-    import ray
-
     actor = run_actor(PROGRAM, Coordinator, cluster)
     try:
-        ray.get(actor.pid.remote(), timeout=START_S)
+        # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
+        actor.pid.remote().future().result(START_S)
     except Exception as error:
         if lacks_raycons(error):
             raise
