@@ -74,6 +74,7 @@ class ClientProcess:
         self._network = network
         self._listed = members
         self._known: Mapping[ReplicaId, Address] = {}  # the members to keep connections to
+        self.ever_known: set[ReplicaId] = set()
         self._searching = False
         self.random = world.random(f"client {id}")
         self._clock = Clock(self.random.uniform(1.0, 1000.0), 1.0)
@@ -97,7 +98,7 @@ class ClientProcess:
         self.running = True
         self._timer_at = float("inf")
         self.core = self._new_core()
-        self._known, self._searching = {}, False
+        self._known, self._searching, self.ever_known = {}, False, set()
         self._search()
         self._network.started(self.id)
 
@@ -136,6 +137,7 @@ class ClientProcess:
                 self._network.send(self.id, output.member, output.message)
             elif isinstance(output, KeepConnected):
                 self._known = output.addresses
+                self.ever_known |= output.addresses.keys()
             elif isinstance(output, Search):
                 self._search()
         deadline = self.core.next_deadline()

@@ -26,7 +26,7 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.protocol import Manage, Submit
+from raycons.member.protocol import Leader, Manage, Submit
 from raycons.simulation.world import World
 from raycons.transport.contract import Greeting
 
@@ -98,6 +98,7 @@ class Network:
         # ended. TCP loses no message within a connection, and a client that waits for an answer
         # without a timeout relies on that.
         self.streams: dict[EndpointId, list[float]] = {}
+        self.uninformed: set[EndpointId] = set()  # clients that have missed a list of the members
         self.weather = weather
         self.delivered = 0
         self.dropped = 0
@@ -146,9 +147,11 @@ class Network:
             if id in self.streams:
                 self.streams[id].append(self._world.now)
 
-    def _lose(self, link: Link) -> None:
+    def _lose(self, link: Link, message: Any) -> None:
         """A message is lost."""
         self.dropped += 1
+        if type(message) is Leader:
+            self.uninformed.add(link[1])
         if self.streams and not self.streams.keys().isdisjoint(link):
             self.reset(*link)
 
@@ -212,12 +215,12 @@ class Network:
         elif block is Block.HOLD:
             self._held.setdefault(link, []).append((incarnation, message))
         else:
-            self._lose(link)
+            self._lose(link, message)
 
     def _deliver_later(self, link: Link, incarnation: int, message: Any) -> None:
         weather, random = self.weather, self._random
         if weather.loss and random.random() < weather.loss:
-            self._lose(link)
+            self._lose(link, message)
             return
         # As `expovariate` draws it, but faster: every message needs one.
         jitter_s = -log(1.0 - random.random()) * weather.jitter_s

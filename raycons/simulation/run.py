@@ -297,13 +297,17 @@ class Run(Life):
         }
 
     def _missed(self) -> dict[EndpointId, set[ReplicaId]]:
-        """The members that each client is not connected to, though they would serve it."""
+        """The members that each client is not connected to, though they would serve it.
+
+        Members send their addresses once for each change and connection. This network can lose that
+        message and keep the connection, which TCP cannot; such a client need not know new members.
+        """
         serving = {member.id for member in self._present() if member.duty.applies}
-        missed = {
-            client.id: serving - client.core.routing.connected.keys()
-            for client in (*self.callers, self.operator)
-            if client.running
-        }
+        missed = {}
+        for client in (*self.callers, self.operator):
+            told = serving & client.ever_known if client.id in self.network.uninformed else serving
+            if client.running:
+                missed[client.id] = told - client.core.routing.connected.keys()
         return {id: members for id, members in missed.items() if members}
 
     def _situation(self) -> str:
