@@ -358,9 +358,11 @@ class AsyncCluster(AsyncCoordination):
         _open.discard(self)
         await self.client.close()
 
+    _is_ending = staticmethod(sys.is_finalizing)  # the name `sys` may be gone by then
+
     def __del__(self) -> None:
         # A program that exits closes everything: no reason to warn.
-        if not self._closed and not sys.is_finalizing():
+        if not self._closed and not self._is_ending():
             warnings.warn(
                 f"a handle on cluster {self.name!r} was dropped without close(); use it in a with "
                 "statement, or close it",
