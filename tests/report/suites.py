@@ -147,7 +147,11 @@ def fill(path: Path, pace: float = 1.0, rounds: int = 3) -> Maker:
         figures = {"p50_ms": 2.0 + watchers / 100, "p99_ms": 5.0 + watchers / 50}
         maker.case("watch", "raycons, Raft", {"watchers": watchers, "processes": 10}, figures)
     for units in (10_000, 100_000):
-        figures = {"units_per_second": units / 5, "tasks_per_second": 1e3, "ratio": units / 5e3}
+        figures = {
+            "operations_per_second": units / 5,
+            "tasks_per_second": 1e3,
+            "ratio": units / 5e3,
+        }
         maker.case("map", "raycons, Raft", {"units": units, "unit_ms": 0}, figures)
     for clients in (1, 64, 256):
         maker.load("peer", "raycons, Raft", 1.0, clients)

@@ -16,4 +16,5 @@ async def measure(cluster: AsyncCluster, planned: MapCase) -> Measurement:
     """Measure one round; its only sample is the duration of the batch."""
     taken = await asyncio.to_thread(map_round, cluster.name, planned.units, planned.unit_ms)
     figures = {name: round(value, 3) for name, value in taken._asdict().items()}
+    figures = {"operations_per_second": figures.pop("units_per_second"), **figures}
     return Measurement(figures, samples=np.array([planned.units / taken.units_per_second]))
