@@ -87,8 +87,9 @@ class ReplicaService(Service):
 
     def submit_due(self, data: bytes, now: float) -> None:
         """Forward the command that the state machine has due, unless one is in progress."""
-        self._give_up_old(now)
-        if self._replica.leader and self._due_request not in self._forwarded:
+        # `_give_up_old` would keep it for as long as an older change of the members may take.
+        before = self._forwarded.get(self._due_request)
+        if self._replica.leader and (before is None or before.until <= now):
             self._pass_on(NOBODY, Submit(0, MACHINE, data), now, COMMAND_S)
             self._due_request = self._next_request
 

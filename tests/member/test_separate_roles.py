@@ -8,7 +8,7 @@ from typing import Any
 
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
-from raycons.member.protocol import Placed, Refused, Submit
+from raycons.member.protocol import Manage, Placed, Refused, Submit, Transfer
 from raycons.member.requests import Requests
 from raycons.member.separate_roles import COMMAND_S, ReplicaService
 
@@ -40,6 +40,18 @@ def test_what_is_due_is_asked_for_once_at_a_time() -> None:
     assert len(ports.sent) == 2
     service.submit_due(b"sweep", 0.05 + COMMAND_S)  # the leader never answered
     assert len(ports.sent) == 3
+
+
+def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None:
+    ports, unused = Ports(), SimpleNamespace()
+    replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
+    service = ReplicaService(
+        replica, unused, unused, unused, unused, ports, unused, unused, random=Random(1)
+    )
+    service.asked(7, Manage(1, Transfer(2), 0), 0.0)
+    service.submit_due(b"lapse", 1.0)
+    service.submit_due(b"lapse", 1.1 + COMMAND_S)  # the leader has got neither
+    assert [type(each) for each in ports.sent] == [Manage, Submit, Submit]
 
 
 def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
