@@ -34,6 +34,7 @@ class Watcher:
         self._key, self._end = client.random.choice(SPANS)
         self._revision: int | None = None  # None: the current state must be read first
         self._taken: list[Change] = []  # the changes after `_revision`
+        self._was_compacted = False  # at its last answer
 
     def begin(self) -> None:
         """Continue after the last change that was taken."""
@@ -66,6 +67,7 @@ class Watcher:
             )
             self._feed.told(result)
             self._take()
+            self._was_compacted = False
             if result.revision >= self._newest:
                 self.served = self._asked_at
                 self._client.served()
@@ -74,7 +76,12 @@ class Watcher:
             if after >= self._oracle.compacted:
                 raise Violation("watches", f"revision {after} is not compacted: {result}")
             self._oracle.counts["watches compacted"] += 1
-            self._revision = None
+            # With the smallest parts, and no changes in memory, an answer needs a round trip for
+            # every few records of the history. Compaction may then always come first.
+            if self._was_compacted:
+                self.served = self._client.world.now
+                self._client.served()
+            self._revision, self._was_compacted = None, True
             self.begin()
         else:
             self._client.after(RETRY_S, self._ask)
