@@ -67,6 +67,9 @@ class Referee:
         self._doubtful: set[ClaimId] = set()
         self._counted: set[int] = set()
         self._finished: set[int] = set()
+        # A grant can end before its client hears of it; the repeated request then gets another.
+        self._taken_tokens: set[tuple[ClaimId, int | None]] = set()
+        self._tokens: dict[ClaimId, int] = {}  # that the clients were told
 
     # --- what the log says (`model.Referee`) ------------------------------------------------------
 
@@ -110,6 +113,7 @@ class Referee:
     def taken(self, claim: ClaimId) -> None:
         """A granted claim has ended without a release by its owner."""
         self._taken.add(claim)
+        self._taken_tokens.add((claim, self.granted.get(claim)))
         if claim in self._believed:
             self._ask_later(claim)
 
@@ -141,7 +145,7 @@ class Referee:
                 "grants-are-true",
                 f"client {client.id} was granted claim {claim} under a lease that has run out",
             )
-        self._believed[claim] = client
+        self._believed[claim], self._tokens[claim] = client, token
         if claim in self._taken:
             self._ask_later(claim)
 
@@ -153,7 +157,8 @@ class Referee:
 
     def released(self, claim: ClaimId, held: bool) -> None:
         """A client was told whether it had held its claim until the release."""
-        if held and claim in self._taken and claim not in self._doubtful:
+        was_taken = (claim, self._tokens.get(claim)) in self._taken_tokens
+        if held and was_taken and claim not in self._doubtful:
             raise Violation("losses-are-true", f"claim {claim} was lost before it was released")
         if not held and claim in self._given_up:
             raise Violation("losses-are-true", f"claim {claim} is reported lost, but was released")
