@@ -33,6 +33,7 @@ from raycons.machines.kv.coordination import (
     Take,
     Who,
 )
+from raycons.machines.kv.etcd.messages import GrantNamed, Remove, Set, Show, Transact
 from raycons.machines.sessions import Close, Do, KeepAlive, Open, SessionCommand
 from raycons.member.protocol import (
     AWAITED,
@@ -120,10 +121,10 @@ def operation_bytes(operation: Any) -> int:
     """An upper estimate of the operation's size in a frame."""
     if type(operation) is Put:  # faster than `match`, for the most frequent operation
         return len(operation.key) + len(operation.value) + _OVERHEAD_BYTES
-    if type(operation) is Range and operation.end is None:
+    if type(operation) in (Range, Show) and operation.end is None:
         return len(operation.key) + 2 * _OVERHEAD_BYTES
     match operation:
-        case Range(key, end) | Delete(key, end):
+        case Range(key, end) | Delete(key, end) | Remove(key, end):
             return len(key) + len(end or b"") + 2 * _OVERHEAD_BYTES
         case Append(key, value):
             return len(key) + len(value) + _OVERHEAD_BYTES
@@ -137,6 +138,10 @@ def operation_bytes(operation: Any) -> int:
                 + sum(operation_bytes(inner) for inner in (*then, *otherwise))
                 + _OVERHEAD_BYTES
             )
+        case Set(key, value):
+            return len(key) + len(value) + 2 * _OVERHEAD_BYTES
+        case Transact(conditions, then, otherwise):
+            return len(_encode(conditions)) + sum(map(operation_bytes, (*then, *otherwise, None)))
         case Attach(put):
             return operation_bytes(put) + 2 * _OVERHEAD_BYTES
         case Deferring(inner):
@@ -149,7 +154,7 @@ def operation_bytes(operation: Any) -> int:
             return len(name) + len(value) + 2 * _OVERHEAD_BYTES
         case PushOnce(name, value, key):
             return len(name) + len(value) + len(key) + 2 * _OVERHEAD_BYTES
-        case Grant(_, owner):
+        case Grant(_, owner) | GrantNamed(_, _, owner):
             return len(owner) + 2 * _OVERHEAD_BYTES
         case Renew(leases):
             return (1 + len(leases)) * _OVERHEAD_BYTES

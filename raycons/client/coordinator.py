@@ -21,7 +21,7 @@ from raycons.client.timers import call_later
 from raycons.endings import before_ray_ends, others_run
 from raycons.errors import ClusterLost, RayconsError
 from raycons.legible import printable
-from raycons.machines.kv.coordination import Coordination, Question
+from raycons.machines.kv.formats import Coordination, Question
 from raycons.member.clock import boottime
 
 if TYPE_CHECKING:

@@ -46,7 +46,7 @@ from raycons.client.searching import Searching
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Operation
-from raycons.machines.kv.coordination import Coordination, Question
+from raycons.machines.kv.formats import Coordination, Question
 from raycons.member.protocol import (
     Action,
     Answer,

@@ -21,16 +21,8 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from raycons import errors
-from raycons.machines.kv.coordination import (
-    Alive,
-    Coordination,
-    End,
-    Grant,
-    Granted,
-    Question,
-    Renew,
-    Renewed,
-)
+from raycons.machines.kv.coordination import Alive, End, Grant, Granted, Renew, Renewed
+from raycons.machines.kv.formats import Coordination, Question
 
 Then = Callable[[Any], None]  # called with the result, or with the exception
 

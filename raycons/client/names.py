@@ -12,17 +12,8 @@ from urllib.parse import quote, unquote
 from raycons.errors import BadArgument
 from raycons.legible import brief
 from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.coordination import (
-    Aside,
-    Claim,
-    Coordination,
-    Lengths,
-    Push,
-    Question,
-    Settle,
-    Take,
-    Who,
-)
+from raycons.machines.kv.coordination import Aside, Claim, Lengths, Push, Settle, Take, Who
+from raycons.machines.kv.formats import Coordination, Question
 
 INTERNAL = b"raycons/"  # begins the keys of durable actors, steps and transactions
 

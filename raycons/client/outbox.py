@@ -23,7 +23,7 @@ from raycons.client.registration import Registration
 from raycons.client.routing import NOBODY, Routing
 from raycons.client.settings import ClientSettings
 from raycons.machines.contract import VERSION
-from raycons.machines.kv.coordination import first_format
+from raycons.machines.kv.formats import first_format
 from raycons.member.protocol import ReadLevel
 from raycons.transport.contract import Address, PeerId
 

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from raycons import errors
 from raycons.client.calls import Call, Queries
 from raycons.machines.kv.commands import Failed, Failure
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, Code, Refused
 
 # Refusals after which another attempt may succeed.

@@ -30,11 +30,11 @@ from raycons.machines.kv.coordination import (
     Decline,
     Ended,
     Item,
-    Question,
     Release,
     Standing,
     Take,
 )
+from raycons.machines.kv.formats import Question
 
 AnyClaim = Claim | Take | TakeBeside | Resume
 

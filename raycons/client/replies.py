@@ -23,7 +23,7 @@ from raycons.client.registration import Registration
 from raycons.client.routing import NOBODY, Routing
 from raycons.client.session import Session
 from raycons.client.settings import ClientSettings
-from raycons.machines.kv import commands, coordination
+from raycons.machines.kv import commands, formats
 from raycons.machines.sessions import commands as sessions
 from raycons.member.protocol import Answer, Code, Leader, Refused
 from raycons.member.room import operation_adds
@@ -38,8 +38,8 @@ class Lagging(NamedTuple):
 
 
 _decode_answer = msgspec.msgpack.Decoder(sessions.SessionAnswer).decode
-_decode_results = msgspec.msgpack.Decoder(coordination.AnyResults).decode
-_decode_replies = msgspec.msgpack.Decoder(coordination.Replies).decode
+_decode_results = msgspec.msgpack.Decoder(formats.AnyResults).decode
+_decode_replies = msgspec.msgpack.Decoder(formats.Replies).decode
 
 
 class Replies:

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from random import Random
 
 from raycons.client.settings import ClientSettings
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, Leader, addresses
 from raycons.transport.contract import Address, PeerId
 

@@ -31,13 +31,8 @@ from raycons.client.settings import ClientSettings
 from raycons.client.sharing import SharedQuestions
 from raycons.client.timers import call_later
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import (
-    Changes,
-    ChangesDone,
-    ChangesPart,
-    Coordination,
-    Question,
-)
+from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.formats import Coordination, Question
 from raycons.member.clock import boottime
 from raycons.member.protocol import HOLD_S, Action, Inspect, Inspected, Managed, ReadLevel
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId

@@ -17,9 +17,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 # The newest format of commands that this release can decode. A group writes the newest format that
-# all members can decode. Format 2 has leases and claims, and format 3 what came after them
-# (`kv.coordination`).
-VERSION = 3
+# all members can decode. `kv.formats` lists what each one added.
+VERSION = 4
 
 
 class Table(enum.IntEnum):

@@ -25,15 +25,9 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import State
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
-from raycons.machines.kv.coordination import (
-    Add,
-    AnyOperations,
-    Attach,
-    Deferring,
-    Expiring,
-    Holding,
-    Push,
-)
+from raycons.machines.kv.coordination import Add, Attach, Deferring, Expiring, Holding, Push
+from raycons.machines.kv.etcd.messages import Set, Transact
+from raycons.machines.kv.formats import AnyOperations
 from raycons.machines.kv.weight import deleted_bytes
 from raycons.machines.sessions import Do, SessionCommand
 from raycons.member.protocol import Code, Cramped
@@ -135,7 +129,9 @@ def operation_adds(operation: Any) -> bool:
         steps = (*operation.then, *operation.otherwise)
         frees = any(map(_frees, steps))
         return any(operation_adds(step) and not (frees and _is_record(step)) for step in steps)
-    return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce)
+    if type(operation) is Transact:
+        return any(map(operation_adds, (*operation.then, *operation.otherwise)))
+    return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)
 
 
 def _frees(operation: Any) -> bool:

@@ -14,7 +14,8 @@ from raycons import errors
 from raycons.client.core import Lagging
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Range, RangeDone
-from raycons.machines.kv.coordination import AnyOperation, ErasedDone
+from raycons.machines.kv.coordination import ErasedDone
+from raycons.machines.kv.formats import AnyOperation
 from raycons.simulation.oracle import Oracle, token
 from raycons.simulation.views import Watch
 from raycons.simulation.world import Violation

@@ -38,15 +38,8 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.coordination import (
-    AnyOperation,
-    AnyOperations,
-    AnyResults,
-    Attach,
-    CarryOn,
-    Deferring,
-    Holding,
-)
+from raycons.machines.kv.coordination import Attach, CarryOn, Deferring, Holding
+from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyResults
 from raycons.machines.kv.settings import too_large
 from raycons.simulation.world import Violation
 

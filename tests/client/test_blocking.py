@@ -17,7 +17,7 @@ from raycons.client.background import background
 from raycons.client.blocking import BlockingClient, Kv
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 
 from .cluster import ADDRESSES, Cluster
 

@@ -12,7 +12,7 @@ from raycons.client.foreign import Tolerant, Unreadable
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 
 from .cluster import ADDRESSES, Cluster
 

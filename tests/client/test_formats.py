@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from raycons.errors import Unsupported
-from raycons.machines.kv import coordination
-from raycons.machines.kv.coordination import Add, AnyOperations, Changes, Grant, Holding
+from raycons.machines.kv import formats
+from raycons.machines.kv.coordination import Add, Changes, Grant, Holding
+from raycons.machines.kv.formats import AnyOperations
 from raycons.member.protocol import AWAITED, NO_LOG, Read, Submit
 
 from .driver import FAR, Driver, command
@@ -75,7 +76,7 @@ def test_an_upgraded_group_takes_it_at_once() -> None:
 
 
 def test_what_a_later_format_added_waits_for_that_format(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(coordination._FIRST_FORMATS, Add, 3)
+    monkeypatch.setitem(formats._FIRST_FORMATS, Add, 3)
     driver = Driver()
     driver.open(version=2)
     driver.core.coordinate(

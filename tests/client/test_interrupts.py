@@ -22,7 +22,8 @@ from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.locks import wanted
 from raycons.client.queues import AsyncQueue
 from raycons.client.shell import AsyncClient
-from raycons.machines.kv.coordination import Claimants, Lengths, LengthsDone, Replies, Who
+from raycons.machines.kv.coordination import Claimants, Lengths, LengthsDone, Who
+from raycons.machines.kv.formats import Replies
 
 from .cluster import ADDRESSES, Cluster
 

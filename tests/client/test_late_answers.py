@@ -12,7 +12,8 @@ from raycons.client.locks import AsyncLock
 from raycons.client.presence import LEARN_S, Wanted
 from raycons.client.queues import AsyncItem, AsyncItems, Taking, wanted_item
 from raycons.errors import LockLost, NotHeld, OutcomeUnknown, Unsupported
-from raycons.machines.kv.coordination import AnyOperation, Push, Release, first_format
+from raycons.machines.kv.coordination import Push, Release
+from raycons.machines.kv.formats import AnyOperation, first_format
 from tests.client.test_locks import Town, on_a_loop
 from tests.client.test_presence import TTL_S, Client
 

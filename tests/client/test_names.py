@@ -19,7 +19,7 @@ from raycons.client.queues import AsyncQueue
 from raycons.client.shell import AsyncClient
 from raycons.cluster.steps import AsyncOnce
 from raycons.errors import BadArgument, RayconsError
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 
 from .cluster import ADDRESSES, Cluster
 

@@ -16,13 +16,8 @@ from raycons import errors
 from raycons.client.leases import RETRY_S, Lease, Leases
 from raycons.client.presence import Holder, Presence, Wanted
 from raycons.machines.kv.commands import Put, PutDone
-from raycons.machines.kv.coordination import (
-    AnyOperation,
-    End,
-    Holding,
-    Question,
-    Replies,
-)
+from raycons.machines.kv.coordination import End, Holding
+from raycons.machines.kv.formats import AnyOperation, Question, Replies
 from raycons.member.protocol import AWAITED, Answer, Read
 from raycons.member.watches import HOLD_S, Watches
 from tests.machines.test_leases import Group

@@ -10,7 +10,7 @@ from raycons.client import locks
 from raycons.client.codecs import codec_named
 from raycons.client.queues import AsyncQueue
 from raycons.client.shell import AsyncClient
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 
 from .cluster import ADDRESSES, Cluster
 

@@ -9,7 +9,7 @@ import pytest
 from raycons import errors
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 
 from .cluster import ADDRESSES, Cluster
 

@@ -5,16 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raycons.machines.kv.commands import Append, Delete, Erasing, Failed, Failure, Put, Swap, Txn
-from raycons.machines.kv.coordination import (
-    Add,
-    Added,
-    AnyOperation,
-    Attach,
-    Deferring,
-    End,
-    Ended,
-    Expiring,
-)
+from raycons.machines.kv.coordination import Add, Added, Attach, Deferring, End, Ended, Expiring
+from raycons.machines.kv.formats import AnyOperation
 
 from .test_leases import SECOND_US, Group
 

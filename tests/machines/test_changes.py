@@ -16,7 +16,6 @@ from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Compact, Delete, Failed, Failure, Operation, Put, Txn
 from raycons.machines.kv.coordination import (
-    AnyOperation,
     Attach,
     CarryOn,
     Change,
@@ -26,9 +25,8 @@ from raycons.machines.kv.coordination import (
     Deferring,
     End,
     Grant,
-    Replies,
-    Reply,
 )
+from raycons.machines.kv.formats import AnyOperation, Replies, Reply
 from raycons.machines.kv.reading import MOST_AT_ONCE
 
 from .dict_state import DictState

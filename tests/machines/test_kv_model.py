@@ -37,8 +37,6 @@ from raycons.machines.kv.commands import (
     TxnDone,
 )
 from raycons.machines.kv.coordination import (
-    AnyOperation,
-    AnyResults,
     Attach,
     CarryOn,
     Deferring,
@@ -48,8 +46,8 @@ from raycons.machines.kv.coordination import (
     ErasedDone,
     Grant,
     Granted,
-    Replies,
 )
+from raycons.machines.kv.formats import AnyOperation, AnyResults, Replies
 
 from .dict_state import DictState, live_rows, rows
 from .reference import Reference

@@ -27,9 +27,6 @@ from raycons.machines.kv.commands import (
 from raycons.machines.kv.coordination import (
     Add,
     Added,
-    AnyOperation,
-    AnyResult,
-    AnyResults,
     Attach,
     Claim,
     Claimants,
@@ -43,9 +40,9 @@ from raycons.machines.kv.coordination import (
     Release,
     Renew,
     Renewed,
-    Replies,
     Who,
 )
+from raycons.machines.kv.formats import AnyOperation, AnyResult, AnyResults, Replies
 
 from .dict_state import DictState, rows
 

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from raycons.machines.contract import Table
+from raycons.machines.kv.additions import Resume
 from raycons.machines.kv.commands import (
     Compact,
     Failed,
@@ -16,7 +17,6 @@ from raycons.machines.kv.commands import (
     Results,
 )
 from raycons.machines.kv.coordination import (
-    AnyOperation,
     Attach,
     Claim,
     Claimants,
@@ -25,11 +25,10 @@ from raycons.machines.kv.coordination import (
     Ended,
     Holding,
     Push,
-    Replies,
-    Resume,
     Take,
     Who,
 )
+from raycons.machines.kv.formats import AnyOperation, Replies
 
 from .test_leases import Group
 

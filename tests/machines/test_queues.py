@@ -23,13 +23,12 @@ from raycons.machines.kv.coordination import (
     Push,
     Pushed,
     Release,
-    Replies,
-    Reply,
     Settle,
     Settled,
     Standing,
     Take,
 )
+from raycons.machines.kv.formats import Replies, Reply
 
 from .test_leases import SECOND_US, Group
 

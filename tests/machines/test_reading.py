@@ -8,7 +8,8 @@ import pytest
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import Append, Put, Swap, Txn
-from raycons.machines.kv.coordination import AnyOperation, Deferring, Holding
+from raycons.machines.kv.coordination import Deferring, Holding
+from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.sessions import Do, Open, Sessions
 
 from .dict_state import DictState, rows

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Delete, Operation, Put, Range, RangeDone, SweepDone, Txn
-from raycons.machines.kv.coordination import AnyOperation, AnyResults, CarryOn, Deferring
+from raycons.machines.kv.coordination import CarryOn, Deferring
+from raycons.machines.kv.formats import AnyOperation, AnyResults
 from raycons.machines.restored import SKIPPED_REVISIONS, restored, revision_in
 
 from .dict_state import DictState

@@ -18,14 +18,12 @@ from raycons.machines.kv.coordination import (
     Deferring,
     End,
     Ended,
-    Question,
     Release,
     Renew,
     Renewed,
-    Replies,
-    Reply,
     Standing,
 )
+from raycons.machines.kv.formats import Question, Replies, Reply
 from raycons.machines.kv.recent import Recent
 from raycons.machines.kv.waiting import is_news
 

@@ -10,7 +10,8 @@ from raycons.consensus.shapes import Sizes
 from raycons.machines.contract import Command
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.commands import Compact, Delete, Put, Range, Swap, Txn
-from raycons.machines.kv.coordination import Add, AnyOperation, Deferring, Expiring, Push
+from raycons.machines.kv.coordination import Add, Deferring, Expiring, Push
+from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import Do, KeepAlive
 from raycons.member.protocol import Code, Cramped

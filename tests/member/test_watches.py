@@ -9,16 +9,8 @@ import pytest
 
 from raycons.consensus.contract import Refusal
 from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import (
-    Alive,
-    Changes,
-    ChangesDone,
-    End,
-    Ended,
-    Question,
-    Renewed,
-    Replies,
-)
+from raycons.machines.kv.coordination import Alive, Changes, ChangesDone, End, Ended, Renewed
+from raycons.machines.kv.formats import Question, Replies
 from raycons.member import watches
 from raycons.member.protocol import AWAITED, Answer, Code, Read, Refused
 from raycons.member.watches import HOLD_S, Watches, _Death

@@ -4,15 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.machines.kv.coordination import (
-    Claim,
-    Claimed,
-    Coordination,
-    End,
-    Ended,
-    Grant,
-    Granted,
-)
+from raycons.machines.kv.coordination import Claim, Claimed, End, Ended, Grant, Granted
+from raycons.machines.kv.formats import Coordination
 from raycons.simulation.coordination.contenders import GRACE_S
 from raycons.simulation.coordination.model import IDS_A_COMMAND, CoordinationOracle
 from raycons.simulation.coordination.referee import Referee

@@ -1,11 +1,12 @@
 """Bonds: which keys are deleted when a lease ends, or at a certain time.
 
-    CURRENT  04 key                    lease (8) ends_us (8)    one of them is 0
+    CURRENT  04 key                    lease (8) ends_us (8) [name (8)]    lease or ends_us is 0
     CURRENT  05 lease (8) ends_us (8) key
 
 The second table lists the keys of each lease, and the keys with their own time in the order of
 these times. Setting or deleting a key removes its bond. Since format 3 of commands, a change of the
-present value keeps it: an addition, or an append.
+present value keeps it: an addition, or an append. A bond also has the name of its lease, if that
+has one (`etcd.names`), because the keys of a lease may be deleted long after it.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ class Bond(NamedTuple):
     key: bytes
     lease: int
     ends_us: int
+    name: int
 
 
 class Bonds:
@@ -52,24 +54,35 @@ class Bonds:
         first = next(iter(self._state.scan(_CURRENT, _BOND, _INDEX)), None)
         self.any = first is not None
 
-    def tie(self, key: bytes, lease: int = 0, ends_us: int = 0) -> None:
+    def tie(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
         """Delete `key`, which has no bond, when the lease ends or at a replicated time."""
         bond = _pack(lease, ends_us)
-        self._state.put(_CURRENT, _BOND + key, bond)
+        named = name.to_bytes(8, signed=True) if name else b""
+        self._state.put(_CURRENT, _BOND + key, bond + named)
         self._state.put(_CURRENT, _INDEX + bond + key, b"")
         self.any = True
 
     def kept(self, key: bytes) -> Bond | None:
         """The bond of `key`, if it remains when the value of the key changes."""
         bond = self._state.get(_CURRENT, _BOND + key) if self.any and self.outlast_changes else None
-        return None if bond is None else Bond(key, *_unpack(bond))
+        if bond is None:
+            return None
+        lease, ends_us = _unpack(bond)
+        return Bond(key, lease, ends_us, _given_name(bond))
 
-    def cut(self, key: bytes) -> None:
-        """Remove the bond of `key`, which is set or deleted."""
+    def cut(self, key: bytes) -> int:
+        """Remove the bond of `key`, which is set or deleted; returns what `name` did."""
         bond = self._state.get(_CURRENT, _BOND + key)
-        if bond is not None:
-            self._state.delete(_CURRENT, _BOND + key)
-            self._state.delete(_CURRENT, _INDEX + bond + key)
+        if bond is None:
+            return 0
+        self._state.delete(_CURRENT, _BOND + key)
+        self._state.delete(_CURRENT, _INDEX + bond[: _BOND_RECORD.size] + key)
+        return _name(bond)
+
+    def name(self, key: bytes) -> int:
+        """The name of the lease of `key`, or else its id; 0: the key has no lease."""
+        bond = self._state.get(_CURRENT, _BOND + key) if self.any else None
+        return 0 if bond is None else _name(bond)
 
     def lease(self, key: bytes) -> int:
         """The lease of `key`; 0: it has none."""
@@ -107,3 +120,11 @@ class Bonds:
     def _keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
         for stored, _ in self._state.scan(_CURRENT, _INDEX + start, _INDEX + end):
             yield stored[_PREFIX_BYTES:]
+
+
+def _given_name(bond: bytes) -> int:
+    return int.from_bytes(bond[_BOND_RECORD.size :], signed=True)
+
+
+def _name(bond: bytes) -> int:
+    return _given_name(bond) or int(_unpack(bond)[0])

@@ -221,6 +221,10 @@ class Failure(enum.StrEnum):
     NOT_HELD = "not-held"  # `bound` is the number of the claim
     CAPACITY = "capacity"  # `bound` is the current capacity of the name
     NOT_A_NUMBER = "not-a-number"  # the value of the key is not a number
+    # For clients of etcd (`etcd.messages`):
+    NO_SUCH_KEY = "no-such-key"
+    CHANGED_TWICE = "changed-twice"
+    LEASE_EXISTS = "lease-exists"  # `bound` is its name
 
 
 class Failed(_Wire, tag=7, frozen=True):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import msgspec
 
 from raycons.machines.contract import Live, State, Table
+from raycons.machines.kv import annals
 from raycons.machines.kv.commands import (
     Compact,
     CompactDone,
@@ -30,11 +31,12 @@ from raycons.machines.kv.versions import Versions
 _MOST_RECORDS_A_SWEEP = 4096
 
 
-class _Progress(msgspec.Struct, frozen=True, array_like=True):
+class _Progress(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """The progress of the sweeps."""
 
     swept: int = 0  # the last compaction whose dead records are all deleted
     cursor: bytes = PAGE  # where the first remaining page may be
+    noted: bytes = b""  # the cursor in the annals
 
 
 class Compaction:
@@ -97,12 +99,17 @@ class Compaction:
             dead += [landmark for item in items if (landmark := landmark_of(item)) is not None]
         for stored_key in dead:
             self._state.delete(Table.HISTORY, stored_key)
+        noted = self._progress.noted
         if swept == compacted:  # all dead pages are deleted
             listed, finished = self._sweep_lists(left - deleted)
             deleted += listed
-            if not finished:
+            swept_notes, noted = self._versions.annals.sweep(
+                compacted, noted, max(0, left - deleted)
+            )
+            deleted += swept_notes
+            if noted or not finished:
                 swept = self._progress.swept
-        self._progress = _Progress(swept, cursor)
+        self._progress = _Progress(swept, cursor, noted)
         self._state.put(Table.CURRENT, SWEEP, msgspec.msgpack.encode(self._progress))
         return SweepDone(deleted, swept == compacted)
 
@@ -156,6 +163,8 @@ class Compaction:
             if key.startswith(PAGE):
                 (last,) = unpack_revision(value)
                 return bool(last > compacted)
+            if key.startswith(annals.PREFIXES):
+                return annals.needed_until(key, value) > compacted
             if key.startswith((ERASED, REPLACED)):
                 (until,) = unpack_revision(key, len(ERASED))
                 return bool(until > compacted)

@@ -6,8 +6,6 @@ name that has `capacity` units: a lock takes 1 of 1, a semaphore 1 of n, a reade
 all. Claims on one name are granted in the order in which they were made. A queue hands each of its
 items to one claim.
 
-An entry contains only operations of its format or an earlier one, because members of earlier
-releases cannot decode later ones. Clients therefore wait for the group's format (`first_format`).
 Never reuse a tag for another type, and add new fields only at the end, with a default.
 """
 
@@ -15,19 +13,13 @@ from __future__ import annotations
 
 import msgspec
 
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
 from raycons.machines.kv.commands import (
     Append,
     Delete,
-    Failed,
-    Operation,
     Put,
-    Result,
     Swap,
     Txn,
 )
-
-COORDINATION = 2  # the first format of commands with these operations
 
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -255,14 +247,6 @@ class Erased(_Wire, tag=32, frozen=True):
     erasure: int
 
 
-SecondCoordination = (  # in format 2
-    Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
-)
-Coordination = (
-    SecondCoordination | Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
-)
-
-
 # --- results --------------------------------------------------------------------------------------
 
 
@@ -396,43 +380,3 @@ class ErasedDone(_Wire, tag=22, frozen=True):
 
     deleted: int
     finished: bool
-
-
-# Append what format 3 adds, and list it in `_FIRST_FORMATS`. Earlier releases ignore fields that
-# they do not know, so an operation with a new field is a type of its own.
-AnyOperation = Operation | Coordination
-AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled
-Question = Changes | Standing | Who | Alive | Lengths | Aside | Erased
-Reply = (
-    ChangesDone
-    | ChangesPart
-    | Claimed
-    | Claimants
-    | Renewed
-    | LengthsDone
-    | AsideDone
-    | ErasedDone
-    | Failed
-)
-
-SecondOperations = tuple[Operation | SecondCoordination, ...]  # the bodies of entries in format 2
-AnyOperations = tuple[AnyOperation, ...]
-AnyResults = tuple[AnyResult, ...]
-Replies = tuple[Reply, ...]
-
-# of operations and questions that are younger than format 2
-_FIRST_FORMATS: dict[type, int] = {
-    Resume: 3,
-    TakeBeside: 3,
-    Decline: 3,
-    PushOnce: 3,
-    Expiring: 3,
-    Deferring: 3,
-    Erased: 3,
-}
-
-
-def first_format(asked: Coordination | Question) -> int:
-    """The first format of commands with this operation or question."""
-    kind = type(asked.operation) if isinstance(asked, Holding) else type(asked)
-    return _FIRST_FORMATS.get(kind, COORDINATION)

@@ -2,11 +2,13 @@ r"""The layout of the key-value store's state: the first byte of a stored key is
 
     CURRENT  01 "revisions"                the group's revision, and the oldest readable one
     CURRENT  01 "sweep"                    the progress of the sweeps
+    CURRENT  01 "floor"                    the oldest revision that clients of etcd can read
     CURRENT  02 key                        the key's current record
     HISTORY  01 until number               a page of overwritten records: see `undo`
     HISTORY  02 escape(key) 00 00 until    a landmark: a record, under the revision that ended it
     HISTORY  03 until key                  keys that an erasure deleted: see `undo`
     HISTORY  04 until key                  keys that a long transaction set
+    HISTORY  05 and 06                     see `annals`
 
 Revisions and page numbers are big-endian, so that they sort as bytes. A key before a revision needs
 a prefix-free encoding that keeps the order of keys: 00 becomes 00 ff, and 00 00 ends the key.
@@ -24,6 +26,7 @@ REPLACED = b"\x04"
 AFTER_REPLACED = b"\x05"
 REVISIONS = b"\x01revisions"
 SWEEP = b"\x01sweep"
+FLOOR = b"\x01floor"
 
 _TERMINATOR = b"\0\0"
 

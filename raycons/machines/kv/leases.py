@@ -53,6 +53,7 @@ from raycons.machines.kv.coordination import (
     Take,
     Who,
 )
+from raycons.machines.kv.etcd.names import LeaseNames
 from raycons.machines.kv.held import Held
 from raycons.machines.kv.owners import Owners
 from raycons.machines.kv.queues import Queues
@@ -109,6 +110,7 @@ class Leases:
         self.ended: list[int] = []  # ended by this command
         self._leases: dict[int, Lease] = {}
         self.owners = Owners()
+        self.names = LeaseNames(state)
         self._claimed: dict[int, set[int]] = {}  # the numbers of each lease's claims
         self._first_end_us = 0  # no lease ends before this
         self.first_overdue_us = 0  # and none is overdue before this, unless it was at the last look
@@ -121,6 +123,7 @@ class Leases:
         decode = msgspec.msgpack.Decoder(Lease).decode
         rows = self._state.scan(_CURRENT, _LEASE, _AFTER_LEASES)
         self._leases = {int.from_bytes(key[len(_LEASE) :]): decode(row) for key, row in rows}
+        self.names.load()
         self.claims.load()
         self._claimed = {}
         for lease, number in self.claims.ids():
@@ -140,6 +143,18 @@ class Leases:
             self.ended, self.claims.moved = [], []
 
     # --- leases -----------------------------------------------------------------------------------
+
+    def __getitem__(self, id: int) -> Lease:
+        return self._leases[id]
+
+    def named(self, name: int) -> int:
+        """The id of the lease that clients of etcd know by this name; 0: there is none."""
+        id = self.names.lease(name)
+        return id if id in self._leases else 0
+
+    def by_end(self) -> list[int]:
+        """The ids of all leases; first the one that ends first."""
+        return sorted(self._leases, key=lambda id: (self._leases[id].ends_us, id))
 
     def grant(self, asked: Grant, id: int, time_us: int) -> Granted | Failed:
         """Grant a lease."""
@@ -252,6 +267,7 @@ class Leases:
 
     def _end(self, id: int, time_us: int) -> None:
         del self._leases[id]
+        self.names.remove(id)
         self.ended.append(id)
         self._state.delete(_CURRENT, _LEASE + id.to_bytes(8))
         self._delete_keys(id)

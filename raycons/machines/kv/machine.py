@@ -9,7 +9,7 @@ command overwrote. A read at an old revision follows these pages back (`undo`). 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeGuard, assert_never
+from typing import TypeGuard
 
 import msgspec
 
@@ -26,10 +26,8 @@ from raycons.machines.kv.commands import (
     KeyValue,
     Put,
     PutDone,
-    Queries,
     Range,
     RangeDone,
-    Result,
     Swap,
     SwapDone,
     Sweep,
@@ -40,9 +38,6 @@ from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import (
     Add,
     Added,
-    AnyOperation,
-    AnyOperations,
-    AnyResult,
     Attach,
     CarryOn,
     Claim,
@@ -58,6 +53,10 @@ from raycons.machines.kv.coordination import (
     Settle,
     Take,
 )
+from raycons.machines.kv.etcd.messages import Show
+from raycons.machines.kv.etcd.operations import EtcdOperations
+from raycons.machines.kv.etcd.views import Views
+from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyQueries, AnyResult
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.owners import LeaseIds
@@ -104,10 +103,16 @@ class KeyValueMachine:
         self._queues = Queues(state)
         self._leases = Leases(self._versions, state, self._queues, self._settings)
         self._supply = Supply(self._queues, self._leases.claims, self._settings)
-        self._questions = Questions(self._versions, self._leases, self._supply, self._settings)
+        self._views = Views(self._versions, state, self._settings)
+        self._etcd = EtcdOperations(
+            self._versions, self._views, self._leases, self._compaction, self._settings
+        )
+        self._questions = Questions(
+            self._versions, self._views, self._leases, self._supply, self._settings
+        )
         self._encoder = msgspec.msgpack.Encoder()
         self._reader = Reader(self._settings)
-        self._queries = msgspec.msgpack.Decoder(Queries)
+        self._queries = msgspec.msgpack.Decoder(AnyQueries)
         self._held = msgspec.msgpack.Decoder(LeaseIds)
 
     @property
@@ -123,6 +128,7 @@ class KeyValueMachine:
     def load(self) -> None:
         """Read the counters from the state."""
         self._versions.load()
+        self._views.load()
         self._compaction.load()
         self._queues.load()
         self._leases.load()
@@ -146,6 +152,7 @@ class KeyValueMachine:
             return self._encoder.encode((invalid("these bytes are no operations"),))
         versions = self._versions
         versions.bonds.outlast_changes = command.version >= 3
+        versions.keeps_annals = command.version >= 4
         before = versions.revision
         # A fast path for the most frequent command, which has up to hundreds of puts.
         if self._are_good_puts(operations):
@@ -193,14 +200,15 @@ class KeyValueMachine:
         current = Table.CURRENT
         unfinished = self._versions.unfinished  # present records may be out of date
         room_bytes = self._settings.max_queries_bytes
-        results: list[Result] = []
+        results: list[AnyResult] = []
         append = results.append
         for asked in queries:
             if room_bytes < 0:
                 break
             key = asked.key
             # A fast path for the most frequent query: the current value of one key.
-            if key and asked.end is None and not (asked.revision or asked.keys_only or unfinished):
+            plain = type(asked) is Range and not unfinished
+            if plain and key and asked.end is None and not (asked.revision or asked.keys_only):
                 record = get(current, PAIR + key)
                 if record is None:
                     append(RangeDone(revision, (), 0, False))
@@ -212,14 +220,14 @@ class KeyValueMachine:
                     append(RangeDone(revision, (pair,), 1, False))
                     continue
             read_before = undo.read_bytes
-            result = self._range(asked)
+            result = self._views.show(asked) if isinstance(asked, Show) else self._range(asked)
             append(result)
             room_bytes -= undo.read_bytes - read_before
             room_bytes -= pairs_bytes(result)
         return self._encoder.encode(results)
 
     def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
-        """See Machine: questions about changes, claims and leases (`coordination.Question`)."""
+        """See Machine: questions about changes, claims and leases (`formats.Question`)."""
         return self._questions.ask(ticket, data)
 
     def withdraw(self, ticket: Ticket) -> None:
@@ -340,7 +348,7 @@ class KeyValueMachine:
             case Holding(claims, inner):
                 return self._leases.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
             case _:
-                assert_never(operation)
+                return self._etcd.carry_out(operation, id, time_us)
 
     def _put(self, key: bytes, value: bytes) -> PutDone | Failed:
         refused = refused_pair(self._settings, key, value)

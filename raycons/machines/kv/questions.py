@@ -26,11 +26,12 @@ from raycons.machines.kv.coordination import (
     ErasedDone,
     Item,
     Lengths,
-    Question,
-    Reply,
     Standing,
     Who,
 )
+from raycons.machines.kv.etcd.messages import Events
+from raycons.machines.kv.etcd.views import Views
+from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.settings import KeyValueSettings, invalid
 from raycons.machines.kv.supply import Supply
@@ -45,9 +46,15 @@ class Questions:
     """The questions at one replica; this state is not replicated."""
 
     def __init__(
-        self, versions: Versions, leases: Leases, supply: Supply, settings: KeyValueSettings
+        self,
+        versions: Versions,
+        views: Views,
+        leases: Leases,
+        supply: Supply,
+        settings: KeyValueSettings,
     ) -> None:
         self._versions = versions
+        self._views = views
         self._supply = supply
         self._leases = leases
         self._settings = settings
@@ -102,6 +109,9 @@ class Questions:
 
     def _reply(self, asked: Question, room_bytes: int) -> Reply:
         match asked:
+            case Events():
+                found = self._changes(asked, room_bytes)
+                return found if isinstance(found, Failed) else self._views.events(found)
             case Changes():
                 return self._changes(asked, room_bytes)
             case Standing():
@@ -121,7 +131,9 @@ class Questions:
         versions = self._versions
         if asked == self._quiet:
             return ChangesDone(versions.revision, (), False)
-        refused = refused_changes(asked, versions.revision, versions.compacted)
+        follows = isinstance(asked, Events) and asked.follows and not asked.place
+        oldest = 0 if follows and versions.recent.has(asked) else versions.compacted
+        refused = refused_changes(asked, versions.revision, oldest)
         return refused or answered(versions, asked, room_bytes, self._settings.part_work)
 
     def _erased(self, asked: Erased) -> ErasedDone | Failed:

@@ -28,6 +28,7 @@ from raycons.machines.kv.commands import (
     TxnDone,
 )
 from raycons.machines.kv.coordination import Claimed, Item
+from raycons.machines.kv.etcd.messages import NamedLease, Names, Removed, SetDone, Transacted
 from raycons.machines.kv.keys import (
     landmark_bounds,
     landmark_prefix,
@@ -88,6 +89,16 @@ def pairs_bytes(result: object) -> int:
             return sum([pairs_bytes(each) for each in results if type(each) is RangeDone])
         case Claimed(_, _, Item(_, _, value)):
             return len(value)
+        case Transacted(_, _, steps):
+            return sum(map(pairs_bytes, steps))
+        case SetDone(_, KeyValue() as previous):
+            return _pair_bytes(previous)
+        case Removed(previous=found):
+            return pairs_bytes(found)
+        case NamedLease(keys=keys):
+            return sum(map(len, keys)) + PAIR_OVERHEAD_BYTES * len(keys)
+        case Names(_, names):
+            return REVISION_BYTES * len(names)
         case _:
             return 0
 

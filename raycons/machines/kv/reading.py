@@ -10,7 +10,8 @@ import msgspec
 
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv.commands import Failed, Operations, Txn
-from raycons.machines.kv.coordination import AnyOperations, Deferring, Holding, SecondOperations
+from raycons.machines.kv.coordination import Deferring, Holding
+from raycons.machines.kv.formats import AnyOperations, SecondOperations, ThirdOperations
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.machines.kv.transactions import refused_txn
 
@@ -31,7 +32,8 @@ class Reader:
         self._operations = {
             1: msgspec.msgpack.Decoder[AnyOperations](Operations),
             2: msgspec.msgpack.Decoder[AnyOperations](SecondOperations),
-            3: msgspec.msgpack.Decoder[AnyOperations](AnyOperations),
+            3: msgspec.msgpack.Decoder[AnyOperations](ThirdOperations),
+            4: msgspec.msgpack.Decoder[AnyOperations](AnyOperations),
         }
         self._ahead: tuple[int, AnyOperations] | None = None  # of the next command, with its index
         self._checked: tuple[Txn, Failed | None] | None = None  # its transaction

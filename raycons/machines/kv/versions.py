@@ -14,6 +14,7 @@ import struct
 from collections.abc import Iterable, Sequence
 
 from raycons.machines.contract import State, Table
+from raycons.machines.kv.annals import Annals
 from raycons.machines.kv.commands import Delete, DeleteDone, Erasing, Put
 from raycons.machines.kv.keys import ERASED, PAIR, REPLACED, REVISIONS, current_bounds
 from raycons.machines.kv.present import Examined, Present, next_record
@@ -23,6 +24,7 @@ from raycons.machines.kv.records import (
     REVISION_BYTES,
     create_and_version,
     pack_numbers,
+    unpack_revision,
 )
 from raycons.machines.kv.undo import Item, UndoLog
 
@@ -50,8 +52,10 @@ class Versions(Present):
         "_put_all",
         "_recent_bytes",
         "_stored",
+        "annals",
         "compacted",
         "deletes_at_once",
+        "keeps_annals",
         "puts_at_once",
         "recent",
         "revision",
@@ -65,6 +69,8 @@ class Versions(Present):
         self._put_all = state.put_all
         self._delete = state.delete
         self.undo = UndoLog(state)
+        self.annals = Annals(state)
+        self.keeps_annals = False  # whether the command's format is 4 or later
         self.recent = Recent(0, recent_bytes)
         self._recent_bytes = recent_bytes
         # The most records that the current operation changes at once; 0: any number.
@@ -76,6 +82,7 @@ class Versions(Present):
     def load(self) -> None:
         """Read the counters from the state, and what was left for later."""
         super().load()
+        self.annals.load()
         stored = self._get(_CURRENT, REVISIONS)
         self._stored = (0, 0) if stored is None else _COUNTERS.unpack(stored)
         self.revision, self.compacted = self._stored
@@ -97,7 +104,7 @@ class Versions(Present):
         stored_key = PAIR + key
         self._finish(key)
         if self.bonds.any:
-            self.bonds.cut(key)
+            self._cut(key)
         (old,) = self._get_all(_CURRENT, (stored_key,))  # which does not keep it in the cache
         if old is not None:
             self.undo.add(revision, key, old)
@@ -128,7 +135,7 @@ class Versions(Present):
                 self._finish(put.key)
         if self.bonds.any:
             for put in puts:
-                self.bonds.cut(put.key)
+                self._cut(put.key)
         if not puts:
             return
         keys = [PAIR + put.key for put in puts]
@@ -172,10 +179,18 @@ class Versions(Present):
             self.recent.add(revision, each, None)
             self.undo.add_deleted(revision, each, record)
             if self.bonds.any:
-                self.bonds.cut(each)
+                self._cut(each)
             self._delete(_CURRENT, PAIR + each)
             deleted += 1
         return deleted
+
+    def _cut(self, key: bytes) -> None:
+        """Remove the bond of `key`, whose stored record is about to be superseded."""
+        name = self.bonds.cut(key)
+        record = self._get(_CURRENT, PAIR + key) if name and self.keeps_annals else None
+        if record is not None:
+            (mod,) = unpack_revision(record)
+            self.annals.add_lease(key, mod, self.revision + 1, name)
 
     # --- what is left for later -------------------------------------------------------------------
 
@@ -188,7 +203,7 @@ class Versions(Present):
             if len(bound) > _MOST_BONDS:
                 return False
             for key in {put.key for put in puts}.intersection(bound):
-                self.bonds.cut(key)
+                self._cut(key)
         self.drafts.begin(puts, revision)
         first, last = self.drafts.span
         self.recent.add_draft(revision, first, last + b"\0")
@@ -326,7 +341,7 @@ class Versions(Present):
         if revision > self.compacted:  # otherwise nobody can read the record any more
             self.undo.add_later(ERASED, revision, key, record)
         if self.bonds.any:
-            self.bonds.cut(key)
+            self._cut(key)
 
     def delete_keys_of(self, lease: int, revision: int) -> None:
         """Delete the keys of a lease at `revision`, but leave the work to `carry_on`."""

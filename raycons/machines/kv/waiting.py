@@ -22,11 +22,11 @@ from raycons.machines.kv.coordination import (
     Erased,
     ErasedDone,
     LengthsDone,
-    Question,
     Renewed,
-    Reply,
     Standing,
 )
+from raycons.machines.kv.etcd.messages import Events
+from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.keys import after_prefix
 from raycons.machines.kv.recent import overlap
 
@@ -155,6 +155,8 @@ def is_news(reply: Reply, asked: Question) -> bool:
     A question about a revision that this replica has not reached yet waits: the client has seen
     that revision at another replica.
     """
+    if isinstance(asked, Events) and not asked.waits:
+        return True
     match reply:
         case ChangesDone(_, changes, _):
             return bool(changes) or (isinstance(asked, Changes) and bool(asked.place))

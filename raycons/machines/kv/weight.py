@@ -6,7 +6,9 @@ from collections.abc import Iterable, Iterator
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Delete, Txn
-from raycons.machines.kv.coordination import AnyOperation, Deferring, Holding
+from raycons.machines.kv.coordination import Deferring, Holding
+from raycons.machines.kv.etcd.messages import Remove, Step, Transact
+from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.keys import PAIR, current_bounds
 from raycons.machines.kv.versions import AT_ONCE_BYTES
 
@@ -41,14 +43,16 @@ def _bytes_between(state: State, key: bytes, last: bytes, enough: int) -> int:
 
 
 def _deletions(
-    operations: Iterable[AnyOperation], defers: bool = False
+    operations: Iterable[AnyOperation | Step], defers: bool = False
 ) -> Iterator[tuple[Delete, bool]]:
     """The deletions, each with whether it may leave the work for later."""
     for operation in operations:
         match operation:
             case Delete():
                 yield operation, defers
-            case Txn(_, then, otherwise):
+            case Remove(key, end):
+                yield Delete(key, end), True
+            case Txn(_, then, otherwise) | Transact(_, then, otherwise):
                 yield from _deletions((*then, *otherwise), defers)
             case Holding(_, inner):
                 yield from _deletions((inner,), defers)

@@ -19,15 +19,8 @@ from raycons.client.leases import Leases, Then
 from raycons.client.presence import Presence
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import Range
-from raycons.machines.kv.coordination import (
-    Coordination,
-    End,
-    Granted,
-    Question,
-    Release,
-    Renew,
-    Renewed,
-)
+from raycons.machines.kv.coordination import End, Granted, Release, Renew, Renewed
+from raycons.machines.kv.formats import Coordination, Question
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.clients import Worker
 from raycons.simulation.coordination.hands import Hand

@@ -34,8 +34,6 @@ from raycons.machines.kv.commands import (
 from raycons.machines.kv.coordination import (
     Add,
     Added,
-    AnyOperations,
-    AnyResults,
     Attach,
     Change,
     Changes,
@@ -58,12 +56,12 @@ from raycons.machines.kv.coordination import (
     Release,
     Renew,
     Renewed,
-    Replies,
     Settle,
     Settled,
     Take,
     Who,
 )
+from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
 from raycons.machines.kv.recent import within
 from raycons.simulation.coordination.items import Line
 from raycons.simulation.oracle import Oracle

@@ -1,0 +1,238 @@
+"""The operations, questions and results for clients of etcd.
+
+These clients know a lease by a *name*, a number that they choose, and that may be granted again
+after its end. The lease behind it has an id as any other, which is never used again. A lease
+without a name is known by its id.
+
+Never reuse a tag for another type, and add new fields only at the end, with a default.
+"""
+
+from __future__ import annotations
+
+import enum
+
+import msgspec
+
+from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart, Relation
+from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+
+
+class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    pass
+
+
+# --- operations -----------------------------------------------------------------------------------
+
+
+class Begin(_Wire, tag=60, frozen=True):
+    """Take revision 1 if there is none yet: to clients of etcd, revision 0 means "now"."""
+
+
+class Set(_Wire, tag=61, frozen=True):
+    """A step that sets `key` to `value`, and attaches it to the lease of this name, if any."""
+
+    key: bytes
+    value: bytes
+    lease: int = 0
+    previous: bool = False  # return what the key held
+    keep_value: bool = False  # the key must exist
+    keep_lease: bool = False  # the key must exist
+
+
+class Remove(_Wire, tag=62, frozen=True):
+    """A step that deletes keys, as `Delete`."""
+
+    key: bytes
+    end: bytes | None = None
+    previous: bool = False  # return what the keys held
+
+
+class Show(Range, tag=63, frozen=True):
+    """A step or a query: as `Range`, with the lease of each key."""
+
+
+class Subject(enum.IntEnum):
+    """The property of a key to test; the numbers are etcd's."""
+
+    VERSION = 0
+    CREATE_REVISION = 1
+    MOD_REVISION = 2
+    VALUE = 3
+    LEASE = 4
+
+
+class Condition(_Wire, frozen=True):
+    """Holds if all keys in the range meet it. Without keys, all numbers are 0 and no value fits."""
+
+    key: bytes
+    end: bytes | None
+    subject: Subject
+    relation: Relation
+    operand: int | bytes
+
+
+class Transact(_Wire, tag=64, frozen=True):
+    """As `Txn`, and also a step. All conditions, also inner ones, see the state before it."""
+
+    conditions: tuple[Condition, ...]
+    then: tuple[Set | Remove | Show | Transact, ...]
+    otherwise: tuple[Set | Remove | Show | Transact, ...] = ()
+
+
+class Retire(_Wire, tag=65, frozen=True):
+    """As `Compact`, but a watch may still begin with the changes of `revision` itself."""
+
+    revision: int
+
+
+class GrantNamed(_Wire, tag=66, frozen=True):
+    """As `Grant`, unless a lease has this name."""
+
+    name: int
+    ttl_us: int
+    owner: bytes = b""
+
+
+class RenewNamed(_Wire, tag=67, frozen=True):
+    """Renew the lease of this name, if its id is `lease`; 0: whatever its id."""
+
+    name: int
+    lease: int = 0
+
+
+class EndNamed(_Wire, tag=68, frozen=True):
+    """End the lease of this name."""
+
+    name: int
+
+
+class InspectNamed(_Wire, tag=69, frozen=True):
+    """Describe the lease of this name. It is logged, because only an entry has the present time."""
+
+    name: int
+    keys: bool = False
+
+
+class ListNames(_Wire, tag=70, frozen=True):
+    """List the names of all leases."""
+
+
+Step = Set | Remove | Show | Transact
+EtcdOperation = (
+    Begin | Transact | Retire | GrantNamed | RenewNamed | EndNamed | InspectNamed | ListNames
+)
+
+
+# --- questions ------------------------------------------------------------------------------------
+
+
+class Events(Changes, tag=60, frozen=True):
+    """As `Changes`, with the lease of each change and its place in its transaction."""
+
+    waits: bool = True  # False: answer at once, also if nothing has changed
+    # The client has followed all changes so far, so a compaction does not concern it as long as the
+    # changes are in memory.
+    follows: bool = False
+
+
+# --- results --------------------------------------------------------------------------------------
+
+
+class Pair(KeyValue, frozen=True):
+    """A key with the name of its lease; 0: it has none."""
+
+    lease: int
+
+
+class Shown(RangeDone, tag=60, frozen=True):
+    """The result of `Show`."""
+
+    pairs: tuple[Pair, ...]
+
+
+class ShownPart(RangePart, tag=61, frozen=True):
+    """The result for the beginning of a long range."""
+
+    pairs: tuple[Pair, ...]
+
+
+class Postponed(_Wire, tag=62, frozen=True):
+    """In place of pairs that would take too long: read them at revision `at`."""
+
+    revision: int
+    at: int
+
+
+class SetDone(_Wire, tag=63, frozen=True):
+    """The result of `Set`."""
+
+    revision: int
+    previous: Pair | None
+
+
+class Removed(_Wire, tag=64, frozen=True):
+    """The result of `Remove`. With an `erasure`, `Erased` asks for the number of keys."""
+
+    revision: int
+    deleted: int
+    erasure: int | None
+    previous: Shown | Postponed | None
+
+
+StepResult = SetDone | Removed | Shown | Postponed
+
+
+class Transacted(_Wire, tag=65, frozen=True):
+    """Whether the conditions of each transaction on the way held, and the other steps' results.
+
+    Both are in the order of a depth-first walk through the branches that were taken.
+    """
+
+    revision: int
+    succeeded: tuple[bool, ...]
+    results: tuple[StepResult, ...]
+
+
+class Revised(_Wire, tag=66, frozen=True):
+    """The result of `Begin` and `Retire`: the store's revision afterwards."""
+
+    revision: int
+
+
+class NamedLease(_Wire, tag=67, frozen=True):
+    """The lease that an operation has found; `lease` is its id, or 0 if there was none."""
+
+    revision: int
+    lease: int
+    ttl_us: int = 0
+    left_us: int = 0
+    keys: tuple[bytes, ...] = ()
+
+
+class Names(_Wire, tag=68, frozen=True):
+    """The names of all leases, in the order in which they end unless they are renewed."""
+
+    revision: int
+    names: tuple[int, ...]
+
+
+class Event(Change, frozen=True):
+    """A change, with the name of the key's lease; the steps of a transaction have rising places."""
+
+    lease: int
+    place: int
+
+
+class EventsDone(ChangesDone, tag=60, frozen=True):
+    """The reply to `Events`."""
+
+    changes: tuple[Event, ...]
+
+
+class EventsPart(ChangesPart, tag=61, frozen=True):
+    """A part of the reply to `Events`."""
+
+    changes: tuple[Event, ...]
+
+
+EtcdResult = Shown | ShownPart | Transacted | Revised | NamedLease | Names

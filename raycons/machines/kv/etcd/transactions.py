@@ -1,0 +1,309 @@
+"""Transactions with conditions on ranges and leases, inner transactions, and previous values.
+
+    conditions --> the steps of the branches taken --> checks --> the steps, at one revision
+
+Rules of this file
+- Everything that can refuse a transaction is checked before its first write.
+- Its work is bounded. A range that takes too long is postponed if a revision shows the same: the
+  one before the transaction if no write precedes the step, the one after it if none follows.
+  Otherwise the transaction is refused.
+"""
+
+from __future__ import annotations
+
+import operator
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from itertools import pairwise
+from typing import Any
+
+from msgspec.structs import replace
+
+from raycons.machines.kv.commands import (
+    Delete,
+    Erasing,
+    Failed,
+    Failure,
+    RangePart,
+    Relation,
+)
+from raycons.machines.kv.etcd.messages import (
+    Condition,
+    Postponed,
+    Remove,
+    Removed,
+    Set,
+    SetDone,
+    Show,
+    Shown,
+    StepResult,
+    Subject,
+    Transact,
+    Transacted,
+)
+from raycons.machines.kv.etcd.views import Views, includes
+from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range
+from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
+from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_pair, refused_span
+from raycons.machines.kv.versions import Versions
+
+# Limit the work of one transaction. Part of the log's format.
+MOST_STEPS = 4096
+MOST_DEEP = 16
+MOST_TESTED = 20_000  # keys in the ranges of its conditions
+MOST_READ = 10_000  # keys in ranges that cannot be postponed
+_WORTH_READING = 1000  # keys in ranges that can
+_WORTH_BYTES = 512 * 1024
+
+_RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
+    Relation.EQUAL: operator.eq,
+    Relation.NOT_EQUAL: operator.ne,
+    Relation.LESS: operator.lt,
+    Relation.GREATER: operator.gt,
+}
+
+_Plain = Set | Remove | Show
+
+
+class _RefusedError(Exception):
+    """Ends the checks; its argument is the answer."""
+
+
+class Transaction:
+    """One transaction, from its conditions to its results."""
+
+    def __init__(
+        self, versions: Versions, views: Views, leases: Leases, settings: KeyValueSettings
+    ) -> None:
+        self._versions = versions
+        self._views = views
+        self._leases = leases
+        self._settings = settings
+        self._succeeded: list[bool] = []
+        self._steps: list[_Plain] = []
+        self._untested = MOST_TESTED
+        self._worth_keys, self._worth_bytes = _WORTH_READING, _WORTH_BYTES
+        self._now = versions.revision  # as the next step sees it
+
+    def carry_out(self, asked: Transact) -> Transacted | Failed:
+        """Carry it out; increments the revision if it changes something."""
+        try:
+            self._choose(asked, 1)
+            writes = [step for step in self._steps if not isinstance(step, Show)]
+            for step in self._steps:
+                self._check(step)
+            _check_overlaps(writes)
+            movable = self._movable()
+            self._check_reads(movable)
+        except _RefusedError as refusal:
+            failed: Failed = refusal.args[0]
+            return failed
+        versions = self._versions
+        results = tuple(map(self._step, self._steps, movable))
+        if self._now > versions.revision and not _in_key_order(writes):
+            versions.annals.add_order(self._now, [*map(_span, writes)])
+        versions.revision = self._now
+        return Transacted(self._now, tuple(self._succeeded), results)
+
+    # --- conditions -------------------------------------------------------------------------------
+
+    def _choose(self, asked: Transact, depth: int) -> None:
+        succeeded = all(map(self._holds, asked.conditions))
+        self._succeeded.append(succeeded)
+        branch = asked.then if succeeded else asked.otherwise
+        if depth > MOST_DEEP or len(self._steps) + len(self._succeeded) + len(branch) > MOST_STEPS:
+            text = f"a transaction has at most {MOST_STEPS} steps, on {MOST_DEEP} levels"
+            raise _RefusedError(invalid(text))
+        for step in branch:
+            if isinstance(step, Transact):
+                self._choose(step, depth + 1)
+            else:
+                self._steps.append(step)
+
+    def _holds(self, condition: Condition) -> bool:
+        _require(refused_span(condition.key, condition.end))
+        subject, operand = condition.subject, condition.operand
+        if isinstance(operand, bytes) is not (subject is Subject.VALUE):
+            raise _RefusedError(invalid("a value is compared with bytes, the rest with numbers"))
+        related = _RELATIONS[condition.relation]
+        found = False
+        for key, record in self._tested(condition):
+            found = True
+            if not related(self._property(subject, key, record), operand):
+                return False
+        return found or (subject is not Subject.VALUE and related(0, operand))
+
+    def _tested(self, condition: Condition) -> Iterator[tuple[bytes, bytes]]:
+        key, end = condition.key, condition.end
+        if end is None:
+            rows = iter([(key, self._versions.record(key))])
+        else:
+            rows = self._versions.present(key, end) if not end or key < end else iter(())
+        for each, record in rows:
+            self._untested -= 1 + len(record or b"") // 4096
+            if self._untested < 0:
+                raise _too_much(f"its conditions would test more than {MOST_TESTED} keys")
+            if record is not None:
+                yield each, record
+
+    def _property(self, subject: Subject, key: bytes, record: bytes) -> int | bytes:
+        if subject is Subject.VALUE:
+            return record[HEADER_BYTES:]
+        if subject is Subject.LEASE:
+            return self._versions.bonds.name(key)
+        mod, create, version = unpack_numbers(record)
+        return int((version, create, mod)[subject])
+
+    # --- checks -----------------------------------------------------------------------------------
+
+    def _check(self, step: _Plain) -> None:
+        match step:
+            case Set():
+                _require(refused_pair(self._settings, step.key, step.value))
+                if (step.keep_value or step.keep_lease) and not self._versions.record(step.key):
+                    text = f"there is no key {step.key[:64]!r}; nothing was done"
+                    raise _RefusedError(Failed(Failure.NO_SUCH_KEY, 0, text))
+                if step.lease and not self._leases.named(step.lease):
+                    text = f"there is no lease {step.lease}; nothing was done"
+                    raise _RefusedError(Failed(Failure.LEASE_ENDED, step.lease, text))
+            case Remove():
+                _require(refused_span(step.key, step.end))
+            case Show():
+                _require(self._views.refused(step))
+
+    def _movable(self) -> list[bool]:
+        """For each step, whether a revision shows what it reads."""
+        writes = [place for place, step in enumerate(self._steps) if not isinstance(step, Show)]
+        if not writes:
+            return [True] * len(self._steps)
+        return [
+            (bool(step.revision) or not writes[0] < place < writes[-1])
+            if isinstance(step, Show)
+            else isinstance(step, Remove) and place == writes[0]
+            for place, step in enumerate(self._steps)
+        ]
+
+    def _check_reads(self, movable: Sequence[bool]) -> None:
+        """Refuse the transaction if what it cannot postpone may be too much."""
+        keys, room_bytes = MOST_READ, self._settings.max_txn_read_bytes - _WORTH_BYTES
+        sets = [step for step in self._steps if isinstance(step, Set)]
+        for step, can_move in zip(self._steps, movable, strict=True):
+            if can_move or not (isinstance(step, Show) or step.previous):
+                continue
+            # Its limit does not count: earlier steps may change which keys are within it.
+            found = self._read(Show(*_span(step)), keys, room_bytes)
+            if found is not None:
+                keys -= found.count
+                room_bytes -= pairs_bytes(found)
+                if isinstance(step, Show):
+                    room_bytes -= sum(
+                        len(each.key) + len(each.value) + PAIR_OVERHEAD_BYTES
+                        for each in sets
+                        if includes(_span(step), each.key)
+                    )
+            if found is None or room_bytes < 0:
+                raise _too_much(
+                    f"it would read more than {MOST_READ} keys or "
+                    f"{self._settings.max_txn_read_bytes} bytes between its writes"
+                )
+
+    # --- steps ------------------------------------------------------------------------------------
+
+    def _step(self, step: _Plain, movable: bool) -> StepResult:
+        match step:
+            case Set():
+                return self._set(step)
+            case Remove():
+                return self._remove(step, movable)
+            case Show():
+                return self._show(step, movable)
+
+    def _set(self, step: Set) -> SetDone:
+        versions, key = self._versions, step.key
+        old = self._views.get(key) if step.previous or step.keep_value else None
+        bond = versions.bonds.kept(key) if step.keep_lease else None
+        self._now = versions.revision + 1
+        versions.put(key, (old.value or b"") if old and step.keep_value else step.value, self._now)
+        if bond is not None:
+            versions.bonds.tie(*bond)
+        elif step.lease:
+            versions.bonds.tie(key, self._leases.named(step.lease), name=step.lease)
+        return SetDone(self._now, old if step.previous else None)
+
+    def _remove(self, step: Remove, movable: bool) -> Removed:
+        versions = self._versions
+        previous = self._show(Show(step.key, step.end), movable) if step.previous else None
+        versions.deletes_at_once = self._settings.short_range
+        done = versions.delete_all(Delete(step.key, step.end), self._now, versions.revision + 1)
+        versions.deletes_at_once = 0
+        self._now = done.revision
+        if isinstance(done, Erasing):
+            return Removed(self._now, 0, done.erasure, previous)
+        return Removed(self._now, done.deleted, None, previous)
+
+    def _show(self, step: Show, movable: bool) -> Shown | Postponed:
+        whole = replace(step, partial=False, uncounted=False)
+        if not movable:
+            found = read_range(self._versions, self._settings, whole, self._now, 2**62)
+            return self._views.with_leases(found, step.revision)
+        shown = self._read(whole, self._worth_keys, self._worth_bytes)
+        if shown is None:
+            self._worth_keys = self._worth_bytes = 0
+            return Postponed(self._now, step.revision or self._now)
+        self._worth_keys -= shown.count
+        self._worth_bytes -= pairs_bytes(shown)
+        return shown
+
+    def _read(self, asked: Show, keys: int, room_bytes: int) -> Shown | None:
+        """The whole result; None if there are more keys or bytes than these."""
+        versions = self._versions
+        if room_bytes <= 0:
+            return None
+        if asked.end is not None:
+            # Counting takes 2 units of work for each key, and 1 for each KiB.
+            limits = replace(self._settings, part_work=2 * keys + room_bytes // 1024)
+            counted = replace(asked, count_only=True, partial=True)
+            found = read_range(versions, limits, counted, self._now)
+            if isinstance(found, RangePart) or found.count > keys:
+                return None
+        found = read_range(versions, self._settings, asked, self._now, room_bytes)
+        if found.more and len(found.pairs) != asked.limit:
+            return None
+        return self._views.with_leases(found, asked.revision)
+
+
+def _require(refused: Failed | None) -> None:
+    if refused is not None:
+        raise _RefusedError(refused)
+
+
+def _too_much(why: str) -> _RefusedError:
+    text = f"the transaction is too large: {why}; nothing was done"
+    return _RefusedError(Failed(Failure.ANSWER_TOO_LARGE, 0, text))
+
+
+def _span(step: _Plain) -> tuple[bytes, bytes | None]:
+    return step.key, None if isinstance(step, Set) else step.end
+
+
+def _check_overlaps(writes: Sequence[Set | Remove]) -> None:
+    """A key has one value at one revision."""
+    if len(writes) < 2:
+        return
+    keys = sorted(step.key for step in writes if isinstance(step, Set))
+    twice = [key for key, following in pairwise(keys) if key == following]
+    for step in writes:
+        if isinstance(step, Remove):
+            nearest = bisect_left(keys, step.key)
+            twice += [key for key in keys[nearest : nearest + 1] if includes(_span(step), key)]
+    if twice:
+        text = f"the transaction changes the key {twice[0][:64]!r} twice"
+        raise _RefusedError(Failed(Failure.CHANGED_TWICE, 0, text))
+
+
+def _in_key_order(writes: Sequence[Set | Remove]) -> bool:
+    return all(
+        key < following if end is None else b"" < end <= following
+        for (key, end), (following, _) in pairwise(map(_span, writes))
+    )

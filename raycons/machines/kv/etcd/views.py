@@ -1,0 +1,158 @@
+"""Ranges and changes as clients of etcd see them: with leases, and in the order of steps."""
+
+from __future__ import annotations
+
+from functools import cache
+
+from raycons.machines.contract import State, Table
+from raycons.machines.kv.annals import Span
+from raycons.machines.kv.commands import Failed, Failure, KeyValue, RangeDone, RangePart
+from raycons.machines.kv.coordination import ChangesDone, ChangesPart
+from raycons.machines.kv.etcd.messages import (
+    Event,
+    EventsDone,
+    EventsPart,
+    Pair,
+    Show,
+    Shown,
+    ShownPart,
+)
+from raycons.machines.kv.keys import FLOOR, PAIR
+from raycons.machines.kv.ranges import read_range, refused_range
+from raycons.machines.kv.records import HEADER_BYTES, pack_revision, unpack_numbers, unpack_revision
+from raycons.machines.kv.settings import KeyValueSettings
+from raycons.machines.kv.versions import Versions
+
+
+class Views:
+    """Reads for clients of etcd.
+
+    A watch of theirs may begin at the revision of a compaction, and so needs the history of one
+    revision more than their ranges may read. So `Retire` compacts one less, and sets a floor.
+    """
+
+    def __init__(self, versions: Versions, state: State, settings: KeyValueSettings) -> None:
+        self._versions = versions
+        self._state = state
+        self._settings = settings
+        self._floor = 0
+
+    def load(self) -> None:
+        """Read the floor from the state."""
+        stored = self._state.get(Table.CURRENT, FLOOR)
+        self._floor = 0 if stored is None else unpack_revision(stored)[0]
+
+    @property
+    def oldest(self) -> int:
+        """The oldest revision that a range may read."""
+        return max(self._floor, self._versions.compacted)
+
+    def raise_floor(self, revision: int) -> None:
+        """Refuse ranges below this revision."""
+        self._floor = revision
+        self._state.put(Table.CURRENT, FLOOR, pack_revision(revision))
+
+    def refused(self, asked: Show) -> Failed | None:
+        """The reason to refuse the range, or None."""
+        if 0 < asked.revision < self.oldest:
+            text = f"revision {asked.revision} is compacted; the oldest is {self.oldest}"
+            return Failed(Failure.COMPACTED, self.oldest, text)
+        return refused_range(self._versions, asked)
+
+    def show(self, asked: Show) -> Shown | ShownPart | Failed:
+        """Answer a query."""
+        now = self._versions.revision
+        if asked.end is None and asked.key and not (asked.revision or asked.keys_only):
+            # A fast path for the most frequent query: the current value of one key.
+            pair = self.get(asked.key)
+            if pair is None:
+                return Shown(now, (), 0, False)
+            return Shown(now, () if asked.count_only else (pair,), 1, False)
+        refused = self.refused(asked)
+        if refused is not None:
+            return refused
+        found = read_range(self._versions, self._settings, asked, now)
+        shown = self.with_leases(found, asked.revision)
+        if isinstance(found, RangePart):
+            return ShownPart(now, shown.pairs, found.count, found.more, found.reached)
+        return shown
+
+    def get(self, key: bytes) -> Pair | None:
+        """The current pair of `key`."""
+        record = self._versions.record(key)
+        if record is None:
+            return None
+        mod, create, version = unpack_numbers(record)
+        lease = self._versions.bonds.name(key)
+        return Pair(key, record[HEADER_BYTES:], create, mod, version, lease)
+
+    def with_leases(self, found: RangeDone, revision: int) -> Shown:
+        """What was found at `revision` (0: now), with the lease of each key."""
+        pairs = tuple([self._with_lease(pair, revision) for pair in found.pairs])
+        return Shown(found.revision, pairs, found.count, found.more)
+
+    def _with_lease(self, pair: KeyValue, revision: int) -> Pair:
+        key, mod = pair.key, pair.mod_revision
+        lease = self._lease(key, mod) if revision else self._versions.bonds.name(key)
+        return Pair(key, pair.value, pair.create_revision, mod, pair.version, lease)
+
+    def _lease(self, key: bytes, mod: int) -> int:
+        """The name of the lease of the record that set `key` at `mod`."""
+        name = self._versions.bonds.name(key)
+        record = self._state.get(Table.CURRENT, PAIR + key) if name else None
+        if record is not None and unpack_revision(record)[0] == mod:
+            return name
+        return self._versions.annals.lease(key, mod)
+
+    def events(self, found: ChangesDone | ChangesPart) -> EventsDone | EventsPart:
+        """The changes, each with its lease and its place."""
+        annals = self._versions.annals
+        leased = annals.any or self._versions.bonds.any
+        order = cache(lambda revision: _Order(annals.order(revision)))
+        events = tuple(
+            [
+                Event(
+                    each.key,
+                    each.value,
+                    each.revision,
+                    each.create_revision,
+                    each.version,
+                    self._lease(each.key, each.revision) if leased and each.version else 0,
+                    order(each.revision).place(each.key) if annals.any else 0,
+                )
+                for each in found.changes
+            ]
+        )
+        if isinstance(found, ChangesPart):
+            return EventsPart(found.up_to, events, found.place)
+        return EventsDone(found.revision, events, found.more)
+
+
+class _Order:
+    """Which step of a transaction changed a key: the first one that includes it."""
+
+    __slots__ = ("_keys", "_ranges", "_steps")
+
+    def __init__(self, spans: list[Span]) -> None:
+        self._steps = len(spans)
+        self._keys: dict[bytes, int] = {}
+        self._ranges: list[tuple[int, Span]] = []
+        for place, span in enumerate(spans):
+            if span[1] is None:
+                self._keys.setdefault(span[0], place)
+            else:
+                self._ranges.append((place, span))
+
+    def place(self, key: bytes) -> int:
+        own = self._keys.get(key, self._steps)
+        return min([own, *(place for place, span in self._ranges if includes(span, key))])
+
+
+def includes(span: Span, key: bytes) -> bool:
+    """Whether `key` is in the span.
+
+    >>> includes((b"a", b"c"), b"b"), includes((b"a", None), b"b"), includes((b"a", b""), b"z")
+    (True, False, True)
+    """
+    start, end = span
+    return key == start if end is None else start <= key and (not end or key < end)
