@@ -4,12 +4,16 @@
 pip: # the project's dependencies, but for what Ray brings
   - caio>=0.12.10; sys_platform == 'linux'
   - cloudpickle>=3.0
+  - cronsim>=2.6
+  - h11>=0.16
+  - hpack>=4.0
   - msgspec>=0.19
   - numpy>=1.26
   - platformdirs>=4.0
   - rich>=13.7
   - rocksdict>=0.3.24
   - sortedcontainers>=2.4
+  - tzdata>=2024.1
   - uvloop>=0.23
 
 env_vars:

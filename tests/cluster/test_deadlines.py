@@ -26,7 +26,7 @@ from raycons.cluster.blocking import Cluster
 from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.steps import AsyncOnce
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
-from raycons.machines.kv.coordination import COORDINATION
+from raycons.machines.kv.formats import COORDINATION
 from raycons.programs import actors
 from raycons.programs.actors import DurableActor
 from tests.client import cluster as fakes
