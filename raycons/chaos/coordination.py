@@ -187,8 +187,8 @@ def watched(seen: Sequence[Seen], acknowledged: dict[int, int], *, compacted: bo
     revisions = [pair[0].revision for pair in pairs]
     if any(later <= before for before, later in itertools.pairwise(revisions)):
         return Proof(claim, False, "the revisions do not rise")
-    told = {pair[0].revision: pair[0].number for pair in pairs}
-    missing = [number for number, revision in acknowledged.items() if told.get(revision) != number]
+    given = {pair[0].revision: pair[0].number for pair in pairs}
+    missing = [number for number, revision in acknowledged.items() if given.get(revision) != number]
     if missing:
         return Proof(
             claim, False, f"{len(missing)} changes were not given, number {missing[0]} first"

@@ -22,7 +22,6 @@ from raycons.errors import ClusterError, Unavailable
 from raycons.member.naming import NAMESPACE, member_name
 
 FaultKind = Literal["kill", "pause", "partition"]
-FAULT_KINDS: tuple[FaultKind, ...] = ("kill", "pause", "partition")
 
 Clock = Callable[[], float]
 StatusSource = Callable[[], Awaitable[ClusterStatus]]

@@ -41,7 +41,6 @@ class Kind(msgspec.Struct, frozen=True):
     """A kind of fault."""
 
     make: Callable[[Aim], Fault]
-    about: str
     needs_injection: bool = False  # a cluster with fault_injection=True
     needs_disk: bool = False  # members with their data on disk
     needs_peers: bool = False  # more than one replica
@@ -104,8 +103,8 @@ def _lost_node(aim: Aim) -> Fault:
     beside = [one for one in aim.status.replicas if one.node == aim.victim.node]
     alike = Counter(one.duty for one in aim.status.members if one in beside)
     if aim.status.tolerates < max(alike.values()):
-        held = ", ".join(str(one.id) for one in beside)
-        raise Unavailable(f"the disks of replicas {held} on this node have the only copies")
+        replicas = ", ".join(str(one.id) for one in beside)
+        raise Unavailable(f"the disks of replicas {replicas} on this node have the only copies")
     return Replacement(_nodes(aim.target), aim.victim.node)
 
 
@@ -116,124 +115,64 @@ def _transfer(aim: Aim) -> Fault:
     return Transfer(aim.target, others[int(aim.draw * len(others)) % len(others)], aim.taken)
 
 
+# docs/verification.md describes them.
 KINDS: Mapping[str, Kind] = {
-    "kill": Kind(lambda aim: Kill(aim.victim), "kill -9 of a member's process", needs_disk=True),
-    "pause": Kind(lambda aim: Pause(aim.victim), "SIGSTOP, and later SIGCONT"),
-    "partition": Kind(
-        _partition,
-        "a member is disconnected from all peers and clients",
-        within="network",
-        needs_injection=True,
-    ),
-    "deaf": Kind(
-        _deaf,
-        "a member receives nothing, but can still send",
-        within="network",
-        needs_injection=True,
-    ),
-    "mute": Kind(
-        _mute, "nothing that a member sends arrives", within="network", needs_injection=True
-    ),
-    "loss": Kind(
-        _loss,
-        "a member loses 2 to 30 % of its messages in each direction",
-        within="network",
-        needs_injection=True,
-        measured=False,
-    ),
+    "kill": Kind(lambda aim: Kill(aim.victim), needs_disk=True),
+    "pause": Kind(lambda aim: Pause(aim.victim)),
+    "partition": Kind(_partition, within="network", needs_injection=True),
+    "deaf": Kind(_deaf, within="network", needs_injection=True),
+    "mute": Kind(_mute, within="network", needs_injection=True),
+    "loss": Kind(_loss, within="network", needs_injection=True, measured=False),
     "slow-disk": Kind(
-        _slow_disk,
-        "each sync of a member takes 10 to 300 ms longer",
-        within="disk",
-        needs_injection=True,
-        needs_disk=True,
-        measured=False,
+        _slow_disk, within="disk", needs_injection=True, needs_disk=True, measured=False
     ),
     "hung-disk": Kind(
         lambda aim: SlowDisk(aim.target, aim.victim.id),
-        "syncs of a member hang until the end of the fault",
         within="disk",
         needs_injection=True,
         needs_disk=True,
     ),
     "bad-disk": Kind(
         lambda aim: BadDisk(aim.target, aim.victim.id),
-        "a sync of a member fails, which ends its process",
         within="disk",
         needs_injection=True,
         needs_disk=True,
     ),
-    "transfer": Kind(
-        _transfer,
-        "leadership is transferred to another member",
-        needs_peers=True,
-        needs_leader=True,
-        hits_leader=True,
-    ),
+    "transfer": Kind(_transfer, needs_peers=True, needs_leader=True, hits_leader=True),
     "node": Kind(
         lambda aim: Reboot(_nodes(aim.target), aim.victim.node),
-        "kill -9 of a whole Ray node, which restarts with its disk",
         needs_disk=True,
         needs_peers=True,
         needs_nodes=True,
         alone=True,
     ),
-    "lost-node": Kind(
-        _lost_node,
-        "kill -9 of a whole Ray node, which is replaced by one with an empty disk",
-        needs_disk=True,
-        needs_peers=True,
-        needs_nodes=True,
-        alone=True,
-    ),
+    "lost-node": Kind(_lost_node, needs_disk=True, needs_peers=True, needs_nodes=True, alone=True),
     "host-cut": Kind(
-        _cut(*BOTH_WAYS),
-        "the leader's host is disconnected, which also affects Ray itself",
-        needs_peers=True,
-        needs_hosts=True,
-        alone=True,
-        hits_leader=True,
+        _cut(*BOTH_WAYS), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
     ),
     "host-deaf": Kind(
-        _cut("INPUT"),
-        "the leader's host receives nothing, but can still send",
-        needs_peers=True,
-        needs_hosts=True,
-        alone=True,
-        hits_leader=True,
+        _cut("INPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
     ),
     "host-mute": Kind(
-        _cut("OUTPUT"),
-        "nothing that the leader's host sends arrives",
-        needs_peers=True,
-        needs_hosts=True,
-        alone=True,
-        hits_leader=True,
+        _cut("OUTPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
     ),
     "gcs": Kind(
         lambda aim: GcsOutage(_nodes(aim.target), aim.draw),
-        "kill -9 of Ray's control plane, which restarts from its disk after 2 to 20 s",
         needs_nodes=True,
         alone=True,
         measured=False,
     ),
     "churn": Kind(
         lambda aim: Churn(aim.target, aim.victim.id),
-        "a member is added, and an old one removed",
         needs_all_roles=True,
         alone=True,
         measured=False,
     ),
     "blackout": Kind(
-        lambda aim: Blackout(present(aim.status)),
-        "kill -9 of all members at once",
-        needs_disk=True,
-        alone=True,
-        hits_leader=True,
+        lambda aim: Blackout(present(aim.status)), needs_disk=True, alone=True, hits_leader=True
     ),
     "stop": Kind(
         lambda aim: FullStop(aim.target),
-        "an orderly stop of the whole cluster, and a start from its disks",
         needs_disk=True,
         alone=True,
         hits_leader=True,

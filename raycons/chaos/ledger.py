@@ -195,8 +195,8 @@ class _Seen(NamedTuple):
 def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _Seen:
     present: dict[tuple[int, int], LedgerEntry] = {(one.client, one.number): one for one in found}
     seen = _Seen([], [], [], [[] for _ in outcomes])
-    for client, told in enumerate(outcomes):
-        for number, outcome in enumerate(told):
+    for client, results in enumerate(outcomes):
+        for number, outcome in enumerate(results):
             name = f"write {number} of client {client}"
             entry = present.pop((client, number), None)
             if entry is None:
@@ -221,7 +221,7 @@ def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _Seen:
 
 
 def _entry_proofs(outcomes: list[list[int]], seen: _Seen) -> list[Proof]:
-    acknowledged = sum(one > 0 for told in outcomes for one in told)
+    acknowledged = sum(one > 0 for results in outcomes for one in results)
     return [
         proof("every acknowledged write is present", seen.lost, f"{acknowledged:,} writes"),
         proof("nothing was applied twice", seen.twice, "every key has version 1"),

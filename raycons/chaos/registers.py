@@ -44,7 +44,7 @@ AT_ONCE = 256  # the number of concurrent reads
 CLAIM = "replicas agree on every register"
 
 T = TypeVar("T")
-Held = tuple[Ballot, bool, bytes]  # accepted ballot, whether deleted, digest of the bytes
+Accepted = tuple[Ballot, bool, bytes]  # accepted ballot, whether deleted, digest of the bytes
 
 
 class RegisterLedger(Ledger):
@@ -132,15 +132,15 @@ async def _together(asked: list[Awaitable[T]]) -> list[T]:
     return results
 
 
-def tally_proof(told: list[list[int]], tallied: Mapping[int, Tally]) -> Proof:
+def tally_proof(results: list[list[int]], tallied: Mapping[int, Tally]) -> Proof:
     """Check that each tally includes every put of its client once and in order.
 
     Args:
-        told: for each client and each of its puts, the revision, UNKNOWN or REFUSED.
+        results: for each client and each of its puts, the revision, UNKNOWN or REFUSED.
         tallied: all tallies in the cluster.
     """
     findings: list[str] = []
-    for client, outcomes in enumerate(told):
+    for client, outcomes in enumerate(results):
         revisions = [one for one in outcomes if one > 0]
         unknown = outcomes.count(UNKNOWN)
         tally = tallied.get(client, Tally(-1, 0))
@@ -158,7 +158,7 @@ def tally_proof(told: list[list[int]], tallied: Mapping[int, Tally]) -> Proof:
             findings.append(
                 f"the tally of client {client} holds {tally.number}, and {last} was the last put"
             )
-    total = sum(one > 0 for outcomes in told for one in outcomes)
+    total = sum(one > 0 for outcomes in results for one in outcomes)
     return proof("each client's tally includes its puts in order", findings, f"{total:,} puts")
 
 
@@ -171,9 +171,9 @@ async def agreeing_replicas(cluster: AsyncCluster, prefix: str) -> Proof:
     members = sorted(configuration.ids)
     findings: list[str] = []
     for _ in range(LOOKS):
-        held = [await _held(cluster, member, prefix.encode()) for member in members]
+        accepted = [await _accepted_by(cluster, member, prefix.encode()) for member in members]
         behind, findings = disagreements(
-            dict(zip(members, held, strict=True)), configuration.quorums
+            dict(zip(members, accepted, strict=True)), configuration.quorums
         )
         if findings or not behind:
             break
@@ -181,35 +181,35 @@ async def agreeing_replicas(cluster: AsyncCluster, prefix: str) -> Proof:
         await _together([cluster.kv().get(key) for key in behind])
         findings = [f"no quorum holds the newest of {key!r}" for key in behind]
         await asyncio.sleep(PAUSE_S)
-    keys = len({key for one in held for key in one})
+    keys = len({key for one in accepted for key in one})
     return proof(CLAIM, findings, f"{keys:,} keys on {len(members)}")
 
 
-async def _held(cluster: AsyncCluster, member: int, prefix: bytes) -> dict[bytes, Held]:
+async def _accepted_by(cluster: AsyncCluster, member: int, prefix: bytes) -> dict[bytes, Accepted]:
     """A member's registers for the keys with `prefix`."""
-    held: dict[bytes, Held] = {}
+    accepted: dict[bytes, Accepted] = {}
     behind = prefix
     while True:
         said = await cluster.client.inspect(member, behind=behind)
         page: list[Any] = said["registers"]
         for key, ballot, deleted, digest in page:
             if not key.startswith(prefix):
-                return held
-            held[key] = Ballot(*ballot), deleted, digest
+                return accepted
+            accepted[key] = Ballot(*ballot), deleted, digest
         if not page:
-            return held
+            return accepted
         behind = page[-1][0]
 
 
 def disagreements(
-    held: Mapping[int, Mapping[bytes, Held]], quorums: QuorumSystem
+    accepted: Mapping[int, Mapping[bytes, Accepted]], quorums: QuorumSystem
 ) -> tuple[list[bytes], list[str]]:
     """The keys whose newest value is on no quorum, and those with two values for one ballot.
 
     Deleted keys are ignored, because some members may have erased them already.
     """
-    by_key: dict[bytes, dict[int, Held]] = defaultdict(dict)
-    for member, registers in held.items():
+    by_key: dict[bytes, dict[int, Accepted]] = defaultdict(dict)
+    for member, registers in accepted.items():
         for key, one in registers.items():
             by_key[key][member] = one
     behind: list[bytes] = []

@@ -32,7 +32,7 @@ from raycons.errors import RayconsError
 
 WITNESS_PACE_S = 0.02
 CHECK_S = 120.0  # the timeout for checking the history
-SETTLE_S = 1.0  # the duration of the load before the first fault
+WARM_UP_S = 1.0  # the duration of the load before the first fault
 
 Progress = Callable[[float, str], None]  # called with the elapsed seconds and the next step
 
@@ -129,7 +129,7 @@ async def _under_load(
         begin = time.monotonic()
         size = target.charter.settings.size
         carrier = Rounds(target, load.timeline, begin=begin, size=size)
-        await asyncio.sleep(SETTLE_S)
+        await asyncio.sleep(WARM_UP_S)
         for planned in rounds(plan.seed, kinds, ALONE):
             past = time.monotonic() - begin
             if past >= plan.seconds:

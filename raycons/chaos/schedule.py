@@ -43,13 +43,13 @@ def rounds(seed: int, kinds: Sequence[str], alone: frozenset[str] = frozenset())
     """
     rng = Random(seed)
     cards = _dealt(rng, kinds)
-    held: list[str] = []
+    postponed: list[str] = []
     while True:
-        chosen = [held.pop() if held else next(cards)]
+        chosen = [postponed.pop() if postponed else next(cards)]
         if len(kinds) > 1 and rng.random() < SHARE_OF_PAIRS and chosen[0] not in alone:
             second = next(cards)
             fits = second not in alone and second != chosen[0]
-            (chosen if fits else held).append(second)
+            (chosen if fits else postponed).append(second)
         yield Round(
             tuple(_planned(rng, kind) for kind in chosen),
             round(rng.uniform(*HOLD_S), 2),

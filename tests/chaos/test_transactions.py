@@ -11,20 +11,20 @@ import pytest
 from raycons import errors
 from raycons.chaos.transactions.books import Book, proofs
 from raycons.chaos.transactions.run import KINDS
-from raycons.chaos.transactions.teller import Told, read_journal, told_by
+from raycons.chaos.transactions.teller import Reply, read_journal, reply_of
 from raycons.cli.main import run
 from tests.cli.sandbox import Sandbox
 from tests.simulation.seeds import first_seed
 
 LEFT = Book({0: -12, 1: 0}, {"a": (0, -5), "b+": (0, -7)})
 RIGHT = Book({0: 12, 1: 0}, {"a": (0, 5), "b+": (0, 7)})
-TOLD = {"a": Told.COMMITTED, "b+": Told.UNKNOWN, "c": Told.UNDONE, "d": Told.UNKNOWN}
+REPLIES = {"a": Reply.COMMITTED, "b+": Reply.UNKNOWN, "c": Reply.UNDONE, "d": Reply.UNKNOWN}
 
 
 def failing(
-    left: Book = LEFT, right: Book = RIGHT, facts: tuple[str, ...] = ("b+",), **told: Told
+    left: Book = LEFT, right: Book = RIGHT, facts: tuple[str, ...] = ("b+",), **replies: Reply
 ) -> dict[str, str]:
-    found = proofs(left, right, facts, TOLD | told)
+    found = proofs(left, right, facts, REPLIES | replies)
     return {each.claim: each.detail.partition(": ")[2] for each in found if not each.holds}
 
 
@@ -36,21 +36,21 @@ def test_each_proof_fails_where_its_claim_is_not_true() -> None:
     assert failing(facts=("b+", "e+")) == {whole: "e+"}
     twice = (LEFT._replace(balances={0: -17, 1: 0}), RIGHT._replace(balances={0: 17, 1: 0}))
     assert failing(*twice) == {money: "account 0"}
-    assert failing(d=Told.COMMITTED) == {"each acknowledged transfer is committed": "d"}
-    assert failing(a=Told.UNDONE) == {"nothing of a failed transfer is committed": "a"}
-    assert failing(a=Told.UNEXPECTED) == {"programs got only the documented errors": "a"}
+    assert failing(d=Reply.COMMITTED) == {"each acknowledged transfer is committed": "d"}
+    assert failing(a=Reply.UNDONE) == {"nothing of a failed transfer is committed": "a"}
+    assert failing(a=Reply.UNEXPECTED) == {"programs got only the documented errors": "a"}
 
 
 def test_what_errors_promise() -> None:
-    assert told_by(errors.CommitUnfinished()) is Told.COMMITTED
-    assert told_by(errors.OutcomeUnknown()) is Told.UNKNOWN
-    assert told_by(errors.Unavailable()) is told_by(psycopg.OperationalError()) is Told.UNDONE
-    assert told_by(errors.PartlyCommitted()) is told_by(KeyError()) is Told.UNEXPECTED
+    assert reply_of(errors.CommitUnfinished()) is Reply.COMMITTED
+    assert reply_of(errors.OutcomeUnknown()) is Reply.UNKNOWN
+    assert reply_of(errors.Unavailable()) is reply_of(psycopg.OperationalError()) is Reply.UNDONE
+    assert reply_of(errors.PartlyCommitted()) is reply_of(KeyError()) is Reply.UNEXPECTED
 
 
 def test_a_journal_whose_program_was_killed_while_it_wrote(tmp_path: Path) -> None:
     (tmp_path / "journal").write_text("a committed\nb undone\nc comm")
-    assert read_journal(tmp_path / "journal") == {"a": Told.COMMITTED, "b": Told.UNDONE}
+    assert read_journal(tmp_path / "journal") == {"a": Reply.COMMITTED, "b": Reply.UNDONE}
 
 
 @pytest.mark.parametrize(
@@ -75,11 +75,11 @@ def test_options_that_do_not_fit(
 def test_no_money_and_no_lock_is_lost_while_everything_is_killed(sandbox: Sandbox) -> None:
     arguments = "chaos", "--transactions", "--minutes", "2", "--seed", str(first_seed(0))
     done = sandbox.run(*arguments, "--format", "json", timeout_s=850)
-    told = f"raycons {' '.join(arguments)}\n{(done.stdout + done.stderr).decode()}"
-    assert done.returncode == 0, told
+    output = f"raycons {' '.join(arguments)}\n{(done.stdout + done.stderr).decode()}"
+    assert done.returncode == 0, output
     report = json.loads(done.stdout)
     assert [each["holds"] for each in report["proofs"]] == [True] * 7
     # A slow host completes fewer rounds, and an actor that restarts is not killed again.
     assert set(report["faults"]) <= set(KINDS)
-    assert len(report["faults"]) >= min(report["rounds"], len(KINDS)) - 2, told
-    assert report["acknowledged"] > 100, told
+    assert len(report["faults"]) >= min(report["rounds"], len(KINDS)) - 2, output
+    assert report["acknowledged"] > 100, output

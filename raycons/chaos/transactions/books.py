@@ -9,7 +9,7 @@ from typing import NamedTuple
 import psycopg
 
 from raycons.chaos.proofs import Proof
-from raycons.chaos.transactions.teller import ACCOUNTS, WITH_FACT, Told
+from raycons.chaos.transactions.teller import ACCOUNTS, WITH_FACT, Reply
 
 SHOWN = 3  # examples in a proof that fails
 
@@ -52,7 +52,7 @@ def locks(database: str) -> list[str]:
 
 
 def proofs(
-    left: Book, right: Book, facts: Collection[str], told: Mapping[str, Told]
+    left: Book, right: Book, facts: Collection[str], replies: Mapping[str, Reply]
 ) -> list[Proof]:
     """Compare both databases, the `facts` in the cluster, and what the programs were told."""
     anywhere = {*left.transfers, *right.transfers, *facts}
@@ -61,7 +61,7 @@ def proofs(
         for id in left.transfers.keys() & right.transfers.keys()
         if id in facts or not id.endswith(WITH_FACT)
     }
-    said = {kind: {id for id in told if told[id] is kind} for kind in Told}
+    said = {kind: {id for id in replies if replies[id] is kind} for kind in Reply}
     return [
         proof(
             "no money appeared or vanished",
@@ -75,18 +75,18 @@ def proofs(
         ),
         proof(
             "each acknowledged transfer is committed",
-            sorted(said[Told.COMMITTED] - everywhere),
-            f"{len(said[Told.COMMITTED]):,} transfers",
+            sorted(said[Reply.COMMITTED] - everywhere),
+            f"{len(said[Reply.COMMITTED]):,} transfers",
         ),
         proof(
             "nothing of a failed transfer is committed",
-            sorted(said[Told.UNDONE] & anywhere),
-            f"{len(said[Told.UNDONE]):,} transfers",
+            sorted(said[Reply.UNDONE] & anywhere),
+            f"{len(said[Reply.UNDONE]):,} transfers",
         ),
         proof(
             "programs got only the documented errors",
-            sorted(said[Told.UNEXPECTED]),
-            f"{len(said[Told.UNKNOWN]):,} outcomes were unknown",
+            sorted(said[Reply.UNEXPECTED]),
+            f"{len(said[Reply.UNKNOWN]):,} outcomes were unknown",
         ),
     ]
 

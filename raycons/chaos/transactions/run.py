@@ -18,7 +18,7 @@ from raycons.chaos.run import Plan, Progress
 from raycons.chaos.schedule import Planned, Round, rounds
 from raycons.chaos.transactions import books, keeper, teller
 from raycons.chaos.transactions.children import Child
-from raycons.chaos.transactions.teller import Order, Told, read_journal
+from raycons.chaos.transactions.teller import Order, Reply, read_journal
 from raycons.errors import BadArgument, ClusterError
 
 KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
@@ -105,7 +105,7 @@ def unleash(
         progress(plan.seconds, "killing all programs, and comparing the databases")
         proofs = [books.proof("each program commits after each round", stuck, f"{done} rounds")]
         proofs += bank.audit()
-        told = Counter(bank.told().values())
+        counts = Counter(bank.replies().values())
     return TransactionsReport(
         verdict=all(each.holds for each in proofs),
         proofs=proofs,
@@ -113,9 +113,9 @@ def unleash(
         rounds=done,
         faults=dict(sorted(faults.items())),
         clients=TELLERS * teller.THREADS,
-        acknowledged=told[Told.COMMITTED],
-        unknown=told[Told.UNKNOWN],
-        refused=told[Told.UNDONE],
+        acknowledged=counts[Reply.COMMITTED],
+        unknown=counts[Reply.UNKNOWN],
+        refused=counts[Reply.UNDONE],
         seconds=round(seconds, 1),
     )
 
@@ -208,9 +208,9 @@ class _Bank:
 
         return _until_none(stuck, RECOVER_S)
 
-    def told(self) -> dict[str, Told]:
+    def replies(self) -> dict[str, Reply]:
         """What all programs were told, by transfer."""
-        return {id: told for each in self._journals for id, told in read_journal(each).items()}
+        return {id: reply for each in self._journals for id, reply in read_journal(each).items()}
 
     def audit(self) -> list[Proof]:
         """Kill all programs in the middle of their work, and check what remains."""
@@ -222,7 +222,7 @@ class _Bank:
         left, right = map(books.read, self._dsns)
         return [
             books.proof("no lock and no open transaction is left", left_behind, after),
-            *books.proofs(left, right, self._keeper.ask("facts") or (), self.told()),
+            *books.proofs(left, right, self._keeper.ask("facts") or (), self.replies()),
         ]
 
     def _left_behind(self) -> list[str]:
@@ -234,7 +234,7 @@ class _Bank:
 
 
 def _commits(journal: Path) -> int:
-    return journal.read_bytes().count(Told.COMMITTED.encode())
+    return journal.read_bytes().count(Reply.COMMITTED.encode())
 
 
 def _until_none(look: Callable[[], list[str]], timeout_s: float) -> list[str]:

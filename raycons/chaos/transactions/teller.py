@@ -33,7 +33,7 @@ PAUSE_S = 0.1  # after an error
 Connection = psycopg.Connection[Any]
 
 
-class Told(StrEnum):
+class Reply(StrEnum):
     """What the end of a block said about a transfer."""
 
     COMMITTED = "committed"
@@ -50,22 +50,22 @@ class Order(NamedTuple):
     seed: str
 
 
-def read_journal(journal: Path) -> dict[str, Told]:
+def read_journal(journal: Path) -> dict[str, Reply]:
     """What the teller was told, by transfer. One during which it was killed is absent."""
     *lines, _ = journal.read_text().split("\n")  # the last one may be half written
-    return {id: Told(told) for id, told in map(str.split, lines)}
+    return {id: Reply(reply) for id, reply in map(str.split, lines)}
 
 
-def told_by(error: Exception) -> Told:
+def reply_of(error: Exception) -> Reply:
     """What an exception of a transaction promises."""
     if isinstance(error, errors.CommitUnfinished):
-        return Told.COMMITTED
+        return Reply.COMMITTED
     if isinstance(error, errors.PartlyCommitted):
-        return Told.UNEXPECTED
+        return Reply.UNEXPECTED
     if isinstance(error, errors.OutcomeUnknown | errors.ClusterLost):
-        return Told.UNKNOWN
+        return Reply.UNKNOWN
     undone = errors.NotApplied | errors.Conflict | errors.ClusterError | psycopg.OperationalError
-    return Told.UNDONE if isinstance(error, undone) else Told.UNEXPECTED
+    return Reply.UNDONE if isinstance(error, undone) else Reply.UNEXPECTED
 
 
 def _transfer(left: Connection, right: Connection, id: str, account: int, amount: int) -> None:
@@ -84,16 +84,16 @@ def _keep_transferring(order: Order, journal: int, random: Random) -> None:
                 opened.enter_context(contextlib.closing(psycopg.connect(each)))
                 for each in order.databases
             )
-            told = Told.COMMITTED
-            while told is Told.COMMITTED and not (left.closed or right.closed):
+            reply = Reply.COMMITTED
+            while reply is Reply.COMMITTED and not (left.closed or right.closed):
                 id = uuid.uuid4().hex + WITH_FACT * (random.random() < SHARE_WITH_FACT)
                 try:
                     _transfer(left, right, id, random.randrange(ACCOUNTS), random.randint(1, 100))
                 except Exception as error:  # noqa: BLE001 - the proofs judge it
-                    told = told_by(error)
-                    if told is Told.UNEXPECTED:
+                    reply = reply_of(error)
+                    if reply is Reply.UNEXPECTED:
                         traceback.print_exc()
-                os.write(journal, f"{id} {told}\n".encode())
+                os.write(journal, f"{id} {reply}\n".encode())
         time.sleep(PAUSE_S)
 
 
