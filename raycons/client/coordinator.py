@@ -93,7 +93,7 @@ class Coordinator:
     def submit(self, operation: Coordination, timeout_s: float, then: Then) -> None:
         """See Ports."""
         try:
-            done = self._client.begin_coordination(operation, timeout_s).done
+            done = self._client.begin(operation, timeout_s).done
         except RayconsError as error:
             self._loop.call_soon(then, error)
             return

@@ -19,6 +19,17 @@ Rules of this file
 - Randomness is injected: the same events with the same `Random` give the same outputs.
 - Single-threaded: no two calls overlap.
 
+The core builds its parts. An operation passes through them in this order:
+
+    Gathering --form--> Outbox ---send---> Attempts --answer--> Replies --> `tell`
+    (queues)            (waiting calls)    (sent calls)            |
+        ^                   ^                                      |
+        |                   +--------------- try again ------------+
+        +--------------- requeue (every attempt was refused) ------+
+
+`Routing` and `Nearby` know which member to ask, `Registration` has the session, and `Searching`
+decides when to look for the members outside the group.
+
 Exactly-once: operations become frames, and a frame becomes command number n of the session. Every
 retry repeats the number and the bytes, so the group can distinguish it from a new command.
 `outcome` decides what an error says about the outcome, from the number of attempts that were not
@@ -37,16 +48,29 @@ from typing import Any
 
 from raycons import errors
 from raycons.client import outcome
-from raycons.client.calls import Done, Ending, Inspection, Management, Pending, Queries, Queue, Wait
-from raycons.client.gathering import Tell
-from raycons.client.nearby import Bound, BoundedQueries
-from raycons.client.outbox import KeepConnected, Output, Search, Transmit
+from raycons.client.attempts import Attempts
+from raycons.client.calls import (
+    Call,
+    Done,
+    Ending,
+    Frame,
+    Inspection,
+    Management,
+    Pending,
+    Queries,
+    Queue,
+    Wait,
+)
+from raycons.client.gathering import Gathering, Tell
+from raycons.client.nearby import Bound, BoundedQueries, Nearby
+from raycons.client.outbox import KeepConnected, Outbox, Output, Search, Transmit
+from raycons.client.registration import Registration
 from raycons.client.replies import Lagging, Replies
+from raycons.client.routing import Routing
 from raycons.client.searching import Searching
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
-from raycons.machines.kv.commands import Operation
-from raycons.machines.kv.formats import Coordination, Question
+from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.protocol import (
     Action,
     Answer,
@@ -67,7 +91,7 @@ def _call(done: Done, result: Any) -> None:
     done(result)
 
 
-class ClientCore(Replies):
+class ClientCore:
     """One client of one group; see the rules at the head of this file."""
 
     def __init__(
@@ -79,12 +103,23 @@ class ClientCore(Replies):
         home: str | None = None,
     ) -> None:
         """`home`: this host, as in the members' addresses; its member answers session reads."""
-        super().__init__(random, settings, now, tell, home)
+        self.routing = routing = Routing(random, settings)
+        self._registration = registration = Registration(random, settings)
+        self._nearby = nearby = Nearby(routing, random, settings, home)
+        self._gathering = gathering = Gathering(settings, tell)
+        self._attempts = attempts = Attempts(settings)
+        self._outbox = outbox = Outbox(gathering, attempts, routing, registration, nearby, settings)
+        self._replies = Replies(
+            gathering, attempts, outbox, routing, registration, nearby, settings
+        )
         self._searching = Searching(random, settings, now)
+        self.seen = nearby.seen
+        self._settings = settings
+        self._now = now
         self._tell = tell
-        self._admit = self._gathering.admit  # until the client is closed
+        self._admit = gathering.admit  # until the client is closed
         self.absence = ""  # why the last search found no member, if it failed
-        self._held = b""  # what the members should know that this client holds
+        self._holds = b""  # what the members should know that this client holds
 
     @property
     def in_flight(self) -> int:
@@ -93,32 +128,28 @@ class ClientCore(Replies):
 
     # --- operations -------------------------------------------------------------------------------
 
-    def submit(self, operation: Operation, deadline: float, done: Done) -> Pending:
-        """Carry out `operation` exactly once.
+    def submit(self, operation: AnyOperation, deadline: float, done: Done) -> Pending:
+        """Carry out `operation` exactly once, in the log; its type decides which queue it joins.
 
         Raises:
             Overloaded: the client is at its limit; nothing was sent.
             Closed: the client was closed.
         """
-        return self._admit(operation, deadline, done, self._outbox.operations)
-
-    def coordinate(self, operation: Coordination, deadline: float, done: Done) -> Pending:
-        """As `submit`, for operations that members of the first release cannot decode."""
-        return self._admit(operation, deadline, done, self._outbox.coordination)
+        return self._admit(operation, deadline, done, self._gathering.queue_of[type(operation)])
 
     def read(
         self, query: commands.Range, level: ReadLevel | Bound, deadline: float, done: Done
     ) -> Pending:
         """Read, with as many attempts as necessary; raises the same as `submit`."""
-        return self._admit(query, deadline, done, self._outbox.queries[level])
+        return self._admit(query, deadline, done, self._gathering.queries[level])
 
     def ask(self, question: Question, deadline: float, done: Done) -> Pending:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
-        return self._admit(question, deadline, done, self._outbox.questions)
+        return self._admit(question, deadline, done, self._gathering.questions)
 
     def holds(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""
-        self._held = data
+        self._holds = data
         for member in self.routing.connected:
             self._outbox.report(member, Holds(self._settings.machine, data))
 
@@ -152,7 +183,7 @@ class ClientCore(Replies):
         """Stop waiting for an operation, which may still take effect; `tell` is not called."""
         if not (outcome.has_no_effect(pending.call) or _harmless(pending)):
             self.seen.doubts += 1
-        self._outbox.cancel(pending)
+        self._remove(pending)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -183,15 +214,15 @@ class ClientCore(Replies):
         self._now = now
         self.absence = ""
         self.routing.connect(member)
-        if self._held:
-            self._outbox.report(member, Holds(self._settings.machine, self._held))
+        if self._holds:
+            self._outbox.report(member, Holds(self._settings.machine, self._holds))
 
     def lost(self, member: PeerId, now: float) -> None:
         """The connection to `member` ended, so the attempts sent over it will get no answer."""
         self._now = now
         self.routing.lose(member)
         for call in self._attempts.lost(member):
-            self._try_again(call)
+            self._replies.try_again(call, now)
 
     def received(self, member: PeerId, message: Any, now: float) -> None:
         """Handle a message from `member`; answers to finished calls are ignored."""
@@ -199,16 +230,16 @@ class ClientCore(Replies):
         self.routing.heard(member, now)
         match message:
             case Answer():
-                self._answered(member, message)
+                self._replies.answered(member, message, now)
             case Refused():
-                self._refused(member, message)
+                self._replies.refused(member, message, now)
             case Leader():
-                self._learn(member, message)
+                self._replies.learn(member, message)
             case Managed() | Inspected():
                 self.routing.answered(member)
                 call = self._attempts.find(message.request)
                 if call is not None:
-                    self._conclude(call, (message,))
+                    self._replies.conclude(call, (message,))
             case _:
                 pass  # a newer member sent it, and the client does not need it
 
@@ -226,17 +257,19 @@ class ClientCore(Replies):
                 self._nearby.avoid(call.requests[call.latest], now)
             self._give_up(pending, error)
         for call in self._attempts.silent(now):
-            self._lose_patience(call)
+            self._replies.lose_patience(call, now)
         if self.routing.silent_at() <= now:
             silent = self.routing.leave()
             for call in self._attempts.asked(silent):
-                self._lose_patience(call)
+                self._replies.lose_patience(call, now)
         if self._registration.renewal_due <= now:
-            self._renew()
+            self._replies.renew()
 
     def next_deadline(self) -> float:
         """When to call `tick` if no event comes first; infinity: never."""
         due = min(
+            self._gathering.next_deadline(),
+            self._attempts.next_deadline(),
             self._outbox.next_deadline(self._now),
             self._registration.renewal_due,
             self.routing.silent_at(),
@@ -250,6 +283,7 @@ class ClientCore(Replies):
         """Send everything that can leave now; returns the effects to carry out, in order."""
         self._now = now
         self._outbox.send(now)
+        self._gathering.end_of_turn()
         routing, searching = self.routing, self._searching
         if not routing.connected or now >= routing.unserved_since + searching.patience_s:
             if self._gathering.operations and now >= searching.due(routing):
@@ -268,19 +302,42 @@ class ClientCore(Replies):
         """End every operation and the session; later calls raise Closed."""
         self._now = now
         self._admit = _refuse
-        for pending in self._outbox.take_everything():
+        for pending in self._gathering.take_everything() + self._outbox.take_everything():
             error = outcome.closed(pending.call, _harmless(pending))
-            self._doubt(error)
+            self.seen.note_error(error)
             self._gathering.finish(pending, error)
         session = self._registration.end()
         if session is not None:
             self._outbox.send_ending(Ending(session, self._settings), now)
         return self._outbox.drain()
 
+    def _remove(self, pending: Pending) -> Done:
+        """End an operation without a result; returns its `done`, or None if it has ended before."""
+        call = pending.call
+        done = self._gathering.remove(pending)
+        if done is None:
+            return None
+        if call is not None:
+            self._leave(call)
+        elif pending.queue is not None:
+            pending.queue.cancelled()
+        return done
+
+    def _leave(self, call: Call) -> None:
+        """Account for a cancelled operation of `call`."""
+        call.live -= 1
+        if call.live == 0:
+            self._outbox.remove(call)
+        elif isinstance(call, Frame) and call.unresolved == 0:
+            # The caller gets "not applied", so the client must not send this operation again. The
+            # others join a frame with a new number.
+            self._outbox.remove(call)
+            self._gathering.requeue_all(call)
+
     def _give_up(self, pending: Pending, error: Exception) -> None:
-        done = self._outbox.cancel(pending)
+        done = self._remove(pending)
         if done is not None:
-            self._doubt(error)
+            self.seen.note_error(error)
             self._tell(done, error)
 
     def _late(self, pending: Pending) -> Exception:
@@ -289,7 +346,7 @@ class ClientCore(Replies):
         if type(call) is BoundedQueries and call.shortfalls:
             return outcome.behind(call.shortfalls, [*self.routing.connected])
         # Prefer its own refusal: other operations may have been refused for other reasons.
-        refusal = (call.refusal if call is not None else None) or self._last_refusal
+        refusal = (call.refusal if call is not None else None) or self._replies.last_refusal
         connected = [*self.routing.connected]
         return outcome.late(call, _harmless(pending), refusal, connected, self.absence)
 

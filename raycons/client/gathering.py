@@ -1,4 +1,4 @@
-"""Admits operations up to the client's limits, tracks their deadlines, and batches them.
+"""The operations that have not ended: their limits, their deadlines, and the queues they wait in.
 
 An operation in a queue had no effect: it was never sent, or every attempt was refused.
 """
@@ -6,23 +6,60 @@ An operation in a queue had no effect: it was never sent, or every attempt was r
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, get_args
 
 from raycons import errors
-from raycons.client.calls import Cohort, Done, Pending, Queue, operation_bytes
+from raycons.client import outcome
+from raycons.client.calls import Cohort, Done, Frame, Pending, Queue, operation_bytes
 from raycons.client.deadlines import Deadlines
+from raycons.client.nearby import SESSION, Bound
 from raycons.client.settings import ClientSettings
+from raycons.machines.kv.commands import Operation
+from raycons.machines.kv.formats import Coordination, first_format
+from raycons.member.protocol import ReadLevel
 
 Tell = Callable[[Done, Any], None]
 
+WORTH_HALVING = 64  # operations in flight; with fewer, a second message costs as much as it saves
+
+# Groups accept these only if all members can decode them: see `Outbox._form_coordination`.
+COORDINATION_TYPES = frozenset(get_args(Coordination))
+
+
+class QueueOfLevel(dict[ReadLevel | Bound, Queue]):
+    """The queue of each level; that of a `Bound` is made at its first read."""
+
+    def __init__(self, room: int) -> None:
+        super().__init__()
+        self._room = room
+        self.bounded: dict[Bound, Queue] = {}
+
+    def __missing__(self, bound: ReadLevel | Bound) -> Queue:
+        assert isinstance(bound, Bound)
+        return self.bounded.setdefault(bound, Queue(self._room))
+
 
 class Gathering:
-    """Counts and limits a client's operations, and tracks their deadlines."""
+    """Admits a client's operations, queues them until they join a call, and ends each once."""
 
     def __init__(self, settings: ClientSettings, tell: Tell) -> None:
         self.operations = 0  # admitted and not yet ended
         self.size_bytes = 0
+        room = settings.max_frame_operations
+        self.writes = Queue(room)  # operations of format 1, which every member decodes
+        self.coordination = Queue(room)
+        self.queue_of: dict[type, Queue] = {
+            **dict.fromkeys(get_args(Operation), self.writes),
+            **dict.fromkeys(COORDINATION_TYPES, self.coordination),
+        }
+        self.questions = Queue(room)
+        self.queries = QueueOfLevel(room)
+        self.linearizable = self.queries[ReadLevel.LINEARIZABLE] = Queue(room)
+        self.stale = self.queries[ReadLevel.STALE] = Queue(room)
+        self.bounded = self.queries.bounded
+        self._in_flight: deque[int] = deque(maxlen=16)  # operations at the end of each recent turn
         self._settings = settings
         self._tell = tell
         self._deadlines = Deadlines[Cohort](settings.deadline_grain_s)
@@ -93,6 +130,54 @@ class Gathering:
                 self._remove_cohort(cohort)
         return done
 
+    def requeue(self, frame: Frame, chosen: Sequence[bool]) -> None:
+        """Put the chosen operations of `frame`, which had no effect, back into their queue."""
+        kept = []
+        for pending, back in zip(frame.operations, chosen, strict=True):
+            if not back:
+                kept.append(pending)
+            elif pending.done is not None and pending.call is frame:
+                pending.call = None
+                if pending.queue is not None:
+                    pending.queue.members.append(pending)
+        frame.operations = kept
+
+    def requeue_all(self, frame: Frame) -> None:
+        """As `requeue`, for all its operations, after the frame was removed from the outbox."""
+        self.requeue(frame, [True] * len(frame.operations))
+
+    def make_linearizable(self, reads: list[Pending]) -> None:
+        """Queue session reads, which were taken from their queue, as linearizable ones."""
+        for pending in reads:
+            pending.queue = self.linearizable
+        self.linearizable.members += reads
+
+    def refuse_later_formats(self, version: int) -> None:
+        """End the queued operations and questions that some members cannot decode yet."""
+        for queue in (self.coordination, self.questions):
+            taken = queue.take()
+            for pending in taken:
+                if first_format(pending.operation) > version:
+                    self.finish(pending, outcome.unsupported(version))
+            queue.members += [pending for pending in taken if pending.done is not None]
+
+    def take_everything(self) -> list[Pending]:
+        """Empty all queues; returns their operations."""
+        reads = (*self.queries.values(), *self.bounded.values())
+        queues = (self.writes, self.coordination, self.questions, *reads)
+        return [pending for queue in queues for pending in queue.take()]
+
+    def end_of_turn(self) -> None:
+        """Decide how many reads fill a frame in the next turn."""
+        self._in_flight.append(self.operations)
+        # If one frame has room for all operations in flight, send reads in two halves, so that the
+        # leader answers one while the client prepares the other. Use the maximum of the last turns,
+        # because callers that were just answered may be about to ask again.
+        most, room = max(self._in_flight), self._settings.max_frame_operations
+        self.linearizable.full_at = (most + 1) // 2 if WORTH_HALVING <= most <= room else room
+        if self.bounded:
+            self.queries[SESSION].full_at = self.linearizable.full_at
+
     def expired(self, now: float) -> list[Pending]:
         """The operations whose deadline has passed."""
         cohorts = self._deadlines.expired(now)
@@ -106,8 +191,8 @@ class Gathering:
         """The earliest deadline of an operation; infinity if there is none."""
         return self._deadlines.next()
 
-    def batches(self, queue: Queue, at_most: int) -> list[list[Pending]]:
-        """Take up to `at_most` batches from the queue, each for one frame.
+    def batches(self, queue: Queue, at_most: int | None = None) -> list[list[Pending]]:
+        """Take up to `at_most` batches (None: all) from the queue, each for one frame.
 
         A batch is within a frame's limits, unless it is a single operation that is larger.
         """
@@ -120,7 +205,7 @@ class Gathering:
         queue.members = waiting[sum(map(len, batches)) :]
         return batches
 
-    def _weighed(self, waiting: list[Pending], at_most: int) -> list[list[Pending]]:
+    def _weighed(self, waiting: list[Pending], at_most: int | None) -> list[list[Pending]]:
         settings = self._settings
         batches: list[list[Pending]] = []
         batch: list[Pending] = []

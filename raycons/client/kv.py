@@ -32,7 +32,7 @@ from raycons.client.transactions import Draft, KeyOf, Steps, joined
 from raycons.client.watch import AsyncWatch
 from raycons.errors import OutcomeUnknown, Unsupported
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import Add, Added, Attach, Deferring, Expiring
+from raycons.machines.kv.coordination import Added, Deferring
 from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 
@@ -438,12 +438,8 @@ async def write(
     if may_be_long(operation):
         with suppress(Unsupported):  # in that case nothing was done
             begun = boottime()
-            done = await client.coordinate(Deferring(operation), timeout)
+            done = await client.submit(Deferring(operation), timeout)
             return await with_numbers(client, done, begun + (timeout or inf))
-    if holding is not None:
-        return await client.coordinate(operation, timeout)
-    if isinstance(operation, Attach | Add | Expiring):
-        return await client.coordinate(operation, timeout)
     return await client.submit(operation, timeout)
 
 

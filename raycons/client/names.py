@@ -13,7 +13,7 @@ from raycons.errors import BadArgument
 from raycons.legible import brief
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.coordination import Aside, Claim, Lengths, Push, Settle, Take, Who
-from raycons.machines.kv.formats import Coordination, Question
+from raycons.machines.kv.formats import AnyOperation, Question
 
 INTERNAL = b"raycons/"  # begins the keys of durable actors, steps and transactions
 
@@ -78,7 +78,7 @@ def check_length(name: str, size_bytes: int, most_bytes: int) -> None:
         )
 
 
-def check_names(asked: Coordination | Question, most_bytes: int) -> None:
+def check_names(asked: AnyOperation | Question, most_bytes: int) -> None:
     """Raise BadArgument if the name in an operation or question is too long for the members."""
     match asked:
         case (

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 from raycons.client.calls import Pending, Queries, RequestId
 from raycons.client.routing import NOBODY, Routing
 from raycons.client.settings import ClientSettings
+from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
     AsideDone,
@@ -108,6 +109,11 @@ class Seen:
         """The client was told about `revision`."""
         if revision > self.revision:
             self.revision, self.at = revision, now
+
+    def note_error(self, error: object) -> None:
+        """If `error` leaves the outcome of a write open, the next session read is linearizable."""
+        if isinstance(error, OutcomeUnknown):
+            self.doubts += 1
 
     def learn(self, results: Sequence[Any], now: float) -> None:
         """The leader answered one frame or question with these results."""

@@ -258,7 +258,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         With a `key`, such as "order 7", the item enters the queue once, however often it is put:
         the queue knows the key until a week after the item has left it.
         """
-        await self._client.coordinate(self._push(value, key), timeout)
+        await self._client.submit(self._push(value, key), timeout)
 
     async def put_all(
         self,
@@ -274,7 +274,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         """
         pushes = (self._push(value, None if key is None else key(value)) for value in values)
         while some := list(islice(pushes, _AT_ONCE)):
-            await asyncio.gather(*(self._client.coordinate(push, timeout) for push in some))
+            await asyncio.gather(*(self._client.submit(push, timeout) for push in some))
 
     def _push(self, value: V, key: str | None) -> Push | PushOnce:
         name, data = self._wanted.name, self._encoded(value)
@@ -385,7 +385,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         total = 0
         while True:
             settle = Settle(self._wanted.name, retry)
-            settled: Settled = await self._client.coordinate(settle, timeout)
+            settled: Settled = await self._client.submit(settle, timeout)
             total += settled.items
             if not settled.items:
                 return total

@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import random
 from _thread import get_ident
 from asyncio import Future
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
@@ -24,30 +23,29 @@ from raycons.client.builder import is_number
 from raycons.client.calls import Pending
 from raycons.client.coordinator import Coordinator
 from raycons.client.core import ClientCore, KeepConnected, Lagging, Output, Search, Transmit
+from raycons.client.discovery import Discovery, Rediscover
+from raycons.client.gathering import COORDINATION_TYPES
 from raycons.client.names import check_names
 from raycons.client.nearby import Bound, Mark
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.settings import ClientSettings
 from raycons.client.sharing import SharedQuestions
-from raycons.client.timers import call_later
+from raycons.client.timers import Alarm
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
-from raycons.machines.kv.formats import Coordination, Question
+from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.clock import boottime
 from raycons.member.protocol import HOLD_S, Action, Inspect, Inspected, Managed, ReadLevel
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
-Rediscover = Callable[[], Awaitable[Mapping[PeerId, Address]]]
 
 _LONGEST_TIMEOUT_S = 1e9
 _CLOSE_S = 5.0  # how long to wait until another loop has closed its client
 QUESTION_S = 2 * HOLD_S  # the timeout of a question, which is then asked again
 
-_log = logging.getLogger(__name__)
 
-
-def _settle(future: asyncio.Future[Any], result: Any) -> None:
+def _complete(future: asyncio.Future[Any], result: Any) -> None:
     if not future.done():  # its caller may be cancelled, but not have called `cancel` yet
         if isinstance(result, BaseException):
             future.set_exception(result)
@@ -59,9 +57,9 @@ async def _nothing() -> None:
     pass
 
 
-def range_result(told: Any) -> tuple[commands.RangeDone, float]:
+def range_result(answer: Any) -> tuple[commands.RangeDone, float]:
     """A read's result, and its age in seconds; raises as `AsyncClient.read` does."""
-    result, lag_s = told if isinstance(told, Lagging) else (told, 0.0)
+    result, lag_s = answer if isinstance(answer, Lagging) else (answer, 0.0)
     if type(result) is commands.Failed:
         raise outcome.failed(result)
     if not isinstance(result, commands.RangeDone):
@@ -102,16 +100,13 @@ class AsyncClient(NotPicklable):
         self._thread = get_ident()
         self._is_running = self._loop.is_running
         self._new_future = self._loop.create_future
-        self._rediscover = rediscover
         source = random.SystemRandom() if seed is None else random.Random(seed)
         self._now = boottime()
         self._due = self._now + self.settings.timeout_s  # the default deadline in this turn
-        self._core = ClientCore(source, self.settings, self._now, _settle, home)
+        self._core = ClientCore(source, self.settings, self._now, _complete, home)
         self._turn_begun = False
         self._answered = False  # this turn began with answers, and has no new operation yet
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_due = 0.0
-        self._search: asyncio.Task[None] | None = None
+        self._alarm = Alarm(self._loop, self._ring)
         self._closed = False
         self._process = os.getpid()
         self._closing: asyncio.Task[None] | None = None  # closes a client that was dropped
@@ -121,44 +116,29 @@ class AsyncClient(NotPicklable):
             partial(self.ask, timeout_s=QUESTION_S)
         )
         self._lost: errors.ClusterLost | None = None  # the reason, if the cluster is gone for good
-        self._logged: set[str] = set()  # why searches failed; each reason is logged once
         self._transport = transport(self)
+        self._discovery = Discovery(
+            rediscover, self._core, self._transport, self._begin_turn, self._close_as_lost
+        )
         self._begin_turn()
         self._core.update_addresses(members, self._now)
 
     # --- operations -------------------------------------------------------------------------------
 
-    async def submit(
-        self, operation: commands.Operation, timeout_s: float | None = None
-    ) -> commands.Result:
+    async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """Carry out `operation` exactly once; `timeout_s` None: as in the settings.
 
         Raises:
             NotApplied: (`Overloaded`, `Unavailable`, `Closed`) it had no effect.
             OutcomeUnknown: it may have taken effect, or may still do so.
             Refused: the store's rules do not allow it.
+            Unsupported: a member cannot decode it yet, or it needs a log and the protocol has none.
         """
-        result: commands.Result = await self._outcome(self.begin(operation, timeout_s))
-        if type(result) is commands.Failed:
-            raise outcome.failed(result)
-        return result
-
-    async def coordinate(self, operation: Coordination, timeout_s: float | None = None) -> Any:
-        """As `submit`, for operations that members of the first release cannot decode.
-
-        Also raises Unsupported if a member runs that release, or if the protocol has no log.
-        """
-        result = await self._outcome(self.begin_coordination(operation, timeout_s))
-        if type(result) is commands.Failed:
-            raise outcome.failed(result)
-        return result
+        return await self._outcome(self.begin(operation, timeout_s))
 
     async def ask(self, question: Question, timeout_s: float | None = None) -> Any:
         """The leader's reply to `question`; one that waits for news needs QUESTION_S."""
-        result = await self._outcome(self.begin_question(question, timeout_s))
-        if type(result) is commands.Failed:
-            raise outcome.failed(result)
-        return result
+        return await self._outcome(self.begin_question(question, timeout_s))
 
     def changes(self, question: Changes) -> Future[ChangesDone | ChangesPart]:
         """As `ask`, for watches: those that wait for the same changes share a question."""
@@ -180,11 +160,14 @@ class AsyncClient(NotPicklable):
     # One more coroutine would take a tenth of an operation's time. So frequent operations await the
     # future directly, `begin(...).done`, and pass its exception to `ended`.
 
-    def begin(self, operation: commands.Operation, timeout_s: float | None = None) -> Pending:
+    def begin(self, operation: AnyOperation, timeout_s: float | None = None) -> Pending:
         """The first half of `submit`: `done` is the future of the result."""
         if get_ident() != self._thread or not self._is_running():
             raise outcome.wrong_loop()
-        if not self._turn_begun or self._answered:
+        if type(operation) in COORDINATION_TYPES:
+            check_names(operation, self.settings.max_key_bytes)
+            self._join_turn()  # the time of a lease is short, and the turn may have been long
+        elif not self._turn_begun or self._answered:
             self._join_turn()
         deadline = self._due if timeout_s is None else self._deadline(timeout_s)
         pending = self._core.submit(operation, deadline, self._new_future())
@@ -205,15 +188,6 @@ class AsyncClient(NotPicklable):
         if self._core.fills_frame(pending):
             self._send_frame(pending)
         return pending
-
-    def begin_coordination(
-        self, operation: Coordination, timeout_s: float | None = None
-    ) -> Pending:
-        """As `begin`, for operations that members of the first release cannot decode."""
-        check_names(operation, self.settings.max_key_bytes)
-        done = self._own_future()
-        self._join_turn()
-        return self._core.coordinate(operation, self._deadline(timeout_s), done)
 
     def begin_question(self, question: Question, timeout_s: float | None = QUESTION_S) -> Pending:
         """Ask a question that the leader answers when there is news: `done` is the future of the
@@ -343,13 +317,15 @@ class AsyncClient(NotPicklable):
         if self._closed:
             return
         self._closed = True
-        if self._timer is not None:
-            self._timer.cancel()
-        if self._search is not None:
-            self._search.cancel()
+        self._alarm.cancel()
+        self._discovery.cancel()
         self._carry_out(self._core.close(boottime()))
         await asyncio.sleep(0)  # lets the transport send the end of the session
         await self._transport.close()
+
+    async def _close_as_lost(self, error: errors.ClusterLost) -> None:
+        self._lost = error
+        await self.close()
 
     def drop(self) -> None:
         """Close a client that nobody references any more, without waiting; from any thread."""
@@ -428,8 +404,8 @@ class AsyncClient(NotPicklable):
         self._transport.flush()
         due = self._core.next_deadline()
         # A timer that fires too early does no harm, and deadlines mostly move later.
-        if self._timer is None or due < self._timer_due:
-            self._arm(due)
+        if due < self._alarm.due:
+            self._alarm.set(due)
 
     def _carry_out(self, outputs: list[Output]) -> None:
         for output in outputs:
@@ -438,19 +414,9 @@ class AsyncClient(NotPicklable):
             elif type(output) is KeepConnected:
                 self._transport.update_addresses(output.addresses)
             elif type(output) is Search:
-                self._look_for_members()
-
-    def _arm(self, due: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-        if due != float("inf"):
-            self._timer_due = due
-            delay_s = max(0.0, due - boottime())
-            self._timer = call_later(self._loop, delay_s, self._ring)
+                self._discovery.start()
 
     def _ring(self) -> None:
-        self._timer = None
         if self._closed or self._lost is not None:
             return
         self._begin_turn()
@@ -474,45 +440,10 @@ class AsyncClient(NotPicklable):
 
     async def _outcome(self, pending: Pending) -> Any:
         try:
-            return await pending.done
+            result = await pending.done
         except BaseException as error:
             self.ended(pending, error)
             raise
-
-    # --- searching for members --------------------------------------------------------------------
-
-    def _look_for_members(self) -> None:
-        if self._rediscover is not None and self._search is None:
-            self._search = self._loop.create_task(self._find_members(self._rediscover))
-
-    async def _find_members(self, rediscover: Rediscover) -> None:
-        """Search for the members' addresses; the core decides when to search again."""
-        try:
-            found = await rediscover()
-            self._core.absence = self._why_unreachable()
-            if found:
-                self._begin_turn()
-                self._core.update_addresses(found, self._now)
-        except errors.ClusterLost as error:
-            self._lost = error
-            self._search = None  # this task, which `close` must not cancel
-            await self.close()
-        except (errors.RayconsError, RuntimeError) as error:
-            # RuntimeError: Python starts no thread for the search.
-            self._core.absence = str(error)
-            if self._core.absence not in self._logged:
-                self._logged.add(self._core.absence)
-                # The errors of operations give the reason. What this client renews for itself, such
-                # as the lease of a worker that has finished its task, ends in silence.
-                _log.info("cannot find the members: %s", error)
-            if isinstance(error, errors.Unreachable):
-                self._begin_turn()
-                self._core.search_in_vain(self._now)
-        finally:
-            self._search = None
-
-    def _why_unreachable(self) -> str:
-        """Why this client cannot reach the known members; empty if unknown."""
-        reasons = {id: self._transport.why_unreachable(id) for id in self._core.routing.addresses}
-        told = [f"member {id} ({why})" for id, why in reasons.items() if why is not None]
-        return f"this client cannot reach {', '.join(told)}" if told else ""
+        if type(result) is commands.Failed:
+            raise outcome.failed(result)
+        return result

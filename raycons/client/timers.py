@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from raycons.member.clock import boottime
@@ -27,3 +28,29 @@ def call_later(
             call()
 
     return loop.call_later(delay_s, ring)
+
+
+class Alarm:
+    """One timer of `call_later`, which can be moved."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:
+        self.due = math.inf  # when it rings, on the clock of `boottime`; infinity: it is not set
+        self._loop = loop
+        self._call = call
+        self._timer: asyncio.TimerHandle | None = None
+
+    def set(self, due: float) -> None:
+        """Ring at `due`, in place of the time that was set before."""
+        self.cancel()
+        self.due = due
+        self._timer = call_later(self._loop, max(0.0, due - boottime()), self._ring)
+
+    def cancel(self) -> None:
+        """Do not ring."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self.due = None, math.inf
+
+    def _ring(self) -> None:
+        self._timer, self.due = None, math.inf
+        self._call()

@@ -296,7 +296,7 @@ class Caller(Worker):
             elif isinstance(operation, Range):
                 pending = self.core.read(operation, level, deadline, done)
             elif is_long and isinstance(operation, Txn):
-                pending = self.core.coordinate(Deferring(operation), deadline, done)
+                pending = self.core.submit(Deferring(operation), deadline, done)
             else:
                 pending = self.core.submit(operation, deadline, done)
         except errors.Overloaded as error:

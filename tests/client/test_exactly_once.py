@@ -253,15 +253,15 @@ class Weather:
 
     def check_places(self) -> None:
         """Every operation that has not ended is in one queue or one call, and counted there."""
-        outbox = self.core._outbox
+        gathering, outbox = self.core._gathering, self.core._outbox
         places: Counter[int] = Counter()
-        for queue in (outbox.operations, *outbox.queries.values()):
+        for queue in (gathering.writes, *gathering.queries.values()):
             waiting = [pending for pending in queue.members if pending.done is not None]
             assert all(pending.call is None for pending in waiting)
             assert len(queue) == len(waiting)
             places.update(map(id, waiting))
         calls: dict[Call, None] = dict.fromkeys(
-            [*outbox._for_leader, *outbox._for_others, *outbox.attempts.all()]
+            [*outbox._for_leader, *outbox._for_others, *self.core._attempts.all()]
         )
         for call in calls:
             inside = [pending for pending in call.operations if pending.done is not None]
@@ -271,7 +271,7 @@ class Weather:
         alive = [pending for pending in self.pending.values() if pending.done is not None]
         assert places == Counter(map(id, alive))
         assert self.core.in_flight == len(alive)
-        assert self.core._gathering.size_bytes == sum(pending.size_bytes for pending in alive)
+        assert gathering.size_bytes == sum(pending.size_bytes for pending in alive)
 
     def check_outcomes(self) -> None:
         """What was told agrees with what was done."""

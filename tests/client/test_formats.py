@@ -24,7 +24,7 @@ def driver() -> Driver:
 
 
 def add(driver: Driver) -> None:
-    driver.core.coordinate(Add(b"n", 1), FAR, lambda result: told(driver, "add", result))
+    driver.core.submit(Add(b"n", 1), FAR, lambda result: told(driver, "add", result))
 
 
 def ask(driver: Driver) -> None:
@@ -79,11 +79,9 @@ def test_what_a_later_format_added_waits_for_that_format(monkeypatch: pytest.Mon
     monkeypatch.setitem(formats._FIRST_FORMATS, Add, 3)
     driver = Driver()
     driver.open(version=2)
-    driver.core.coordinate(
-        Holding((), Add(b"n", 1)), FAR, lambda result: told(driver, "held", result)
-    )
+    driver.core.submit(Holding((), Add(b"n", 1)), FAR, lambda result: told(driver, "held", result))
     add(driver)
-    driver.core.coordinate(Grant(1), FAR, lambda result: told(driver, "grant", result))
+    driver.core.submit(Grant(1), FAR, lambda result: told(driver, "grant", result))
     [(_, message)] = driver.turn()
     assert msgspec.msgpack.decode(command(message).body, type=AnyOperations) == (Grant(1),)
     for result in (driver.results["held"], driver.results["add"]):

@@ -64,11 +64,11 @@ def test_removed_members_that_name_a_silent_one_do_not_hide_the_present_one() ->
 def test_a_client_that_knows_only_a_silent_member_searches_for_others() -> None:
     driver = Driver()
     driver.connect(2)  # which is paused, so that it does not even say what it accepts
-    driver.core.coordinate(Grant(2_000_000, b"me"), driver.now + 2.0, print)
+    driver.core.submit(Grant(2_000_000, b"me"), driver.now + 2.0, print)
     assert driver.turn() == []
     driver.searches.clear()
     driver.tick(after=PATIENCE[1] * SETTINGS.attempt_timeout_s)
-    driver.core.coordinate(Grant(2_000_000, b"me"), driver.now + 2.0, print)
+    driver.core.submit(Grant(2_000_000, b"me"), driver.now + 2.0, print)
     driver.turn()
     assert len(driver.searches) == 1
 
@@ -223,7 +223,7 @@ def test_a_question_that_a_member_holds_keeps_no_renewal_waiting(after_s: float)
     if after_s:
         assert [type(message) for _, message in driver.turn()] == [Read]
     driver.now += after_s
-    driver.core.coordinate(Renew((7,)), FAR, lambda result: None)
+    driver.core.submit(Renew((7,)), FAR, lambda result: None)
     assert [type(message) for _, message in driver.turn()] == [Submit]
 
 

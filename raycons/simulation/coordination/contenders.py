@@ -195,7 +195,7 @@ class VirtualPorts:
         if isinstance(operation, End):
             client.referee.gives_back(operation.lease)
         done = partial(self._answered, operation, client.world.now, then)
-        client.begin(partial(client.core.coordinate, operation), timeout_s, done)
+        client.begin(partial(client.core.submit, operation), timeout_s, done)
 
     def _answered(self, operation: Coordination, sent_at: float, then: Then, result: Any) -> None:
         client = self._client

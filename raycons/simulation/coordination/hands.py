@@ -124,7 +124,7 @@ class Hand:
 
     def _ask(self, operation: Push | PushOnce | Settle) -> None:
         client = self._client
-        submit = partial(client.core.coordinate, operation)
+        submit = partial(client.core.submit, operation)
         client.begin(submit, client.scenario.timeout_s, lambda _: self._end(False))
 
     def _want(self, wanted: Wanted) -> None:
@@ -253,5 +253,5 @@ class Hand:
             then(result)
 
         client = self._client
-        submit = partial(client.core.coordinate, operation)
+        submit = partial(client.core.submit, operation)
         client.begin(submit, client.scenario.timeout_s, written)
