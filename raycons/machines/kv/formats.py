@@ -8,7 +8,7 @@ its own.
     format 1    `commands`
     format 2    leases, claims, queues and counters: `coordination`
     format 3    resumed claims, keys of items, work in slices: `coordination`, `additions`
-    format 4    what clients of etcd need: `etcd.messages`
+    format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`
 """
 
 from __future__ import annotations
@@ -63,6 +63,7 @@ from raycons.machines.kv.etcd.messages import (
     EventsPart,
     Show,
 )
+from raycons.machines.kv.quotas.messages import QuotaOperation, QuotaResult
 
 COORDINATION = 2  # the first format with more than `commands`
 
@@ -70,11 +71,12 @@ _Second = (
     Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
 )
 _Third = Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
-_Fourth = EtcdOperation
+_Fourth = EtcdOperation | QuotaOperation
 
 Coordination = _Second | _Third | _Fourth
 AnyOperation = Operation | Coordination
-AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled | EtcdResult
+_FourthResult = EtcdResult | QuotaResult
+AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled | _FourthResult
 Question = Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events
 Reply = (
     ChangesDone

@@ -62,6 +62,8 @@ from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.owners import LeaseIds
 from raycons.machines.kv.questions import Questions
 from raycons.machines.kv.queues import Queues
+from raycons.machines.kv.quotas.messages import Age, Draw
+from raycons.machines.kv.quotas.table import Quotas
 from raycons.machines.kv.ranges import pairs_bytes, read_range, refused_range
 from raycons.machines.kv.reading import MALFORMED, MOST_AT_ONCE, Reader
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
@@ -103,6 +105,7 @@ class KeyValueMachine:
         self._queues = Queues(state)
         self._leases = Leases(self._versions, state, self._queues, self._settings)
         self._supply = Supply(self._queues, self._leases.claims, self._settings)
+        self._quotas = Quotas(state, self._settings)
         self._views = Views(self._versions, state, self._settings)
         self._etcd = EtcdOperations(
             self._versions, self._views, self._leases, self._compaction, self._settings
@@ -132,6 +135,7 @@ class KeyValueMachine:
         self._compaction.load()
         self._queues.load()
         self._leases.load()
+        self._quotas.load()
         self._questions.load()
 
     def prepare(self, command: Command) -> bool:
@@ -164,6 +168,7 @@ class KeyValueMachine:
             versions.put_all(operations)
         else:
             self._leases.begin_command(command.version)
+            self._quotas.begin_command(command.term)
             answer = self._encoder.encode(self._carry_out_all(operations, command))
         versions.save()
         self._questions.command_applied(before, command.time_us)
@@ -260,7 +265,7 @@ class KeyValueMachine:
         ends = self._leases.due(time_us, self._may_delete)
         if ends:
             return self._encoder.encode(ends)
-        operation = self._unfinished_due() or self._compaction.due()
+        operation = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
         return None if operation is None else self._encoder.encode((operation,))
 
     @property
@@ -347,6 +352,8 @@ class KeyValueMachine:
                 return self._change_for(operation, id, time_us)
             case Holding(claims, inner):
                 return self._leases.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
+            case Draw() | Age():
+                return self._quotas.carry_out(operation, time_us)
             case _:
                 return self._etcd.carry_out(operation, id, time_us)
 

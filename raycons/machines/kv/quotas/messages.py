@@ -1,0 +1,79 @@
+"""The operations on quotas, in format 4 of the log.
+
+They contain durations, never times: a client's clock and the group's have only their rate in
+common.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+# Part of the log's format.
+MOST_PERMITS = 10**15  # in one window
+LONGEST_WINDOW_US = 10 * 366 * 86_400 * 10**6
+LONGEST_LOAN_US = 60 * 10**6
+MOST_PLACES = 8  # of one taker
+
+
+class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    pass
+
+
+class Rule(_Wire, frozen=True):
+    """At most `limit` permits are used in any `per_us` microseconds."""
+
+    limit: int
+    per_us: int
+
+
+class Place(_Wire, frozen=True):
+    """Consecutive calls that wait in one process."""
+
+    permits: int  # for all of them
+    waited_us: int  # by the first; the longest wait is served first
+
+
+class Draw(_Wire, tag=100, frozen=True):
+    """Account for the permits that a process has on loan, and ask for more.
+
+    Whatever the taker has neither used nor kept returns to the quota. So the next `Draw` makes up
+    for one that was lost, or whose answer was.
+    """
+
+    name: bytes
+    rules: tuple[Rule, ...]
+    taker: int  # identifies the process; random
+    number: int  # higher than that of the taker's earlier draws, which then have no effect
+    used: int  # by the taker, ever
+    idle_us: int  # at least this long ago, it used the last of them
+    kept: int  # it may use these while it waits for the answer
+    loan_us: int  # for how long it wants the permits
+    need: int = 0  # its first waiting call has no use for fewer
+    places: tuple[Place, ...] = ()  # its waiting calls, in order; they replace earlier ones
+    spare: int = 0  # it would like this many more, for calls that it expects
+
+
+class Drawn(_Wire, tag=101, frozen=True):
+    """The answer to `Draw`."""
+
+    lent: int  # with those that were kept; valid for `loan_us` from when the draw was first sent
+    crowded: bool  # others wait: return soon what is not used
+    again_us: int  # if calls still wait, draw again after this time, or they lose their places
+
+
+class Postponed(_Wire, tag=102, frozen=True):
+    """The `Draw` had no effect; send a new one."""
+
+
+class Age(_Wire, tag=103, frozen=True):
+    """Record the time that has passed, and delete unused quotas. The leader proposes it."""
+
+
+class Aged(_Wire, tag=104, frozen=True):
+    """The answer to `Age`."""
+
+    deleted: int
+
+
+QuotaOperation = Draw | Age
+QuotaResult = Drawn | Postponed | Aged

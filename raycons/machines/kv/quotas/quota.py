@@ -1,0 +1,238 @@
+"""One quota: which permits count against its limits, and who is next.
+
+A taker borrows permits for a short time, uses them without asking, and reports later how many it
+used. Until then, they all count as used at the last moment of the loan.
+
+Why no window has too many: of the permits that were used in a window, take the one that was lent
+last. Each of the others was then on loan, or recorded at a time no earlier than its use. That was
+less than a window ago, also by the clock of `table`, which is never fast. So all of them were
+counted, and there was room for one more.
+
+Every simplification moves permits to a later time, where they count for longer. All constants are
+part of the log's format.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from itertools import pairwise
+
+import msgspec
+
+from raycons.machines.kv.quotas.messages import Draw, Drawn, Rule
+
+MOST_RULES = 8
+MOST_TAKERS = 256
+MOST_MOMENTS = 128  # in the history of a window
+
+_DRIFT = 1000  # a window lasts longer by one part in this many, for a leader whose clock is fast
+_SPARE = 8  # a taker gets one in this many of the permits for which nobody waits, in advance
+_TURN_US = 50_000  # while others wait, it gets what the limit allows in this time
+_TURNS = 16  # but a window has at least this many turns
+_SOONEST_US = 1000  # between two draws of a taker that waits
+_LATEST_US = 1_000_000  # for the first in line: permits may return early, and others may leave
+_LATER_US = 10_000  # more for each place before its own, so that a long line draws no more often
+
+Moment = tuple[int, int]  # a time, and the permits that were used then or before
+
+
+class Window(msgspec.Struct, array_like=True):
+    """A rule, and the reported permits that still count against it."""
+
+    rule: Rule
+    ends_us: int  # the rule binds all takers until a window after the last loan under it
+    history: list[Moment]  # the oldest first
+
+    @property
+    def span_us(self) -> int:
+        """For how long a permit counts."""
+        return self.rule.per_us + self.rule.per_us // _DRIFT + 1
+
+    @property
+    def turn(self) -> int:
+        """The permits that a taker may get although it does not need them yet, and others do."""
+        limit, per_us = self.rule.limit, self.rule.per_us
+        return min(limit * _TURN_US // per_us, limit // _TURNS)
+
+    def record(self, time_us: int, permits: int) -> None:
+        """Add used permits. If the history is full, join the two moments where it costs least."""
+        history = self.history
+        insort(history, (time_us, permits))
+        if len(history) > MOST_MOMENTS:
+            costs = [
+                count * (later_us - earlier_us)
+                for (earlier_us, count), (later_us, _) in pairwise(history)
+            ]
+            at = costs.index(min(costs))
+            (_, first), (later_us, second) = history[at : at + 2]
+            history[at : at + 2] = [(later_us, first + second)]
+
+
+class Taker(msgspec.Struct, array_like=True):
+    """A process that has permits on loan, or waits for some."""
+
+    number: int  # of its last draw
+    used: int  # as of that draw
+    lent: int = 0
+    ends_us: int = 0  # of the loan
+    places: list[tuple[int, int]] = []  # since when calls wait, and for how many permits
+    leaves_us: int = 0  # it loses its places unless it draws again by then
+
+
+class Quota(msgspec.Struct, array_like=True):
+    """A quota in its stored form."""
+
+    windows: list[Window] = []
+    takers: dict[int, Taker] = {}
+
+    @property
+    def ends_us(self) -> int:
+        """The time after which the quota is as good as a new one."""
+        return max((window.ends_us for window in self.windows), default=0)
+
+    def forget(self, now_us: int) -> None:
+        """Remove the rules, permits and places whose time is over."""
+        self.windows = [window for window in self.windows if window.ends_us >= now_us]
+        for window in self.windows:
+            since_us = now_us - window.span_us
+            window.history = [moment for moment in window.history if moment[0] > since_us]
+        since_us = now_us - max((window.span_us for window in self.windows), default=0)
+        for id, taker in [*self.takers.items()]:
+            if taker.leaves_us < now_us:
+                taker.places = []
+            if not taker.places and (not taker.lent or taker.ends_us <= since_us):
+                del self.takers[id]
+
+    def has_room_for(self, rules: tuple[Rule, ...]) -> bool:
+        """Whether these rules can be in force beside the present ones."""
+        return len({*rules, *(window.rule for window in self.windows)}) <= MOST_RULES
+
+    def is_outdated(self, asked: Draw) -> bool:
+        """Whether a later draw of the same taker has overtaken this one."""
+        taker = self.takers.get(asked.taker)
+        return taker is not None and asked.number <= taker.number
+
+    def draw(self, asked: Draw, now_us: int) -> Drawn:
+        """Settle the taker's loan, and lend it what is its due. Call `forget` first."""
+        self._enforce(asked.rules, now_us + asked.loan_us)
+        taker = self._settle(asked, now_us)
+        taker.places = [(now_us - place.waited_us, place.permits) for place in asked.places]
+        others = [
+            place for other in self.takers.values() if other is not taker for place in other.places
+        ]
+        free = min(self._free(window, now_us) for window in self.windows)
+        due, left = _due(taker.places, others, free)
+        wanted = sum(permits for _, permits in others)
+        again_us = 0
+        if due < asked.need:
+            again_us = self._wait_us(taker.places[0][0], asked.need, others, now_us)
+        else:
+            spare = (free - due - wanted) // _SPARE
+            if due:
+                spare = max(spare, min(left, min(window.turn for window in self.windows) - due))
+            taker.lent += due + max(0, min(spare, asked.spare))
+            taker.places = _without(taker.places, due)
+        taker.leaves_us = now_us + again_us + asked.loan_us
+        if taker.lent:
+            taker.ends_us = now_us + asked.loan_us
+        elif not taker.places:
+            del self.takers[asked.taker]
+        if len(self.takers) > MOST_TAKERS:
+            self._evict()
+        return Drawn(taker.lent, wanted > 0, again_us)
+
+    def _enforce(self, rules: tuple[Rule, ...], until_us: int) -> None:
+        """Put the rules in force for permits that are used until this time."""
+        for rule in rules:
+            window = next((window for window in self.windows if window.rule == rule), None)
+            if window is None:
+                longest = max(self.windows, key=lambda window: window.span_us, default=None)
+                window = Window(rule, 0, [] if longest is None else [*longest.history])
+                self.windows.append(window)
+            window.ends_us = max(window.ends_us, until_us + window.span_us)
+
+    def _settle(self, asked: Draw, now_us: int) -> Taker:
+        """Record what the taker has used, and take back what it has not kept."""
+        taker = self.takers.setdefault(asked.taker, Taker(asked.number, asked.used))
+        used = max(0, min(asked.used - taker.used, taker.lent))
+        kept = min(asked.kept, taker.lent - used)
+        self._record(min(now_us - asked.idle_us, taker.ends_us), used)
+        if taker.ends_us < now_us:
+            # Others may have got these permits since, so the loan cannot go on. The taker may have
+            # used them after it sent the draw.
+            self._record(taker.ends_us, kept)
+            kept = 0
+        taker.number, taker.used, taker.lent = asked.number, asked.used, kept
+        return taker
+
+    def _record(self, time_us: int, permits: int) -> None:
+        if permits:
+            for window in self.windows:
+                window.record(time_us, permits)
+
+    def _counted(self, window: Window, now_us: int) -> list[Moment]:
+        """The permits that count against a rule; a running loan as if it were used up now."""
+        since_us = now_us - window.span_us
+        loans = [(min(each.ends_us, now_us), each.lent) for each in self.takers.values()]
+        return [moment for moment in (*window.history, *loans) if moment[0] > since_us]
+
+    def _free(self, window: Window, now_us: int) -> int:
+        return window.rule.limit - sum(permits for _, permits in self._counted(window, now_us))
+
+    def _wait_us(self, since_us: int, need: int, others: list[Moment], now_us: int) -> int:
+        """When a call that has waited since this time should ask again."""
+        before = [permits for other_us, permits in others if other_us < since_us]
+        wait_us = _SOONEST_US
+        for window in self.windows:
+            # The calls before it fill some whole windows, and a part of the one that it shares.
+            whole, part = divmod(sum(before) + need - 1, window.rule.limit)
+            lacking, free_us = part + 1 - self._free(window, now_us), now_us
+            for time_us, permits in sorted(self._counted(window, now_us)):
+                if lacking <= 0:
+                    break
+                lacking, free_us = lacking - permits, time_us + window.span_us
+            wait_us = max(wait_us, free_us - now_us + whole * window.span_us)
+        return min(wait_us, _LATEST_US + len(before) * _LATER_US)
+
+    def _evict(self) -> None:
+        """Remove the taker with the oldest loan, or else the last in line.
+
+        All its permits count as used. It keeps its rank, because each draw says how long it waits.
+        """
+
+        def claim(id: int) -> tuple[bool, int, int]:
+            taker = self.takers[id]
+            return bool(taker.places), -taker.places[0][0] if taker.places else taker.ends_us, id
+
+        taker = self.takers.pop(min(self.takers, key=claim))
+        self._record(taker.ends_us, taker.lent)
+
+
+def _due(own: list[Moment], others: list[Moment], free: int) -> tuple[int, int]:
+    """The free permits that fall to a taker's places, and those that later places would get.
+
+    >>> _due([(10, 1), (30, 5)], [(20, 2), (40, 9)], 6)
+    (4, 0)
+    >>> _due([(10, 1)], [(5, 2), (40, 9)], 6)
+    (1, 3)
+    """
+    due = left = 0
+    for since_us, permits in own:
+        room = free - due - sum(count for other_us, count in others if other_us < since_us)
+        due += max(0, min(permits, room))
+        left = max(0, room - permits)
+    return due, left
+
+
+def _without(places: list[Moment], served: int) -> list[Moment]:
+    """The places that still wait after the first ones got this many permits.
+
+    >>> _without([(10, 1), (30, 5)], 4)
+    [(30, 2)]
+    """
+    waiting = []
+    for since_us, permits in places:
+        if permits > served:
+            waiting.append((since_us, permits - served))
+        served = max(0, served - permits)
+    return waiting

@@ -1,0 +1,189 @@
+"""The quotas of a group, and the clock by which their permits age.
+
+    CURRENT  40                          the clock, as msgpack; only while there are quotas
+    CURRENT  41 name                     a quota, as msgpack
+    CURRENT  42 time (8) name            when to look whether the quota is still in use
+
+The clock may be slow, but never fast. It advances with replicated time between two entries of the
+same leader, and stands still from the last entry of one leader to the first of the next. Replicated
+time itself can leap there: Multi-Paxos may choose an old proposal of a leader whose time was ahead.
+While there are quotas, the leader writes an entry every few seconds, so a failover loses no more.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+import msgspec
+
+from raycons.machines.contract import State, Table
+from raycons.machines.kv.commands import Failed
+from raycons.machines.kv.quotas.messages import (
+    LONGEST_LOAN_US,
+    LONGEST_WINDOW_US,
+    MOST_PERMITS,
+    MOST_PLACES,
+    Age,
+    Aged,
+    Draw,
+    Drawn,
+    Postponed,
+    QuotaOperation,
+    QuotaResult,
+)
+from raycons.machines.kv.quotas.quota import MOST_RULES, Quota
+from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+
+_CURRENT = Table.CURRENT
+_CLOCK = b"\x40"
+_QUOTA = b"\x41"
+_REVIEW = b"\x42"
+_AFTER_REVIEWS = b"\x43"
+_NAME_AT = len(_REVIEW) + 8
+
+AGE_EVERY_US = 3_000_000
+
+# Limit the work of one entry. Part of the log's format.
+_ENTRY_BYTES = 128 * 1024  # of the quotas that it reads
+_LEAST_BYTES = 512  # that a quota counts for
+
+
+class Clock(msgspec.Struct, array_like=True):
+    """The time of the quotas, and the entry at which it was read."""
+
+    now_us: int
+    term: int
+    time_us: int
+
+
+class Quotas:
+    """Carries out the operations on quotas."""
+
+    def __init__(self, state: State, settings: KeyValueSettings) -> None:
+        self._state = state
+        self._settings = settings
+        self._encode = msgspec.msgpack.Encoder().encode
+        self._decode = msgspec.msgpack.Decoder(Quota).decode
+        self._clock: Clock | None = None  # None: there are no quotas
+        self._review_us = 0  # the time of the first review
+        self._term = 0  # of the present command
+        self._room_bytes = 0  # what it may still read
+
+    def load(self) -> None:
+        """Read the clock from the state."""
+        row = self._state.get(_CURRENT, _CLOCK)
+        self._clock = None if row is None else msgspec.msgpack.decode(row, type=Clock)
+        self._review_us = self._first_review_us() or 0
+
+    def begin_command(self, term: int) -> None:
+        """The next operations belong to a command that the leader of this term proposed."""
+        self._term, self._room_bytes = term, _ENTRY_BYTES
+
+    def carry_out(self, asked: QuotaOperation, time_us: int) -> QuotaResult | Failed:
+        """Carry out one operation at this replicated time."""
+        if self._room_bytes <= 0:
+            return Postponed()
+        if isinstance(asked, Age):
+            return self._age(time_us)
+        refused = refused_name(self._settings, asked.name) or _refused(asked)
+        return refused or self._draw(asked, time_us)
+
+    def due(self, time_us: int) -> Age | None:
+        """The operation that the leader should propose at this replicated time, if any."""
+        clock = self._clock
+        if clock is None:
+            return None
+        passed_us = time_us - clock.time_us
+        is_due = passed_us >= AGE_EVERY_US or clock.now_us + passed_us > self._review_us
+        return Age() if is_due else None
+
+    def _advance(self, time_us: int) -> int | None:
+        """The time of a command; None for one that a later leader's has overtaken."""
+        clock = self._clock = self._clock or Clock(0, self._term, time_us)
+        if self._term < clock.term:
+            return None
+        if self._term == clock.term:
+            clock.now_us += time_us - clock.time_us
+        clock.term, clock.time_us = self._term, time_us
+        self._state.put(_CURRENT, _CLOCK, self._encode(clock))
+        return clock.now_us
+
+    def _draw(self, asked: Draw, time_us: int) -> Drawn | Postponed | Failed:
+        now_us = self._advance(time_us)
+        if now_us is None:
+            return Postponed()
+        stored = self._read(asked.name)
+        quota = stored or Quota()
+        quota.forget(now_us)
+        if quota.is_outdated(asked):
+            return Postponed()
+        if not quota.has_room_for(asked.rules):
+            return invalid(
+                f"the quota {asked.name[:64]!r} has {len(quota.windows)} different limits and "
+                f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
+            )
+        drawn = quota.draw(asked, now_us)
+        self._state.put(_CURRENT, _QUOTA + asked.name, self._encode(quota))
+        if stored is None:
+            self._review_at(quota.ends_us, asked.name)
+            self._review_us = min(self._review_us or quota.ends_us, quota.ends_us)
+        return drawn
+
+    def _age(self, time_us: int) -> Aged:
+        now_us = None if self._clock is None else self._advance(time_us)
+        if now_us is None:
+            return Aged(0)
+        rows = self._state.scan(_CURRENT, _REVIEW, _REVIEW + now_us.to_bytes(8))
+        deleted = 0
+        for key, _ in [*islice(rows, self._room_bytes // _LEAST_BYTES + 1)]:
+            if self._room_bytes <= 0:
+                break
+            name = key[_NAME_AT:]
+            quota = self._read(name)
+            self._state.delete(_CURRENT, key)
+            if quota is not None and quota.ends_us >= now_us:
+                self._review_at(quota.ends_us, name)
+            else:
+                self._state.delete(_CURRENT, _QUOTA + name)
+                deleted += 1
+        self._room_bytes -= _LEAST_BYTES
+        self._review_us = self._first_review_us() or 0
+        if not self._review_us:
+            self._clock = None
+            self._state.delete(_CURRENT, _CLOCK)
+        return Aged(deleted)
+
+    def _read(self, name: bytes) -> Quota | None:
+        row = self._state.get(_CURRENT, _QUOTA + name)
+        self._room_bytes -= max(len(row or b""), _LEAST_BYTES)
+        return None if row is None else self._decode(row)
+
+    def _review_at(self, time_us: int, name: bytes) -> None:
+        self._state.put(_CURRENT, _REVIEW + time_us.to_bytes(8) + name, b"\x01")
+
+    def _first_review_us(self) -> int | None:
+        for key, _ in self._state.scan(_CURRENT, _REVIEW, _AFTER_REVIEWS):
+            return int.from_bytes(key[len(_REVIEW) : _NAME_AT])
+        return None
+
+
+def _refused(asked: Draw) -> Failed | None:
+    """The reason to refuse the numbers of a draw, or None."""
+    rules, places = asked.rules, asked.places
+    if not 0 < len(rules) <= MOST_RULES or len(places) > MOST_PLACES:
+        return invalid(f"a draw has 1 to {MOST_RULES} rules, and at most {MOST_PLACES} places")
+    if not all(
+        0 < rule.limit <= MOST_PERMITS and 0 < rule.per_us <= LONGEST_WINDOW_US for rule in rules
+    ):
+        return invalid(
+            f"a limit is 1 to {MOST_PERMITS} permits in 1 to {LONGEST_WINDOW_US} microseconds"
+        )
+    if not 0 < asked.loan_us <= LONGEST_LOAN_US:
+        return invalid(f"a loan lasts 1 to {LONGEST_LOAN_US} microseconds")
+    numbers = [asked.taker, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
+    numbers += [number for place in places for number in (place.permits - 1, place.waited_us)]
+    if not all(0 <= number < 2**62 for number in numbers):
+        return invalid("the numbers of a draw are not negative, and fit 62 bits")
+    if not bool(places) <= asked.need <= sum(place.permits for place in places):
+        return invalid("a draw needs some of the permits that its places wait for, and no others")
+    return None
