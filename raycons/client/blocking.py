@@ -22,7 +22,8 @@ from raycons.client.background import Background, background
 from raycons.client.builder import OperationBuilder, read_level
 from raycons.client.codecs import ValueCodec, codec_named
 from raycons.client.entries import Entries, Entry, Key, Outcome
-from raycons.client.holding import Held, Leased
+from raycons.client.forwarding import forward
+from raycons.client.holding import Held, Leased  # noqa: F401 - see `forward`
 from raycons.client.interrupts import Acquisition, GiveBack, Surrender
 from raycons.client.kv import AsyncKv, AsyncTxn, Level, count_others, read_first, write
 from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
@@ -247,80 +248,13 @@ class Kv(Generic[V]):
 
     # --- writing ----------------------------------------------------------------------------------
 
-    def put(
-        self,
-        key: Key,
-        value: V,
-        *,
-        lease: Leased | None = None,
-        ttl: float | None = None,
-        holding: Held | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        return self._wait(
-            lambda kv: kv.put(key, value, lease=lease, ttl=ttl, holding=holding, timeout=timeout)
-        )
-
-    def append(
-        self,
-        key: Key,
-        value: V,
-        *,
-        ttl: float | None = None,
-        holding: Held | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        return self._wait(
-            lambda kv: kv.append(key, value, ttl=ttl, holding=holding, timeout=timeout)
-        )
-
-    def add(
-        self,
-        key: Key,
-        amount: int = 1,
-        *,
-        ttl: float | None = None,
-        holding: Held | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        return self._wait(lambda kv: kv.add(key, amount, ttl=ttl, holding=holding, timeout=timeout))
-
-    def delete(self, key: Key, *, holding: Held | None = None, timeout: float | None = None) -> int:
-        return self._wait(lambda kv: kv.delete(key, holding=holding, timeout=timeout))
-
-    def delete_range(
-        self,
-        *,
-        prefix: Key | None = None,
-        start: Key | None = None,
-        end: Key | None = None,
-        holding: Held | None = None,
-        timeout: float | None = None,
-    ) -> int:
-        return self._wait(
-            lambda kv: kv.delete_range(
-                prefix=prefix, start=start, end=end, holding=holding, timeout=timeout
-            )
-        )
-
-    def compare_and_swap(
-        self,
-        key: Key,
-        *,
-        expect: V | None,
-        value: V,
-        ttl: float | None = None,
-        holding: Held | None = None,
-        timeout: float | None = None,
-    ) -> bool:
-        return self._wait(
-            lambda kv: kv.compare_and_swap(
-                key, expect=expect, value=value, ttl=ttl, holding=holding, timeout=timeout
-            )
-        )
-
-    def compact(self, revision: int, *, timeout: float | None = None) -> int:
-        return self._wait(lambda kv: kv.compact(revision, timeout=timeout))
+    put = forward(AsyncKv[V].put)
+    append = forward(AsyncKv[V].append)
+    add = forward(AsyncKv[V].add)
+    delete = forward(AsyncKv[V].delete)
+    delete_range = forward(AsyncKv[V].delete_range)
+    compare_and_swap = forward(AsyncKv[V].compare_and_swap)
+    compact = forward(AsyncKv[V].compact)
 
     def txn(self) -> Txn[V]:
         return Txn(self._client, self._builder)
@@ -372,20 +306,7 @@ class Kv(Generic[V]):
             )
         )
 
-    def get_entry(
-        self,
-        key: Key,
-        *,
-        revision: int = 0,
-        level: Level = "linearizable",
-        max_lag: float | None = None,
-        timeout: float | None = None,
-    ) -> Entry[V] | None:
-        return self._wait(
-            lambda kv: kv.get_entry(
-                key, revision=revision, level=level, max_lag=max_lag, timeout=timeout
-            )
-        )
+    get_entry = forward(AsyncKv[V].get_entry)
 
     def range(
         self,

@@ -19,11 +19,12 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from raycons import errors
 from raycons.client.blocking import BlockingClient, documented_like
-from raycons.client.claimants import Claimant
+from raycons.client.claimants import Claimant  # noqa: F401 - see `forward`
+from raycons.client.forwarding import forward
 from raycons.client.frozen_loops import check_wait, note_acquired, note_released
 from raycons.client.holding import AsyncLease, Claimed
 from raycons.client.interrupts import Acquisition, Surrender, starts_uninterrupted
-from raycons.client.locks import ANSWER_S, EVERYTHING, AsyncElection, AsyncLock, OnLost, leader_of
+from raycons.client.locks import EVERYTHING, AsyncElection, AsyncLock, OnLost
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.presence import Wanted
 from raycons.client.shell import AsyncClient
@@ -47,7 +48,7 @@ class _Block(NamedTuple):
     outer: _Block | None
 
 
-class Held(NotPicklable, Generic[M]):
+class _Losable(NotPicklable, Generic[M]):
     """A lock or lease of this process; `lost` is set if the process loses it."""
 
     def __init__(self, client: BlockingClient, make: Make[M], on_lost: OnLost | None) -> None:
@@ -58,11 +59,11 @@ class Held(NotPicklable, Generic[M]):
         self._process = os.getpid()
         self._inner: M | None = None
 
-    def _run(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+    def _wait(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(partial(self._call, call))
 
     def _finish(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
-        """Like `_run`, for calls that go on if the thread is interrupted."""
+        """Like `_wait`, for calls that go on if the thread is interrupted."""
         return self._client.finish(partial(self._call, call))
 
     def _acquisition(
@@ -112,13 +113,13 @@ class Held(NotPicklable, Generic[M]):
 
 def _call(on_lost: OnLost, reason: str) -> None:
     """Call a user's callback, which may be a coroutine function."""
-    told = on_lost(reason)
-    if inspect.iscoroutine(told):
-        asyncio.run(told)
+    returned = on_lost(reason)
+    if inspect.iscoroutine(returned):
+        asyncio.run(returned)
 
 
 @documented_like(AsyncLock)
-class Lock(Held[AsyncLock]):
+class Lock(_Losable[AsyncLock]):
     """Held by one program at a time; made by `cluster.lock(name)`.
 
     It behaves like `threading.Lock`, except that it can be lost. Then `lost` is set, `on_lost` is
@@ -180,11 +181,8 @@ class Lock(Held[AsyncLock]):
         self._finish(lambda lock: lock.release(timeout=timeout))
         note_released(self._wants)
 
-    def locked(self, *, timeout: float = ANSWER_S) -> bool:
-        return self._run(lambda lock: lock.locked(timeout=timeout))
-
-    def claimants(self, *, timeout: float = ANSWER_S) -> tuple[Claimant, ...]:
-        return self._run(lambda lock: lock.claimants(timeout=timeout))
+    locked = forward(AsyncLock.locked)
+    claimants = forward(AsyncLock.claimants)
 
     def __enter__(self) -> Self:
         check_wait(self.name, self._wants)
@@ -237,8 +235,7 @@ class Election(Lock):
 
     _kind = AsyncElection
 
-    def leader(self, *, timeout: float = ANSWER_S) -> Claimant | None:
-        return self._run(lambda lock: leader_of(lock, timeout))
+    leader = forward(AsyncElection.leader)
 
 
 class RwLock:
@@ -260,7 +257,7 @@ class RwLock:
 
 
 @documented_like(AsyncLease)
-class Lease(Held[AsyncLease]):
+class Lease(_Losable[AsyncLease]):
     """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
 
     It ends with its `with` block, or with this process. If it ends earlier, `lost` is set, and

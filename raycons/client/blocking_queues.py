@@ -8,17 +8,25 @@ Each method waits for the asyncio method of the same name (`raycons.client.queue
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence  # noqa: F401 - see `forward`
 from types import TracebackType
-from typing import Generic, Self, TypeVar, overload
+from typing import Any, Generic, Self, TypeVar, overload
 
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.forwarding import forward
 from raycons.client.holding import Claimed
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, Length, SetAside
+from raycons.client.queues import (
+    AsyncItem,
+    AsyncItems,
+    AsyncQueue,
+    Length,  # noqa: F401 - see `forward`
+    SetAside,  # noqa: F401
+)
 from raycons.client.shell import AsyncClient
 
+T = TypeVar("T")
 V = TypeVar("V")
 
 
@@ -56,11 +64,12 @@ class Item(NotPicklable, Generic[V]):
         """See AsyncItem; for writes that depend on the item, which run on the client's loop."""
         await self._item.resume()
 
-    def done(self, *, timeout: float | None = None) -> None:
-        self._client.finish(lambda _: self._item.done(timeout=timeout))
+    done = forward(AsyncItem[V].done)
+    give_back = forward(AsyncItem[V].give_back)
 
-    def give_back(self, *, timeout: float | None = None) -> None:
-        self._client.finish(lambda _: self._item.give_back(timeout=timeout))
+    def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
+        """The call goes on if the thread is interrupted."""
+        return self._client.finish(lambda _: call(self._item))
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -102,11 +111,12 @@ class Items(NotPicklable, Sequence[Item[V]]):
     def __len__(self) -> int:
         return len(self._items)
 
-    def done(self, *, timeout: float | None = None) -> None:
-        self._client.finish(lambda _: self._taken.done(timeout=timeout))
+    done = forward(AsyncItems[V].done)
+    give_back = forward(AsyncItems[V].give_back)
 
-    def give_back(self, *, timeout: float | None = None) -> None:
-        self._client.finish(lambda _: self._taken.give_back(timeout=timeout))
+    def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
+        """The call goes on if the thread is interrupted."""
+        return self._client.finish(lambda _: call(self._taken))
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -134,19 +144,8 @@ class Queue(NotPicklable, Generic[V]):
         self._client = client
         self._make = make
 
-    def put(self, value: V, *, key: str | None = None, timeout: float | None = None) -> None:
-        self._client.run(lambda client: self._make(client).put(value, key=key, timeout=timeout))
-
-    def put_all(
-        self,
-        values: Iterable[V],
-        *,
-        key: Callable[[V], str] | None = None,
-        timeout: float | None = None,
-    ) -> None:
-        self._client.run(
-            lambda client: self._make(client).put_all(values, key=key, timeout=timeout)
-        )
+    put = forward(AsyncQueue[V].put)
+    put_all = forward(AsyncQueue[V].put_all)
 
     def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
         lost = threading.Event()
@@ -182,14 +181,10 @@ class Queue(NotPicklable, Generic[V]):
             taking.undo()
             raise
 
-    def length(self, *, timeout: float | None = None) -> Length:
-        return self._client.run(lambda client: self._make(client).length(timeout=timeout))
+    length = forward(AsyncQueue[V].length)
+    aside = forward(AsyncQueue[V].aside)
+    retry = forward(AsyncQueue[V].retry)
+    discard = forward(AsyncQueue[V].discard)
 
-    def aside(self, *, timeout: float | None = None) -> list[SetAside[V]]:
-        return self._client.run(lambda client: self._make(client).aside(timeout=timeout))
-
-    def retry(self, *, timeout: float | None = None) -> int:
-        return self._client.run(lambda client: self._make(client).retry(timeout=timeout))
-
-    def discard(self, *, timeout: float | None = None) -> int:
-        return self._client.run(lambda client: self._make(client).discard(timeout=timeout))
+    def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(lambda client: call(self._make(client)))

@@ -246,16 +246,16 @@ class AsyncLock(NotPicklable, OnOneLoop):
         Raises Unavailable if the cluster does not answer within `timeout` seconds.
         """
         self.check_loop()
-        told: asyncio.Future[Any] = self._loop.create_future()
+        answer: asyncio.Future[Any] = self._loop.create_future()
 
         def tell(result: Any) -> None:
-            if not told.done():
-                told.set_result(result)
+            if not answer.done():
+                answer.set_result(result)
 
         self._presence.ask(Who(self._wanted.name), tell)
         try:
             async with asyncio.timeout(timeout):
-                result = await told
+                result = await answer
         except TimeoutError:
             raise errors.Unavailable(
                 f"the cluster did not answer within {timeout:g} s who holds {self.name!r}: a"
@@ -326,12 +326,7 @@ class AsyncElection(AsyncLock):
 
     async def leader(self, *, timeout: float = ANSWER_S) -> Claimant | None:
         """The program that is the leader now, or None; raises the same as `claimants`."""
-        return await leader_of(self, timeout)
-
-
-async def leader_of(election: AsyncLock, timeout: float) -> Claimant | None:
-    """The program that is the leader now, or None."""
-    return next((each for each in await election.claimants(timeout=timeout) if each.holds), None)
+        return next((each for each in await self.claimants(timeout=timeout) if each.holds), None)
 
 
 def wanted(kind: str, name: Any, units: int, capacity: Any, at_most: Any) -> Wanted:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -16,6 +17,7 @@ from raycons.client.background import background
 from raycons.client.blocking import BlockingClient, Kv
 from raycons.client.codecs import ValueCodec
 from raycons.client.foreign import Tolerant
+from raycons.client.forwarding import forward
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster import backup, lifecycle
@@ -26,7 +28,7 @@ from raycons.cluster.arguments import (
     root_of,
     settings_of_start,
 )
-from raycons.cluster.backup import Backup, Progress
+from raycons.cluster.backup import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.cluster.blocking_coordination import Coordination
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.handle import AsyncCluster, open_handles
@@ -43,6 +45,7 @@ from raycons.errors import Closed
 from raycons.forks import forked, refuse_fork, without_ray
 from raycons.transport.contract import PeerId
 
+T = TypeVar("T")
 V = TypeVar("V")
 
 
@@ -103,10 +106,6 @@ class Cluster(Coordination):
         """
         return background().run(self._cluster.digest(member, timeout=timeout))
 
-    def members(self, *, timeout: float | None = None) -> tuple[PeerId, ...]:
-        """The ids of the voters, and of members that are about to vote."""
-        return background().run(self._cluster.members(timeout=timeout))
-
     def transfer_leader(self, to: PeerId = 0, *, timeout: float = 10.0) -> PeerId:
         """Hand leadership to member `to` (0: the most caught-up one); returns the new leader.
 
@@ -114,30 +113,10 @@ class Cluster(Coordination):
         """
         return background().run(self._cluster.transfer_leader(to, timeout=timeout))
 
-    def backup(self, file: str | os.PathLike[str], *, progress: Progress | None = None) -> Backup:
-        """Write everything that the cluster has at this moment into `file`; see `raycons.restore`.
-
-        The cluster serves meanwhile. `file` is replaced only when the backup is complete. It has
-        all keys, queues, steps and durable actors, without the history of the keys. `progress` is
-        called with the bytes that were copied, and about how many there are (0: not known yet).
-
-        Raises Unsupported for clusters without a log; Unavailable; OSError.
-        """
-        return background().run(self._cluster.backup(file, progress=progress))
-
-    def add_member(self, *, timeout: float = 60.0) -> PeerId:
-        """Add a voter on the host with the fewest members; returns its id once it votes.
-
-        Raises OutcomeUnknown if the supervisor was lost meanwhile: `members` shows the result.
-        """
-        return background().run(self._cluster.add_member(timeout=timeout))
-
-    def remove_member(self, id: PeerId, *, timeout: float = 60.0) -> None:
-        """Remove a member from the cluster; its data stays on its host's disk.
-
-        Raises NoSuchMember; LastVoter for the only voter; OutcomeUnknown as `add_member` does.
-        """
-        background().run(self._cluster.remove_member(id, timeout=timeout))
+    members = forward(AsyncCluster.members)
+    backup = forward(AsyncCluster.backup)
+    add_member = forward(AsyncCluster.add_member)
+    remove_member = forward(AsyncCluster.remove_member)
 
     def fault(
         self, member: PeerId, *, isolate: bool, clients: bool = True, timeout: float = 10.0
@@ -157,6 +136,9 @@ class Cluster(Coordination):
         with contextlib.suppress(Closed):  # the interpreter is exiting
             background().run(self._cluster.close())
         self._client.close()
+
+    def _wait(self, call: Callable[[AsyncCluster], Coroutine[Any, Any, T]]) -> T:
+        return background().run(call(self._cluster))
 
     def __enter__(self) -> Self:
         return self

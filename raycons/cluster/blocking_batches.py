@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 from raycons.batches.description import Description
 from raycons.batches.progress import Progress
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_coordinator import start_coordinator
@@ -18,7 +19,7 @@ from raycons.cluster.batch_results import Results
 from raycons.cluster.batches import (
     SEND_INSTEAD,
     AsyncBatch,
-    FailedUnit,
+    FailedUnit,  # noqa: F401 - see `forward`
     Reader,
     Watching,
     begun,
@@ -51,8 +52,7 @@ class Batch(NotPicklable, Generic[R]):
     def __iter__(self) -> Iterator[R]:
         return BlockingResults(self._client, self._wait(_results))
 
-    def progress(self, *, timeout: float | None = None) -> Progress:
-        return self._wait(lambda batch: batch.progress(timeout=timeout))
+    progress = forward(AsyncBatch[R].progress)
 
     def watch(self, *, timeout: float | None = None) -> Progress:
         watching = self._wait(lambda batch: _watching(batch, timeout))
@@ -62,17 +62,10 @@ class Batch(NotPicklable, Generic[R]):
             bar.end(progress)
         return progress
 
-    def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
-        return self._wait(lambda batch: batch.failed(timeout=timeout))
-
-    def retry(self, *, timeout: float | None = None) -> int:
-        return self._wait(lambda batch: batch.retry(timeout=timeout))
-
-    def cancel(self, *, timeout: float | None = None) -> None:
-        self._wait(lambda batch: batch.cancel(timeout=timeout))
-
-    def forget(self, *, timeout: float | None = None) -> bool:
-        return self._wait(lambda batch: batch.forget(timeout=timeout))
+    failed = forward(AsyncBatch[R].failed)
+    retry = forward(AsyncBatch[R].retry)
+    cancel = forward(AsyncBatch[R].cancel)
+    forget = forward(AsyncBatch[R].forget)
 
     def _wait(self, call: Callable[[AsyncBatch[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))

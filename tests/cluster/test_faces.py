@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import typing
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
@@ -12,10 +13,16 @@ import pytest
 import raycons
 import raycons.aio
 from raycons.client.blocking import Kv, Txn
+from raycons.client.blocking_locks import Election, Lease, Lock, RwLock
+from raycons.client.blocking_queues import Item, Items, Queue
+from raycons.client.holding import AsyncLease
 from raycons.client.kv import AsyncKv, AsyncTxn
+from raycons.client.locks import AsyncElection, AsyncLock
+from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue
 from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
 from raycons.cluster.blocking_batches import Batch
+from raycons.cluster.coordination import AsyncRwLock
 from raycons.cluster.handle import AsyncCluster
 from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
@@ -68,6 +75,62 @@ def test_handles_have_the_same_methods(blocking: type, asynchronous: type) -> No
         theirs = {name: each for name, each in theirs.items() if name not in INTERNAL}
     assert ours == theirs
     assert all(getattr(blocking, name).__doc__ for name in ours)
+
+
+# What queues and blocking locks use of an asyncio lock.
+INTERNAL_TO_LOCKS = {
+    "check_loop",
+    "report_loss",
+    "claim_one",
+    "give_up",
+    "end_last",
+    "enter",
+    "leave",
+}
+
+
+def with_known_differences(name: str, found: inspect.Signature) -> inspect.Signature:
+    """The signature of an asyncio method, as the blocking face has it."""
+    parameters = [*found.parameters.values()]
+    if name == "acquire":  # as `threading.Lock.acquire`, it takes arguments by position
+        parameters = [each.replace(kind=each.POSITIONAL_OR_KEYWORD) for each in parameters]
+    if name in ("take", "take_many"):  # threads have only `item.lost`
+        parameters.remove(found.parameters["on_lost"])
+    return found.replace(parameters=parameters)
+
+
+@pytest.mark.parametrize(
+    ("blocking", "asynchronous"),
+    [
+        (Lock, AsyncLock),
+        (Election, AsyncElection),
+        (RwLock, AsyncRwLock),
+        (Lease, AsyncLease),
+        (Queue, AsyncQueue),
+        (Item, AsyncItem),
+        (Items, AsyncItems),
+    ],
+)
+def test_locks_and_queues_have_the_same_methods(blocking: type, asynchronous: type) -> None:
+    ours = public(blocking)
+    assert {"acquire", "read", "begin", "take", "done"} & ours.keys()
+    assert ours == {
+        name: with_known_differences(name, each)
+        for name, each in public(asynchronous).items()
+        if name not in INTERNAL_TO_LOCKS
+    }
+    assert all(getattr(blocking, name).__doc__ for name in ours)
+
+
+@pytest.mark.parametrize(
+    "blocking",
+    [Cluster, Batch, Kv, Election, Queue, Item, Items, Synod, Acceptor, Proposer, Learner],
+)
+def test_the_annotations_of_forwarded_methods_can_be_resolved(blocking: type) -> None:
+    """The reference links the types only if the module of the blocking class imports them."""
+    methods = inspect.getmembers(blocking, lambda each: hasattr(each, "__signature__"))
+    for _, method in methods:
+        assert "return" in typing.get_type_hints(method)
 
 
 @pytest.mark.parametrize("name", ["start", "restore", "connect", "stop", "synod", "clusters"])
