@@ -33,26 +33,26 @@ class Claimant(NamedTuple):
         return self.token > 0
 
 
-def claimants(told: Claimants) -> tuple[Claimant, ...]:
+def claimants(answer: Claimants) -> tuple[Claimant, ...]:
     """The cluster's answer in readable form."""
-    return tuple(_claimant(each, told.time_us) for each in told.claims)
+    return tuple(_claimant(each, answer.time_us) for each in answer.claims)
 
 
-def _claimant(told: Told, time_us: int) -> Claimant:
-    kind, _, name = name_of(told.name).partition("/")
+def _claimant(claim: Told, time_us: int) -> Claimant:
+    kind, _, name = name_of(claim.name).partition("/")
     try:
-        owner = msgspec.msgpack.decode(told.owner, type=Owner)
+        owner = msgspec.msgpack.decode(claim.owner, type=Owner)
     except msgspec.DecodeError:  # written by another release
         owner = _UNKNOWN
-    seconds = max(0, time_us - told.since_us) / 1e6
+    seconds = max(0, time_us - claim.since_us) / 1e6
     return Claimant(
         kind,
         name,
-        told.token,
+        claim.token,
         seconds,
         owner.host,
         owner.pid,
         owner.program,
-        told.units,
-        told.capacity,
+        claim.units,
+        claim.capacity,
     )

@@ -125,12 +125,12 @@ class OnOneLoop:
         and renew its other leases.
         """
         try:
-            told = None if on_lost is None else on_lost(reason)
+            returned = None if on_lost is None else on_lost(reason)
         except Exception as error:  # noqa: BLE001 - a callback may raise anything
             self._callback_failed(error)
             return
-        if inspect.isawaitable(told):
-            task = asyncio.ensure_future(told)
+        if inspect.isawaitable(returned):
+            task = asyncio.ensure_future(returned)
             _callbacks.add(task)
             task.add_done_callback(self._callback_ended)
 

@@ -82,18 +82,18 @@ class Mark(NamedTuple):
 class Seen:
     """What the client has seen or written."""
 
-    __slots__ = ("at", "doubts", "revision", "settled")
+    __slots__ = ("at", "doubts", "resolved", "revision")
 
     def __init__(self) -> None:
         self.revision = 0  # the newest one in any answer,
         self.at = 0.0  # and when the client learned it
         self.doubts = 0  # writes with an unknown outcome, and answers without a revision
-        self.settled = 0  # how many of them had ended before the newest linearizable read
+        self.resolved = 0  # how many of them had ended before the newest linearizable read
 
     @property
     def in_doubt(self) -> bool:
         """Whether the next session read must be linearizable."""
-        return self.doubts > self.settled
+        return self.doubts > self.resolved
 
     @property
     def mark(self) -> Mark:

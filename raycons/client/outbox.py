@@ -88,7 +88,7 @@ class Outbox:
         self._for_leader.pop(call, None)
         self._for_others.pop(call, None)
         if isinstance(call, Frame):
-            call.session.settle(call.number)
+            call.session.finish(call.number)
 
     def waiting_frames(self) -> list[Frame]:
         """The frames that wait for an attempt."""

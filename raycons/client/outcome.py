@@ -79,8 +79,8 @@ def behind(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavai
     >>> print(behind({1: "its state may be 3.2 s old"}, [1, 2]))
     no member's state was recent enough: member 1: its state may be 3.2 s old; member 2: no answer
     """
-    told = {**dict.fromkeys(connected, "no answer"), **shortfalls}
-    each = "; ".join(f"member {id}: {text}" for id, text in sorted(told.items()))
+    reasons = {**dict.fromkeys(connected, "no answer"), **shortfalls}
+    each = "; ".join(f"member {id}: {text}" for id, text in sorted(reasons.items()))
     return errors.Unavailable(f"no member's state was recent enough: {each}")
 
 

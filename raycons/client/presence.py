@@ -275,12 +275,12 @@ class Presence:
                 again = partial(self._claim, tenure, holder, number, late)
                 self._ports.after(RETRY_S, again)
             else:
-                self._stands(tenure, holder, result)
+                self._claim_answered(tenure, holder, result)
 
         claim = holder.wanted.operation((tenure.lease.id, number))
         self._ports.submit(claim, self._ttl_s, claimed)
 
-    def _stands(self, tenure: _Tenure, holder: Holder, result: Any) -> None:
+    def _claim_answered(self, tenure: _Tenure, holder: Holder, result: Any) -> None:
         """Handle an answer about a claim, unless its lease has expired, as after a long pause."""
         if self._leases.has_run_out(tenure.lease) or holder.given_up:
             return
@@ -324,7 +324,7 @@ class Presence:
         """Wait for the cluster to grant or end the claim."""
         if not (tenure.lease.ended or holder.given_up):
             standing = Standing(tenure.lease.id, holder.number, holder.token)
-            self._ports.ask(standing, lambda result: self._stands(tenure, holder, result))
+            self._ports.ask(standing, lambda result: self._claim_answered(tenure, holder, result))
 
     def _release(
         self,

@@ -198,13 +198,13 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         Raises OutcomeUnknown after `timeout` seconds, and then goes on in the background; another
         call waits for the same end.
         """
-        await _all_of(item.done(timeout=timeout) for item in self._unsettled())
+        await _all_of(item.done(timeout=timeout) for item in self._open_items())
 
     async def give_back(self, *, timeout: float | None = None) -> None:
         """Return the items to the queue; raises the same as `done`."""
-        await _all_of(item.give_back(timeout=timeout) for item in self._unsettled())
+        await _all_of(item.give_back(timeout=timeout) for item in self._open_items())
 
-    def _unsettled(self) -> list[AsyncItem[V]]:
+    def _open_items(self) -> list[AsyncItem[V]]:
         return [item for item in self._items if item.in_doubt or not item.finished]
 
     async def __aenter__(self) -> Self:
@@ -368,20 +368,20 @@ class AsyncQueue(NotPicklable, Generic[V]):
         found: list[Item] = []
         while True:
             after = found[-1].place if found else 0
-            told: AsideDone = await self._client.ask(Aside(self._wanted.name, after), timeout)
-            if not told.items:
+            answer: AsideDone = await self._client.ask(Aside(self._wanted.name, after), timeout)
+            if not answer.items:
                 return [SetAside(self._codec.decode(i.value), i.deliveries) for i in found]
-            found += told.items
+            found += answer.items
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Put the items that were set aside back in their old places; returns their number."""
-        return await self._settle(True, timeout)
+        return await self._empty_aside(True, timeout)
 
     async def discard(self, *, timeout: float | None = None) -> int:
         """Delete the items that were set aside; returns their number."""
-        return await self._settle(False, timeout)
+        return await self._empty_aside(False, timeout)
 
-    async def _settle(self, retry: bool, timeout: float | None) -> int:
+    async def _empty_aside(self, retry: bool, timeout: float | None) -> int:
         total = 0
         while True:
             settle = Settle(self._wanted.name, retry)
@@ -400,8 +400,8 @@ async def lengths(
     client: AsyncClient, prefix: bytes = b"queue/", *, timeout: float | None = None
 ) -> list[Length]:
     """The queues that have items, by name."""
-    told: LengthsDone = await client.ask(Lengths(prefix), timeout)
-    return [Length(_name(each.name), each.free, each.taken, each.aside) for each in told.queues]
+    answer: LengthsDone = await client.ask(Lengths(prefix), timeout)
+    return [Length(_name(each.name), each.free, each.taken, each.aside) for each in answer.queues]
 
 
 def _name(label: bytes) -> str:

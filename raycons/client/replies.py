@@ -237,8 +237,8 @@ class Replies:
         results: Sequence[Any] = _decode_results(answer.body)
         seen, revision = self._seen, newest_revision(results)
         if call.member is None:  # it was linearizable
-            if call.doubts > seen.settled:
-                seen.settled = call.doubts
+            if call.doubts > seen.resolved:
+                seen.resolved = call.doubts
         elif type(call) is BoundedQueries and self._is_too_old(call, revision):
             text = f"it answered as of revision {revision}, before {call.revision}"
             self.refused(member, Refused(answer.request, Code.UNAVAILABLE, NOBODY, text), now)

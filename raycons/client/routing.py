@@ -133,19 +133,19 @@ class Routing:
         self.release()
         return True
 
-    def _learn_addresses(self, sender: PeerId, told: dict[PeerId, Address]) -> None:
-        told = self._wanted(told)
+    def _learn_addresses(self, sender: PeerId, listed: dict[PeerId, Address]) -> None:
+        listed = self._wanted(listed)
         if sender == self.leader:
             # A leader's list is the newest, but may lack a member whose address it has not received
             # yet, so keep connected members.
             kept = {id: at for id, at in self.addresses.items() if id in self.connected}
-            self.addresses = {**kept, **told}
+            self.addresses = {**kept, **listed}
             self._missed.clear()
         else:
             # A member that lags may have old addresses, so use its list only for members that are
             # new to this client, or that the last search missed.
             sure = {id: at for id, at in self.addresses.items() if id not in self._missed}
-            self.addresses = {**self.addresses, **told, **sure}
+            self.addresses = {**self.addresses, **listed, **sure}
 
     def update_addresses(self, known: Mapping[PeerId, Address]) -> None:
         """Add the addresses that a search found, which replace older ones of the same members.

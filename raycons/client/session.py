@@ -16,11 +16,11 @@ class Session:
 
     def __init__(self, opened: Opened, now: float) -> None:
         self.id = opened.session
-        self.acknowledged = 1  # the lowest number that is not settled
+        self.acknowledged = 1  # the lowest number that is not finished
         self.ended = False  # the group no longer has this session
         self._ttl_s = opened.ttl_s
         self._next = 1
-        self._settled: set[int] = set()  # numbers above `acknowledged`
+        self._finished: set[int] = set()  # numbers above `acknowledged`
         self._refreshed = now
 
     def take_number(self) -> int:
@@ -29,14 +29,14 @@ class Session:
         self._next += 1
         return number
 
-    def settle(self, number: int) -> None:
+    def finish(self, number: int) -> None:
         """`number` was answered or cancelled, and will not be retried."""
         if number != self.acknowledged:
-            self._settled.add(number)
+            self._finished.add(number)
             return
         self.acknowledged += 1
-        while self.acknowledged in self._settled:
-            self._settled.remove(self.acknowledged)
+        while self.acknowledged in self._finished:
+            self._finished.remove(self.acknowledged)
             self.acknowledged += 1
 
     def refreshed(self, now: float) -> None:

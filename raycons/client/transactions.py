@@ -245,8 +245,8 @@ class Draft(Generic[V]):
         if not isinstance(done, commands.TxnDone):
             raise OutcomeUnknown(f"the answer to a transaction is {type(done).__name__}")
         steps = self._then if done.succeeded else self._otherwise
-        told = iter(done.results)
-        wholes = (joined(islice(told, 1 + len(step.others))) for step in steps)
+        parts = iter(done.results)
+        wholes = (joined(islice(parts, 1 + len(step.others))) for step in steps)
         results = tuple(map(self._result, steps, wholes))
         return Outcome(done.succeeded, done.revision, results)
 

@@ -142,7 +142,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         await self.begin()
         while not self._feed:
             try:
-                told = await self.client.changes(self._feed.question)
+                answer = await self.client.changes(self._feed.question)
             except (
                 errors.Closed,
                 errors.ClusterLost,
@@ -159,7 +159,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
                     " returned yet, are compacted: read the present state with `range`, and watch"
                     " after its revision"
                 ) from None
-            self._feed.told(told)
+            self._feed.told(answer)
 
     async def __aenter__(self) -> Self:
         await self.begin()

@@ -143,8 +143,8 @@ class Gauge:
 async def _spare_member(client: AsyncClient) -> int:
     """A follower that answers its leader, which has more to do; else the leader."""
     leader = await client.inspect(timeout_s=PIECE_S)
-    told: dict[str, Any] = leader.get("followers", {})
-    followers = [int(id) for id, each in told.items() if each["silent_s"] < 1]
+    progress_of: dict[str, Any] = leader.get("followers", {})
+    followers = [int(id) for id, each in progress_of.items() if each["silent_s"] < 1]
     return random.choice(followers) if followers else int(leader["id"])
 
 

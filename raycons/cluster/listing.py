@@ -81,7 +81,7 @@ async def list_clusters(*, with_ray: bool) -> tuple[ClusterSummary, ...]:
     names = await ask(running_clusters)
     running = {name: len(await ask(running_members, name)) for name in names}
     answers = await on_every_node(_stored_task, ())
-    return summaries((each for told in answers.values() for each in told or ()), running)
+    return summaries((each for found in answers.values() for each in found or ()), running)
 
 
 def summaries(stored: Iterable[Stored], running: dict[str, int]) -> tuple[ClusterSummary, ...]:

@@ -43,18 +43,18 @@ async def rebuild_settings(
     MembersMissing if the stores that would show the settings cannot be opened yet, or are away.
     """
     answers = await on_every_node(origins_here, (name, asked.path, uuid))
-    told = [each for here in answers.values() for each in here or ()]
-    origins = [each for each in told if isinstance(each, Origin)]
+    found = [each for here in answers.values() for each in here or ()]
+    origins = [each for each in found if isinstance(each, Origin)]
     if origins:
         settings = settings_of(max(origins, key=lambda each: each.age), asked)
         log.warning("event=settings-rebuilt cluster=%s settings=%s", name, settings)
         return settings
     lost = f"the settings beside the stores of cluster {name!r} are lost, and"
-    if problems := [each for each in told if isinstance(each, str)]:
+    if problems := [each for each in found if isinstance(each, str)]:
         raise MembersMissing(
             f"{lost} no store can be opened to rebuild them: {'; '.join(problems)}"
         )
-    if not none_began(uuid, hosts, {each for each in told if isinstance(each, int)}):
+    if not none_began(uuid, hosts, {each for each in found if isinstance(each, int)}):
         homes = {id for host in hosts if host.marker is not None for id in host.marker.hosts}
         away = ", ".join(sorted(homes - {host.host for host in hosts})) or "that are not known"
         raise MembersMissing(
@@ -102,16 +102,16 @@ def origins_here(cluster: str, path: str | None, uuid: str, node: str) -> list[O
     For a member that never began, its id.
     """
     root = Path(path) if path else directory.default_root()
-    told: list[Origin | str | int] = []
+    origins: list[Origin | str | int] = []
     for found in directory.find(root, cluster):
         identity = found.identity
         if identity is None or identity.cluster_id != uuid or identity.retired is not None:
             continue
         try:
-            told.append(_read(root, cluster, identity.replica) or identity.replica)
+            origins.append(_read(root, cluster, identity.replica) or identity.replica)
         except StoreError as error:
-            told.append(str(error))
-    return told
+            origins.append(str(error))
+    return origins
 
 
 def _read(root: Path, cluster: str, id: int) -> Origin | None:

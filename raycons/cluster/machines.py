@@ -76,9 +76,9 @@ async def warn_of_costly_hosts(name: str, client: AsyncClient) -> None:
         return
     with contextlib.suppress(RayconsError):
         said = await client.inspect(timeout_s=INSPECT_S)
-        told = shared_machines(name, configuration_of(said))
-        if told:
-            warnings.warn(told, stacklevel=3)
+        warning = shared_machines(name, configuration_of(said))
+        if warning:
+            warnings.warn(warning, stacklevel=3)
 
 
 async def notes_on_head() -> tuple[str, ...]:

@@ -253,13 +253,13 @@ async def wait_for_leader(fleet: Fleet, deadline: float) -> Mapping[PeerId, Mapp
 
 def _who_is_missing(charter: Charter, statuses: Mapping[PeerId, Mapping[str, Any]]) -> str:
     serving = [id for id, status in statuses.items() if status["state"] == "serving"]
-    told = [
+    reasons = [
         f"replica {id}: {status['state']} ({status['reason']})"
         for id, status in sorted(statuses.items())
         if status["state"] != "serving"
     ]
     newest = newest_configuration(statuses)
-    told += [
+    reasons += [
         f"replica {peer.id}: no living host holds its store (it was on host {peer.host})"
         for peer in (newest.peers if newest is not None else ())
         if peer.id not in statuses
@@ -267,6 +267,6 @@ def _who_is_missing(charter: Charter, statuses: Mapping[PeerId, Mapping[str, Any
     return (
         f"cluster {charter.name!r} has no leader, or no quorum: replicas {serving} are up; "
         "missing: "
-        + ("; ".join(told) or "none is known by name")
+        + ("; ".join(reasons) or "none is known by name")
         + ". Bring their hosts back and start again; nothing was created beside them"
     )

@@ -118,9 +118,9 @@ def summarize(
     `known` is the last known configuration, for moments in which no member answers.
     """
     leader = view_of_leader(answers)
-    told = leader if leader is not None else _newest(answers)
-    configuration = configuration_of(told) if told is not None else known
-    commit = int(told.get("commit", 0)) if told is not None else 0  # a proxy leader has none
+    newest = leader if leader is not None else _newest(answers)
+    configuration = configuration_of(newest) if newest is not None else known
+    commit = int(newest.get("commit", 0)) if newest is not None else 0  # a proxy leader has none
     serving = frozenset(id for id, said in answers.items() if said["state"] == "serving")
     # A removed replica may still have an actor. One that is about to be added has a higher id.
     new = {id for id in answers if id >= configuration.next_id}
@@ -129,10 +129,10 @@ def summarize(
         name=charter.name,
         uuid=charter.uuid,
         leader=int(leader["id"]) if leader is not None and leader["role"] == "leader" else 0,
-        term=int(told["term"]) if told is not None else 0,
-        ballot=str(told.get("ballot", "")) if told is not None else "",
+        term=int(newest["term"]) if newest is not None else 0,
+        ballot=str(newest.get("ballot", "")) if newest is not None else "",
         commit=commit,
-        configuration_index=int(told["configuration_index"]) if told is not None else 0,
+        configuration_index=int(newest["configuration_index"]) if newest is not None else 0,
         voters=tuple(sorted(configuration.voters)),
         tolerates=tolerated_in(configuration, serving),
         machines=machines(configuration),

@@ -251,7 +251,7 @@ class Supervising(Upkeep):
         """Add a voter on the host with the fewest members; returns its id once it votes."""
         deadline = boottime() + timeout_s
         async with self._changing:
-            fleet, configuration, based_on = await self._settled(deadline)
+            fleet, configuration, based_on = await self._stable_configuration(deadline)
             _check_together(self._name, configuration)
             _check_growth(configuration)
             await self._survey(fleet.charter.settings)
@@ -281,7 +281,7 @@ class Supervising(Upkeep):
         """
         deadline = boottime() + timeout_s
         async with self._changing:
-            fleet, configuration, based_on = await self._settled(deadline)
+            fleet, configuration, based_on = await self._stable_configuration(deadline)
             if configuration.peer(id) is None:
                 raise NoSuchMember(
                     f"cluster {self._name!r} has no member {id}; it has {sorted(configuration.ids)}"
@@ -308,7 +308,7 @@ class Supervising(Upkeep):
                 )
             await asyncio.sleep(SETTLE_S)
 
-    async def _settled(self, deadline: float) -> tuple[Fleet, Configuration, int]:
+    async def _stable_configuration(self, deadline: float) -> tuple[Fleet, Configuration, int]:
         """The fleet, and a configuration without a change in progress."""
         while True:
             try:

@@ -47,8 +47,8 @@ def never_served(
         return False  # only a cluster that has served can have additional members
     if charter.settings.storage == "memory":  # ended members have lost their data
         return all(state in (*NOT_BEGUN, "gone") for state in states.values())
-    told = (charter.uuid, "")  # "": an unreadable marker, which may be of this cluster
-    if not any(host.marker is not None and host.marker.uuid in told for host in hosts):
+    uuids = (charter.uuid, "")  # "": an unreadable marker, which may be of this cluster
+    if not any(host.marker is not None and host.marker.uuid in uuids for host in hosts):
         # The founders' hosts record the cluster before the first founder starts. So if one of them
         # has a store but no record, no founder has started, even on an unreachable host.
         if MemberState.MADE in states.values() and all(host.remembers for host in hosts):

@@ -79,7 +79,7 @@ class Upkeep:
         self._stopping = False
         fleet = await self._adopted()
         if fleet is not None and not (
-            await self._forgotten(fleet) or await self._unfinished(fleet)
+            await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
         ):
             compared = [each for each in COMPARED if each in asked]
             refuse_other(self._name, fleet.charter.settings, settings, compared, "is running")
@@ -92,7 +92,7 @@ class Upkeep:
             self._stopping = False
             fleet = await self._adopted()
             if fleet is not None and not (
-                await self._forgotten(fleet) or await self._unfinished(fleet)
+                await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
             ):
                 refuse_to_restore(self._name, "is running")
             return await self._created_or_resumed(settings, COMPARED, seed)
@@ -127,7 +127,7 @@ class Upkeep:
             self._fleet = await adopt(self._name)
         return self._fleet
 
-    async def _forgotten(self, fleet: Fleet) -> bool:
+    async def _clear_if_lost(self, fleet: Fleet) -> bool:
         """Whether this cluster in memory has lost its data; if so, end its remaining actors."""
         if fleet.charter.settings.storage != "memory":
             return False
@@ -139,7 +139,7 @@ class Upkeep:
         await self._forget_fleet()
         return True
 
-    async def _unfinished(self, fleet: Fleet) -> bool:
+    async def _clear_if_unfinished(self, fleet: Fleet) -> bool:
         """Whether the first start was interrupted; if so, remove its remains."""
         if not await clear_unfinished(fleet):
             return False
