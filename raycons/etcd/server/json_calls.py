@@ -1,0 +1,140 @@
+"""Calls in JSON, with the statuses and the bodies of etcd 3.4's gateway."""
+
+from __future__ import annotations
+
+import http
+
+from raycons.etcd.schema import Method
+from raycons.etcd.server.calls import BaseCall, Calls, too_large
+from raycons.etcd.server.contract import Code, Status, StatusError
+from raycons.etcd.server.exchange import Exchange, Head, Response
+from raycons.etcd.server.headers import response
+from raycons.etcd.server.json_messages import BadJson, Splitter, dumps, from_json, to_json
+
+_HTTP_STATUS = {  # 500 for the others
+    Code.CANCELLED: 408,
+    Code.INVALID_ARGUMENT: 400,
+    Code.DEADLINE_EXCEEDED: 504,
+    Code.NOT_FOUND: 404,
+    Code.ALREADY_EXISTS: 409,
+    Code.PERMISSION_DENIED: 403,
+    Code.RESOURCE_EXHAUSTED: 429,
+    Code.FAILED_PRECONDITION: 412,
+    Code.ABORTED: 409,
+    Code.OUT_OF_RANGE: 400,
+    Code.UNIMPLEMENTED: 501,
+    Code.UNAVAILABLE: 503,
+    Code.UNAUTHENTICATED: 401,
+}
+_METADATA = "grpc-metadata-"
+
+
+def _response(status: int) -> Response:
+    return response(status, ("content-type", "application/json"))
+
+
+class JsonCall(BaseCall):
+    """A call as a POST, in either version of HTTP."""
+
+    __slots__ = ("_answer", "_method", "_requests", "_splitter", "_unreadable")
+
+    def __init__(
+        self, calls: Calls, exchange: Exchange, head: Head, timeout: bytes, method: Method
+    ) -> None:
+        metadata = {
+            name.removeprefix(_METADATA): value
+            for name, value in head.fields.items()
+            if name.startswith(_METADATA) or name == "authorization"
+        }
+        super().__init__(calls, exchange, metadata, timeout)
+        self._method = method
+        self._splitter = Splitter()
+        self._requests = 0
+        self._unreadable = False  # a request of a stream was bad
+        self._answer: bytes | None = None  # the only response, until the status is known
+        length = head.fields.get("content-length", "")
+        if not method.requests_stream and length.isdecimal() and len(length) < 20:
+            try:
+                self._check_text(int(length))
+            except StatusError as error:
+                self.end(error.status)
+
+    def feed(self, data: bytes, last: bool) -> None:
+        """See `Reader`."""
+        if self._unreadable:
+            self._exchange.hold(0, False)
+        else:
+            super().feed(data, last)
+
+    def send(self, message: bytes) -> None:
+        """See `Call`."""
+        if self.ended:
+            return
+        text = to_json(self._method.response, message)
+        if not self._method.responses_stream:
+            self._answer = text
+            return
+        if not self._responded:
+            self._responded = True
+            self._exchange.begin(_response(200))
+        self._exchange.write(b'{"result":%b}\n' % text)
+
+    def _send_status(self, status: Status) -> None:
+        if status.code != Code.OK:
+            code, body = _HTTP_STATUS.get(status.code, 500), self._error(status)
+        elif self._method.responses_stream:
+            code, body = 200, b""
+        else:
+            code, body, self._answer = 200, self._answer or b"{}", None
+        if not self._responded:
+            self._exchange.answer(_response(code), body)
+            return
+        if body:
+            self._exchange.write(body)
+        self._exchange.finish()
+
+    def _error(self, status: Status) -> bytes:
+        code, text = status
+        if not self._method.responses_stream or not self._requests:
+            return dumps({"error": text, "message": text, "code": code})
+        number = _HTTP_STATUS.get(code, 500)
+        error = {"grpc_code": code, "http_code": number, "message": text}
+        return dumps({"error": error | {"http_status": http.HTTPStatus(number).phrase}})
+
+    def _next_message(self) -> bytes | None:
+        try:
+            text = self._next_text()
+            if text is None:
+                self._check_text(len(self._buffer))
+                return None
+            self._check_text(len(text))
+            message = from_json(self._method.request, text)
+        except BadJson as error:
+            if not self._requests:
+                code = Code.UNKNOWN if self._method.requests_stream else Code.INVALID_ARGUMENT
+                raise StatusError(Status(code, str(error))) from error
+            # As in etcd, the requests end here, and those before still get their responses.
+            self._buffer.clear()
+            self._unreadable = self._input_ended = True
+            return None
+        self._requests += 1
+        if len(message) > self._calls.limits.message_bytes:
+            raise too_large(len(message), self._calls.limits.message_bytes)
+        return message
+
+    def _next_text(self) -> bytearray | None:
+        if self._method.requests_stream:
+            text = self._splitter.take(self._buffer)
+            if text is None and self._buffer and self._input_ended:
+                raise BadJson("unexpected EOF")
+            return text
+        if self._requests or not self._input_ended:
+            return None
+        text, self._buffer = self._buffer, bytearray()
+        return text
+
+    def _check_text(self, size_bytes: int) -> None:
+        """Refuse a text that is too long for any message, which grows by a third in base64."""
+        limit_bytes = self._calls.limits.message_bytes
+        if size_bytes > 2 * limit_bytes + 4096:
+            raise too_large(size_bytes, limit_bytes)

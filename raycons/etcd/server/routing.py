@@ -1,0 +1,118 @@
+"""Decides what a request is: a call in gRPC or JSON, a page, or nothing that is served."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+from collections.abc import Awaitable, Callable
+
+from raycons.etcd.schema import METHODS
+from raycons.etcd.server.calls import Calls
+from raycons.etcd.server.contract import Page
+from raycons.etcd.server.exchange import Exchange, Head
+from raycons.etcd.server.grpc_calls import GrpcCall
+from raycons.etcd.server.headers import response
+from raycons.etcd.server.json_calls import JsonCall
+
+log = logging.getLogger(__name__)
+
+_JSON_METHODS = {
+    f"/{version}/{path}": method
+    for method in METHODS.values()
+    for path in method.json_paths
+    for version in ("v3", "v3beta", "v3alpha")
+}
+_TEXT = "text/plain; charset=utf-8"
+_IGNORED_BYTES = 64 << 10
+
+
+def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
+    """An `Opener`, once it has its first argument."""
+    if head.grpc:
+        GrpcCall(calls, exchange, head.fields, timeout).start(head.path)
+        return
+    path, _, query = head.path.partition("?")
+    method, page = _JSON_METHODS.get(path), calls.routes.pages.get(path)
+    if "origin" in head.fields:
+        # Browsers name the origin in every POST. This server has no page that sends one, so each
+        # origin is foreign, also one whose name was bound to this address (DNS rebinding).
+        _Refusal(calls, exchange, 403, "Forbidden: the request has an Origin, as from a web page")
+    elif method is not None and head.method == "POST":
+        call = JsonCall(calls, exchange, head, timeout, method)
+        if not call.ended:
+            call.start(method.path)
+    elif page is not None and head.method == "GET":
+        _PageRequest(calls, exchange, functools.partial(page, query))
+    elif method is not None or page is not None:
+        _Refusal(calls, exchange, 405, "Method Not Allowed", ("allow", "GET" if page else "POST"))
+    else:
+        _Refusal(
+            calls, exchange, 404, "Not Found" if path.startswith("/v3") else "404 page not found"
+        )
+
+
+class _BodyIgnored:
+    """A `Reader` that waits for the end of a small body, so that the connection stays usable."""
+
+    def __init__(self, calls: Calls, exchange: Exchange, respond: Callable[[], None]) -> None:
+        self.serving = False
+        self._limit_s = calls.limits.request_s
+        self._respond: Callable[[], None] | None = respond
+        self._size_bytes = 0
+        self._since: float | None = None
+        exchange.reader = self
+
+    def feed(self, data: bytes, last: bool) -> None:
+        self._size_bytes += len(data)
+        if self._respond is not None and (last or self._size_bytes > _IGNORED_BYTES):
+            respond, self._respond, self.serving = self._respond, None, True
+            respond()
+
+    def relieved(self) -> None:
+        """The response is sent in one piece."""
+
+    def abandon(self) -> None:
+        self._respond = None
+
+    def sweep(self, now: float) -> None:
+        if self._since is None:
+            self._since = now
+        elif now - self._since > self._limit_s:
+            self.feed(b"", True)
+
+
+class _Refusal(_BodyIgnored):
+    def __init__(
+        self, calls: Calls, exchange: Exchange, status: int, text: str, *fields: tuple[str, str]
+    ) -> None:
+        head = response(status, ("content-type", _TEXT), *fields)
+        super().__init__(calls, exchange, lambda: exchange.answer(head, f"{text}\n".encode()))
+
+
+class _PageRequest(_BodyIgnored):
+    def __init__(
+        self, calls: Calls, exchange: Exchange, make: Callable[[], Awaitable[Page]]
+    ) -> None:
+        super().__init__(calls, exchange, self._start)
+        self._exchange = exchange
+        self._make = make
+        self._task: asyncio.Task[None] | None = None
+
+    def abandon(self) -> None:
+        super().abandon()
+        if self._task is not None:
+            self._task.cancel()
+
+    def _start(self) -> None:
+        self._task = asyncio.create_task(self._serve())
+
+    async def _serve(self) -> None:
+        try:
+            page = await self._make()
+        except Exception:
+            log.exception("A page of the gateway has failed")
+            page = Page(500, _TEXT, b"Internal Server Error\n")
+        if self._exchange.reader is self:
+            head = response(page.status, ("content-type", page.content_type))
+            self._exchange.answer(head, page.body)
