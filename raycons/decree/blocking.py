@@ -3,26 +3,23 @@
 Each method waits for the one of `raycons.aio.synod`, which runs on the process's background loop.
 """
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
-
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Coroutine
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
-from raycons.charts.chart import Chart
+from raycons.charts.chart import Chart  # noqa: F401 - see `forward`
 from raycons.client.background import background
-from raycons.client.blocking import documented_like
 from raycons.client.codecs import ValueCodec, codec_named
+from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.cluster.rays import join_or_start_ray, refuse_worker
 from raycons.consensus.quorum import QuorumSystem
 from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import (
     NAMED,
-    STATUS_S,
-    STOP_S,
     AsyncAcceptor,
     AsyncHandle,
     AsyncLearner,
@@ -30,24 +27,24 @@ from raycons.decree.handle import (
     AsyncSynod,
 )
 from raycons.decree.lifecycle import start_synod
-from raycons.decree.spec import AcceptorStatus
+from raycons.decree.spec import AcceptorStatus  # noqa: F401 - see `forward`
 from raycons.forks import refuse_fork
 
+T = TypeVar("T")
 V = TypeVar("V")
 
 
-@documented_like(AsyncHandle)
 class _Handle(NotPicklable):
     def __init__(self, handle: Any) -> None:
         self._handle = handle
         self.id: int = handle.id
         self.name: str = handle.name
 
-    def crash(self, *, timeout: float = STATUS_S) -> None:
-        background().run(self._handle.crash(timeout=timeout))
+    crash = forward(AsyncHandle.crash)
+    end = forward(AsyncHandle.end)
 
-    def end(self, *, timeout: float = STATUS_S) -> None:
-        background().run(self._handle.end(timeout=timeout))
+    def _wait(self, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+        return background().run(call(self._handle))
 
     def _named(self) -> str:
         return NAMED
@@ -56,34 +53,24 @@ class _Handle(NotPicklable):
         return repr(self._handle)
 
 
-@documented_like(AsyncAcceptor)
 class Acceptor(_Handle):
     """An acceptor, whose state is on disk and survives its process."""
 
-    def status(self, *, timeout: float = STATUS_S) -> AcceptorStatus:
-        status: AcceptorStatus = background().run(self._handle.status(timeout=timeout))
-        return status
+    status = forward(AsyncAcceptor.status)
 
 
-@documented_like(AsyncProposer)
 class Proposer(_Handle, Generic[V]):
     """A proposer; thread-safe, with one proposal at a time."""
 
-    def propose(self, value: V, *, timeout: float = 10.0) -> V:
-        chosen: V = background().run(self._handle.propose(value, timeout=timeout))
-        return chosen
+    propose = forward(AsyncProposer[V].propose)
 
 
-@documented_like(AsyncLearner)
 class Learner(_Handle, Generic[V]):
     """A learner, which finds the chosen value without a proposal."""
 
-    def learn(self, *, timeout: float = 10.0) -> V:
-        chosen: V = background().run(self._handle.learn(timeout=timeout))
-        return chosen
+    learn = forward(AsyncLearner[V].learn)
 
 
-@documented_like(AsyncSynod)
 class Synod(NotPicklable, Generic[V]):
     """Acceptors, proposers and learners that choose one value; made by `raycons.synod`."""
 
@@ -98,11 +85,11 @@ class Synod(NotPicklable, Generic[V]):
         """The synod's unique name, which is also that of its data directories."""
         return self._synod.name
 
-    def chart(self, *, timeout: float = STOP_S) -> Chart:
-        return background().run(self._synod.chart(timeout=timeout))
+    chart = forward(AsyncSynod[V].chart)
+    stop = forward(AsyncSynod[V].stop)
 
-    def stop(self, *, timeout: float = STOP_S) -> None:
-        background().run(self._synod.stop(timeout=timeout))
+    def _wait(self, call: Callable[[AsyncSynod[V]], Coroutine[Any, Any, T]]) -> T:
+        return background().run(call(self._synod))
 
     def __enter__(self) -> Self:
         return self

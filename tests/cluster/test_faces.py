@@ -129,6 +129,7 @@ def test_locks_and_queues_have_the_same_methods(blocking: type, asynchronous: ty
 def test_the_annotations_of_forwarded_methods_can_be_resolved(blocking: type) -> None:
     """The reference links the types only if the module of the blocking class imports them."""
     methods = inspect.getmembers(blocking, lambda each: hasattr(each, "__signature__"))
+    assert methods
     for _, method in methods:
         assert "return" in typing.get_type_hints(method)
 
