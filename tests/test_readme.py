@@ -104,7 +104,7 @@ def share_ray(sandbox: Sandbox) -> None:
     sandbox.json("up", "--name", "keeper", "--replicas", "1", "--storage", "memory")
     record = json.loads((sandbox.root / "data" / "local-ray.json").read_bytes())
     sandbox.environment["RAY_ADDRESS"] = record["address"]
-    sandbox.environment["RAY_AUTH_MODE"] = record["auth_mode"]
+    sandbox.environment["RAY_AUTH_MODE"] = "token"  # as `raycons up` asks
 
 
 def check_figures(arguments: list[str], report: dict[str, Any]) -> None:

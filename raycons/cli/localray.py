@@ -70,7 +70,7 @@ def start() -> LocalRay:
     started = start_time(process.pid)
     address = str(Address(host, port))
     note = get_ray_address_file(None)
-    record = LocalRay(process.pid, started or 0, address, environment[MODE], note)
+    record = LocalRay(process.pid, started or 0, address, note)
     replace_file(log.parent / RECORD, msgspec.json.encode(record))
     try:
         up = _wait(lambda: process.poll() is not None or _noted(record), START_TIMEOUT_S)

@@ -20,7 +20,6 @@ class LocalRay(msgspec.Struct, frozen=True):
     # the kernel's start time of that process, because another process may get the same number
     started: int
     address: str
-    auth_mode: str  # the RAY_AUTH_MODE with which it was started
     note: str = ""  # the file in which `ray start` stores the address for every `ray.init()`
 
 

@@ -57,6 +57,7 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.bystander import Bystander
 from raycons.machines.contract import VERSION, Machine, State
 from raycons.member.applier import MACHINE, Applier, OutdatedRelease
+from raycons.member.contract import Addresses
 from raycons.member.layout import bootstrap, identity_of
 from raycons.member.ports import Ports
 from raycons.member.protocol import (
@@ -66,7 +67,7 @@ from raycons.member.protocols import ANSWERS, PROTOCOLS
 from raycons.member.report import RoleChange, describe
 from raycons.member.requests import Requests
 from raycons.member.separate_roles import PeersAsClients, ProposerService, ReplicaService
-from raycons.member.service import Addresses, Service
+from raycons.member.service import Service
 from raycons.member.streams import Streams
 from raycons.store.contract import Store
 from raycons.transport.contract import ClientId

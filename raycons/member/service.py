@@ -19,6 +19,7 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import Machine
 from raycons.member.applier import MACHINE
 from raycons.member.bounded import BoundedReads
+from raycons.member.contract import Addresses
 from raycons.member.management import CODES, plan
 from raycons.member.ports import Ports
 from raycons.member.protocol import (
@@ -43,8 +44,6 @@ from raycons.member.state import WriteBehindState
 from raycons.member.streams import Streams
 from raycons.member.watches import Watches
 from raycons.transport.contract import ClientId
-
-Addresses = tuple[tuple[ReplicaId, str, int], ...]  # id, host, port
 
 _encode = msgspec.msgpack.Encoder().encode
 

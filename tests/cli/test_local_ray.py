@@ -89,7 +89,7 @@ def test_a_ray_that_died_is_forgotten_but_not_the_next_one(
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
     note, record = tmp_path / "ray_current_cluster", tmp_path / RECORD
     note.write_text(noted)
-    died = LocalRay(os.getpid(), 1, "1.2.3.4:5", "token", str(note))
+    died = LocalRay(os.getpid(), 1, "1.2.3.4:5", str(note))
     record.write_bytes(msgspec.json.encode(died))
     assert recorded() is None
     assert not record.exists()
@@ -145,3 +145,13 @@ def test_no_ray_is_started_for_a_cluster_that_a_program_runs(
 
     monkeypatch.setattr("raycons.cluster.holders.refuse_held", refuse)
     assert main.run(["up"]) == 1
+
+
+def test_the_record_of_an_earlier_release_is_read(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
+    running = LocalRay(os.getpid(), start_time(os.getpid()) or 0, "1.2.3.4:5", "a note")
+    earlier = msgspec.structs.asdict(running) | {"auth_mode": "token"}
+    (tmp_path / RECORD).write_text(json.dumps(earlier))
+    assert recorded() == running

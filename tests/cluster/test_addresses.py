@@ -43,7 +43,7 @@ def modes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[str]:
 def record(tmp_path: Path, address: str) -> None:
     """What `raycons up` leaves behind."""
     (tmp_path / "data").mkdir(exist_ok=True)
-    running = LocalRay(os.getpid(), start_time(os.getpid()) or 0, address, "token")
+    running = LocalRay(os.getpid(), start_time(os.getpid()) or 0, address)
     (tmp_path / "data" / RECORD).write_bytes(msgspec.json.encode(running))
 
 
