@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from raycons.client.codecs import codec_named
 from raycons.client.settings import ClientSettings
-from raycons.cluster import backup, lifecycle
+from raycons.cluster import lifecycle
 from raycons.cluster.arguments import (
     check_client,
     check_start,
@@ -36,6 +36,7 @@ from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
 from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
 from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
+from raycons.cluster.restoring import restore_backup
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
@@ -131,7 +132,7 @@ async def restore(
     check_start(timeout, None)
     check_machines(machines)
     await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
-    restoring = backup.restore(
+    restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
     return await lifecycle.or_end_ray(restoring)

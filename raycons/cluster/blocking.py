@@ -20,7 +20,7 @@ from raycons.client.foreign import Tolerant
 from raycons.client.forwarding import forward
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster import backup, lifecycle
+from raycons.cluster import lifecycle
 from raycons.cluster.arguments import (
     check_client,
     check_start,
@@ -36,7 +36,9 @@ from raycons.cluster.joining import connect_cluster
 from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
 from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
+from raycons.cluster.passport import remaker
 from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
+from raycons.cluster.restoring import restore_backup
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind
 from raycons.cluster.status import ClusterStatus
 from raycons.config import MemberSettings, RaftSettings, Roles
@@ -61,9 +63,7 @@ class Cluster(Coordination):
         self._client = BlockingClient(connect, cluster.client_settings, cluster, owns=owns)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        from raycons.cluster.passing import arrived_cluster  # which is built on this module
-
-        return arrived_cluster, (self._cluster.passport(),)
+        return remaker("arrived_cluster"), (self._cluster.passport(),)
 
     @property
     def name(self) -> str:
@@ -301,7 +301,7 @@ def restore(
     check_start(timeout, None)
     check_machines(machines)
     join_or_start_ray()
-    restoring = backup.restore(
+    restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
     return Cluster(background().run(lifecycle.or_end_ray(restoring)))

@@ -27,7 +27,7 @@ from raycons.cluster.deadline import MARGIN_S, within
 from raycons.cluster.fleet import Charter, Fleet
 from raycons.cluster.heads import HEAD_S, joined_head
 from raycons.cluster.naming import running_members
-from raycons.cluster.passport import Passport
+from raycons.cluster.passport import Passport, remaker
 from raycons.cluster.rays import unwrap
 from raycons.cluster.settings import check_seconds
 from raycons.cluster.status import (
@@ -117,17 +117,13 @@ class AsyncCluster(AsyncCoordination):
         return Passport.of(self.charter, self.client_settings, client.mark)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        from raycons.cluster.passing import ArrivedCluster  # which is built on this module
-
-        return ArrivedCluster, (self.passport(),)
+        return remaker("ArrivedCluster"), (self.passport(),)
 
     def remade_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.Origin`."""
-        from raycons.cluster.passing import ArrivedKv, arrived_kv
-
-        return arrived_kv if blocking else ArrivedKv, (self.passport(), codec)
+        return remaker("arrived_kv" if blocking else "ArrivedKv"), (self.passport(), codec)
 
     @property
     def name(self) -> str:

@@ -1,8 +1,10 @@
-"""What a handle takes along to another process."""
+"""What a handle takes along to another process, and what remakes the handle there."""
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+import importlib
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -10,6 +12,17 @@ from raycons.client.nearby import Mark
 from raycons.client.settings import ClientSettings
 from raycons.cluster.fleet import Charter
 from raycons.cluster.nesting import Runs, runs
+
+# Pickles contain these names, and other releases read them, so they never change. The module is
+# built on the handles, and is imported when the first handle is pickled.
+_REMAKERS = "raycons.cluster.passing"
+Remaker = Literal["ArrivedCluster", "ArrivedKv", "arrived_cluster", "arrived_kv"]
+
+
+def remaker(name: Remaker) -> Callable[..., Any]:
+    """What makes a handle from a passport; for `__reduce__`."""
+    found: Callable[..., Any] = getattr(importlib.import_module(_REMAKERS), name)
+    return found
 
 
 class Passport(NamedTuple):
