@@ -90,3 +90,13 @@ def needed_until(stored_key: bytes, value: bytes) -> int:
     if stored_key.startswith(_LEASE):
         return int(_NAME_AND_UNTIL.unpack(value)[1])
     return int(unpack_revision(stored_key, len(_ORDER))[0])
+
+
+def includes(span: Span, key: bytes) -> bool:
+    """Whether `key` is in the span.
+
+    >>> includes((b"a", b"c"), b"b"), includes((b"a", None), b"b"), includes((b"a", b""), b"z")
+    (True, False, True)
+    """
+    start, end = span
+    return key == start if end is None else start <= key and (not end or key < end)

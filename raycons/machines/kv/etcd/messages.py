@@ -16,6 +16,8 @@ import msgspec
 from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart, Relation
 from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
 
+MOST_DEEP = 16  # transactions within each other. Part of the log's format
+
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass

@@ -19,6 +19,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from raycons.machines.kv.annals import includes
 from raycons.machines.kv.commands import (
     Delete,
     Erasing,
@@ -28,6 +29,7 @@ from raycons.machines.kv.commands import (
     Relation,
 )
 from raycons.machines.kv.etcd.messages import (
+    MOST_DEEP,
     Condition,
     Postponed,
     Remove,
@@ -41,7 +43,7 @@ from raycons.machines.kv.etcd.messages import (
     Transact,
     Transacted,
 )
-from raycons.machines.kv.etcd.views import Views, includes
+from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
@@ -50,7 +52,6 @@ from raycons.machines.kv.versions import Versions
 
 # Limit the work of one transaction. Part of the log's format.
 MOST_STEPS = 4096
-MOST_DEEP = 16
 MOST_TESTED = 20_000  # keys in the ranges of its conditions
 MOST_READ = 10_000  # keys in ranges that cannot be postponed
 _WORTH_READING = 1000  # keys in ranges that can
@@ -91,7 +92,7 @@ class Transaction:
         try:
             self._choose(asked, 1)
             writes = [step for step in self._steps if not isinstance(step, Show)]
-            for step in self._steps:
+            for step in sorted(self._steps, key=lambda step: isinstance(step, Show)):  # as etcd
                 self._check(step)
             _check_overlaps(writes)
             movable = self._movable()
@@ -304,6 +305,6 @@ def _check_overlaps(writes: Sequence[Set | Remove]) -> None:
 
 def _in_key_order(writes: Sequence[Set | Remove]) -> bool:
     return all(
-        key < following if end is None else b"" < end <= following
+        key < following and (end is None or b"" < end <= following)
         for (key, end), (following, _) in pairwise(map(_span, writes))
     )

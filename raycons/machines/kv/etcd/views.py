@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.annals import Span
+from raycons.machines.kv.annals import Span, includes
 from raycons.machines.kv.commands import Failed, Failure, KeyValue, RangeDone, RangePart
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart
 from raycons.machines.kv.etcd.messages import (
@@ -146,13 +146,3 @@ class _Order:
     def place(self, key: bytes) -> int:
         own = self._keys.get(key, self._steps)
         return min([own, *(place for place, span in self._ranges if includes(span, key))])
-
-
-def includes(span: Span, key: bytes) -> bool:
-    """Whether `key` is in the span.
-
-    >>> includes((b"a", b"c"), b"b"), includes((b"a", None), b"b"), includes((b"a", b""), b"z")
-    (True, False, True)
-    """
-    start, end = span
-    return key == start if end is None else start <= key and (not end or key < end)

@@ -1,0 +1,264 @@
+"""The operations for clients of etcd, where a comparison with etcd does not reach."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raycons.machines.contract import Table
+from raycons.machines.kv import KeyValueSettings, annals
+from raycons.machines.kv.commands import Append, Compact, Failed, Failure, Put, Relation, Txn
+from raycons.machines.kv.coordination import Attach, Deferring, End
+from raycons.machines.kv.etcd import transactions
+from raycons.machines.kv.etcd.messages import (
+    Begin,
+    Condition,
+    EndNamed,
+    Events,
+    GrantNamed,
+    InspectNamed,
+    ListNames,
+    Postponed,
+    Remove,
+    RenewNamed,
+    Retire,
+    Set,
+    Show,
+    Shown,
+    Subject,
+    Transact,
+    Transacted,
+)
+from raycons.machines.kv.formats import AnyResults, Replies
+
+from .dict_state import rows
+from .test_leases import SECOND_US, TTL_US, Group
+
+ALL = Show(b"\0", b"")
+
+
+@pytest.fixture
+def group() -> Group:
+    return Group()
+
+
+def do(group: Group, *steps: Any) -> Any:
+    return group.do(Transact((), steps))
+
+
+def show(group: Group, asked: Show) -> Any:
+    answer = group.machine.query(msgspec.msgpack.encode((asked,)))
+    return msgspec.msgpack.decode(answer, type=AnyResults)[0]
+
+
+def events(group: Group, after: int, **flags: bool) -> Any:
+    answer = group.machine.query(msgspec.msgpack.encode((Events(b"\0", b"", after, **flags),)))
+    return msgspec.msgpack.decode(answer, type=Replies)[0]
+
+
+def leases_at(group: Group, revision: int) -> dict[bytes, int]:
+    return {pair.key: pair.lease for pair in show(group, Show(b"\0", b"", 0, revision)).pairs}
+
+
+def fill(group: Group, count: int) -> None:
+    group.do(Txn((), tuple(Put(b"key/%05d" % number, b"") for number in range(count)), ()))
+
+
+def test_an_entry_of_format_3_cannot_have_these_operations(group: Group) -> None:
+    assert isinstance(group.do(Begin(), version=3), Failed)
+    assert group.machine.revision == 0
+
+
+def test_an_entry_of_format_3_stores_no_annals(group: Group) -> None:
+    group.do(Attach(Put(b"a", b""), group.lease()), version=3)
+    group.do(Put(b"a", b""), version=3)
+    assert not stored_annals(group)
+
+
+def test_only_an_empty_store_takes_a_revision_to_begin(group: Group) -> None:
+    assert [group.do(Begin()).revision for _ in range(2)] == [1, 1]
+
+
+def test_a_renewal_of_an_ended_lease_does_not_reach_the_next_one_of_its_name(group: Group) -> None:
+    old = group.do(GrantNamed(7, TTL_US)).lease
+    group.pass_time(TTL_US + 1)
+    new = group.do(GrantNamed(7, TTL_US)).lease
+    group.restart()
+    group.pass_time(TTL_US - SECOND_US)
+    assert group.do(RenewNamed(7, old)).lease == 0
+    assert group.do(InspectNamed(7)).left_us == SECOND_US
+    assert group.do(RenewNamed(7, new)).lease == new != old
+
+
+def test_a_lease_without_a_name_is_known_by_its_id(group: Group) -> None:
+    own, named = group.lease(), group.do(GrantNamed(7, 2 * TTL_US)).lease
+    do(group, Set(b"a", b"", own))
+    group.do(Attach(Put(b"b", b""), own))
+    assert group.do(ListNames()).names == (own, 7)
+    assert group.do(InspectNamed(own, keys=True)).keys == (b"a", b"b")
+    assert group.do(GrantNamed(own, TTL_US)).reason is Failure.LEASE_EXISTS
+    assert group.do(InspectNamed(named)).lease == 0
+    group.do(End(own))
+    assert show(group, ALL).pairs == ()
+
+
+def test_an_append_keeps_the_name_of_the_lease(group: Group) -> None:
+    group.do(GrantNamed(-7, TTL_US))
+    do(group, Set(b"a", b"1", -7))
+    group.do(Append(b"a", b"2"))
+    assert leases_at(group, 1) == leases_at(group, 0) == {b"a": -7}
+
+
+@pytest.mark.parametrize("how", ["lease", "range", "transaction"])
+def test_the_history_has_the_leases_of_keys_that_end_in_slices(how: str) -> None:
+    group = Group(KeyValueSettings(short_lease=2, short_range=2, short_txn=2, carried_records=2))
+    keys = [b"%d" % number for number in range(6)]
+    group.do(GrantNamed(7, TTL_US))
+    do(group, *(Set(key, b"", 7) for key in keys))
+    if how == "lease":
+        group.do(EndNamed(7))
+    elif how == "range":
+        do(group, Remove(b"0", b""))
+    else:
+        group.do(Deferring(Txn((), tuple(Put(key, b"") for key in keys), ())))
+    slices = 0
+    while True:
+        group.restart()
+        assert leases_at(group, 1) == dict.fromkeys(keys, 7)
+        assert [each.lease for each in events(group, 0).changes] == [7] * 6 + [0] * 6
+        if (body := group.machine.due(group.now_us)) is None:
+            break
+        group.apply(body)
+        slices += 1
+    assert slices >= 3
+
+
+def stored_annals(group: Group) -> list[tuple[bytes, bytes]]:
+    return [
+        row
+        for row in group.state.scan(Table.HISTORY, b"", b"\xff")
+        if row[0][:1] in annals.PREFIXES
+    ]
+
+
+def test_sweeps_delete_the_annals_that_no_revision_needs() -> None:
+    group = Group(KeyValueSettings(sweep_records=3))
+    group.do(GrantNamed(7, TTL_US))
+    do(group, *(Set(b"kept/%d" % number, b"", 7) for number in range(5)))
+    for _ in range(10):
+        do(group, Set(b"b", b"", 7), Set(b"a", b"", 7))
+    do(group, Set(b"c", b""))
+    compacted = group.machine.revision
+    do(group, Remove(b"kept/", b"kept0"))
+    group.do(Compact(compacted))
+    live = group.machine.liveness()
+    needed = [row for row in stored_annals(group) if live(Table.HISTORY, *row)]
+    group.pass_time(1)
+    assert stored_annals(group) == needed
+    assert len(needed) == 5
+    assert leases_at(group, compacted)[b"kept/4"] == 7
+
+
+def test_changes_can_be_watched_from_the_oldest_revision_that_can_be_read(group: Group) -> None:
+    for _ in range(3):
+        do(group, Set(b"a", b""))
+    group.do(Retire(3))
+    group.restart()
+    assert show(group, Show(b"a", revision=2)).reason is Failure.COMPACTED
+    assert [each.revision for each in events(group, 2).changes] == [3]
+    assert events(group, 1).reason is Failure.COMPACTED
+
+
+def test_a_follower_of_all_changes_outlives_a_compaction_while_they_are_in_memory(
+    group: Group,
+) -> None:
+    for _ in range(3):
+        do(group, Set(b"a", b""))
+    group.do(Compact(3))
+    assert len(events(group, 1, follows=True).changes) == 2
+    group.restart()
+    assert events(group, 1, follows=True).reason is Failure.COMPACTED
+
+
+def test_long_ranges_before_and_after_the_writes_are_postponed(group: Group) -> None:
+    fill(group, 1500)
+    done = do(group, ALL, Remove(b"key/", b"key0", previous=True), Set(b"a", b""), ALL)
+    before, removed, _, after = done.results
+    assert before == removed.previous == Postponed(1, 1)
+    assert after == Postponed(2, 2)
+    assert (show(group, Show(b"\0", b"", revision=1)).count, show(group, ALL).count) == (1500, 1)
+
+
+def test_a_long_range_between_writes_is_read_at_once_or_refused(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(group, 1500)
+    between = do(group, Set(b"a", b""), ALL, Set(b"b", b"")).results[1]
+    assert isinstance(between, Shown)
+    assert len(between.pairs) == 1501
+    monkeypatch.setattr(transactions, "MOST_READ", 1500)
+    assert do(group, Set(b"c", b""), ALL, Set(b"d", b"")).reason is Failure.ANSWER_TOO_LARGE
+    assert group.get(b"c") is None
+
+
+def test_previous_values_beyond_the_size_of_an_answer_are_refused(group: Group) -> None:
+    keys = [b"%d" % number for number in range(8)]
+    for key in keys:
+        group.do(Put(key, bytes(1 << 20)))
+    refused = do(group, *(Set(key, b"", previous=True) for key in keys))
+    assert refused.reason is Failure.ANSWER_TOO_LARGE
+    assert group.machine.revision == len(keys)
+
+
+def test_conditions_test_a_limited_number_of_keys(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transactions, "MOST_TESTED", 100)
+    fill(group, 101)
+    exist = Condition(b"key/", b"", Subject.VERSION, Relation.GREATER, 0)
+    assert group.do(Transact((exist,), ())).reason is Failure.ANSWER_TOO_LARGE
+
+
+keys = st.sampled_from([b"", b"a", b"b", b"c", b"k" * 9000])
+ends = st.sampled_from([None, b"", b"a", b"c"])
+numbers = st.sampled_from([-(2**63), -1, 0, 0, 1, 2, 7, 2**63, 2**64 - 1])
+flags = st.booleans()
+conditions = st.builds(
+    Condition, keys, ends, st.sampled_from(Subject), st.sampled_from(Relation), numbers | keys
+)
+steps = st.recursive(
+    st.builds(Set, keys, keys, numbers, flags, flags, flags)
+    | st.builds(Remove, keys, ends, flags)
+    | st.builds(Show, keys, ends, numbers, numbers, flags, flags, flags, flags, flags),
+    lambda inner: st.builds(
+        Transact, st.lists(conditions, max_size=2), *[st.lists(inner, max_size=3)] * 2
+    ),
+    max_leaves=6,
+)
+operations = st.one_of(
+    st.builds(Transact, st.just(()), st.lists(steps, max_size=4)),
+    st.builds(GrantNamed, numbers, numbers),
+    st.builds(RenewNamed, numbers, numbers),
+    st.builds(EndNamed, numbers),
+    st.builds(InspectNamed, numbers, flags),
+    st.builds(Retire, numbers),
+)
+
+
+@settings(max_examples=60, deadline=None)
+@given(st.lists(operations, max_size=6))
+def test_any_operation_is_answered_and_a_refused_one_changes_nothing(drawn: list[Any]) -> None:
+    group = Group()
+    group.do(GrantNamed(7, TTL_US))
+    do(group, Set(b"a", b"1", 7), Set(b"b", b"2"))
+    for operation in drawn:
+        before = rows(group.state)
+        result = group.do(operation)
+        if isinstance(result, Failed):
+            assert rows(group.state) == before
+        elif isinstance(result, Transacted):
+            assert result.revision == group.machine.revision
