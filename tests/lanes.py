@@ -28,6 +28,7 @@ LANES = {
             "tests/cluster/test_two_programs.py",
             "tests/databases/test_new_ray.py",
             "tests/decree/test_nodes.py",
+            "tests/etcd",
             "tests/member",
             "tests/safety",
             "tests/test_readme.py",

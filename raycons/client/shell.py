@@ -285,6 +285,11 @@ class AsyncClient(NotPicklable):
         return self._core.routing.leader
 
     @property
+    def term(self) -> int:
+        """The term of the leader that this client last heard of."""
+        return self._core.routing.term
+
+    @property
     def members(self) -> dict[PeerId, Address]:
         """The members' addresses, as far as this client knows."""
         return dict(self._core.routing.addresses)

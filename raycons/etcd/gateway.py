@@ -1,0 +1,238 @@
+"""A gateway: etcd's protocol on one side, an ordinary client of the cluster on the other.
+
+    clients of etcd --gRPC, JSON--> server --calls--> services --> AsyncClient --> members
+
+A gateway stores nothing. If it ends, its clients go on at another one, where revisions, leases and
+tokens are the same.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
+
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, RayconsError
+from raycons.etcd import statuses
+from raycons.etcd.calls import Requests, Tasks, abort, parsed
+from raycons.etcd.hub import Hub
+from raycons.etcd.identity import Identity
+from raycons.etcd.kv import KeyValues
+from raycons.etcd.leases import Leases
+from raycons.etcd.locks import Locks
+from raycons.etcd.maintenance import Maintenance
+from raycons.etcd.pages import Pages
+from raycons.etcd.schema import METHODS, Message
+from raycons.etcd.server.contract import Call, Code, Listener, Routes, StatusError
+from raycons.etcd.server.listening import Server, Tls, listen
+from raycons.etcd.settings import EtcdSettings, check_etcd_settings
+from raycons.etcd.store import Store
+from raycons.etcd.users import Users, read_users
+from raycons.etcd.watch import WatchStream
+from raycons.machines.kv.etcd.messages import Begin
+
+LOOK_S = 0.5  # between two checks whether the cluster has a leader
+LEADERLESS_S = 3.0  # without one, calls that require a leader end
+
+_MEMBERS = "use `raycons members`"
+_USERS = "users are given when the gateway starts, and all have the same rights"
+_INSTEAD = {  # of the methods that are not supported; the others concern users
+    **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _MEMBERS),
+    "Snapshot": "the members keep no etcd database file; use `raycons backup`",
+    "Downgrade": "a cluster cannot return to an older release",
+}
+
+T = TypeVar("T")
+_Single = Callable[[Call, Message], Coroutine[Any, Any, bytes | None]]
+_Streaming = Callable[[Call, Requests], Coroutine[Any, Any, None]]
+
+
+class Gateway:
+    """Serves etcd's protocol from `open` until `close`; the client stays its caller's.
+
+    Args:
+        client: of the cluster, on the running event loop.
+        settings: where it listens, and for whom.
+        secret: signs tokens; the same at all gateways of the cluster.
+        home: this host, as others reach it.
+        beside_members: the host of each member has a gateway with these settings.
+
+    Raises:
+        BadArgument: the settings, or the file of the users, are not valid.
+    """
+
+    def __init__(
+        self,
+        client: AsyncClient,
+        settings: EtcdSettings,
+        secret: bytes,
+        *,
+        home: str | None = None,
+        beside_members: bool = False,
+    ) -> None:
+        self._settings = check_etcd_settings(settings)
+        self._store = Store(client)
+        self._tasks = Tasks()
+        self._identity = Identity(client, settings, home or socket.gethostname(), beside_members)
+        passwords = read_users(settings.users) if settings.users else {}
+        self._users = Users(passwords, secret, self._identity)
+        self._hub = Hub(self._store, self._tasks)
+        self._started: Counter[str] = Counter()
+        self._leaderless = False
+        self._need_leader: set[Call] = set()  # streams
+        self._server: Server | None = None
+
+    @property
+    def url(self) -> str:
+        """Where clients reach it."""
+        return self._identity.url
+
+    @property
+    def port(self) -> int:
+        """The port on which it listens."""
+        return self._identity.port
+
+    async def open(self) -> None:
+        """Begin to listen.
+
+        Raises:
+            Unsupported: the cluster has no log, or some members run an earlier release.
+            BadArgument: the port is taken, or the files for TLS are not valid.
+            NotApplied, OutcomeUnknown: the cluster does not answer.
+        """
+        await self._store.submit(Begin())
+        wanted, tls = self._settings, None
+        if wanted.certificate and wanted.key:
+            tls = Tls(wanted.certificate, wanted.key, wanted.client_authority)
+        try:
+            self._server = await listen(self._routes(), wanted.host, wanted.port, tls=tls)
+        except OSError as error:
+            raise BadArgument(
+                f"cannot listen on {wanted.host}:{wanted.port}: {error.strerror or error}; "
+                "choose another address, or end the program that has it"
+            ) from error
+        self._identity.port = self._server.port
+        self._tasks.start(self._look_for_leader())
+
+    async def close(self) -> None:
+        """End all calls and connections."""
+        if self._server is not None:
+            await self._server.close()
+            self._server = None
+        await self._tasks.close()
+
+    # --- routes -----------------------------------------------------------------------------------
+
+    def _routes(self) -> Routes:
+        store, identity, users = self._store, self._identity, self._users
+        kv = KeyValues(store, identity, self._tasks, self._settings.max_txn_ops)
+        leases, locks = Leases(store, identity), Locks(store, identity, self._tasks)
+        maintenance = Maintenance(store, identity)
+        served: dict[str, _Single] = {
+            "DeleteRange": kv.delete_range,
+            "Txn": kv.txn,
+            "Compact": kv.compact,
+            "LeaseGrant": leases.grant,
+            "LeaseRevoke": leases.revoke,
+            "LeaseTimeToLive": leases.time_to_live,
+            "LeaseLeases": leases.list,
+            "Lock": locks.lock,
+            "Unlock": locks.unlock,
+            "Campaign": locks.campaign,
+            "Proclaim": locks.proclaim,
+            "Leader": locks.leader,
+            "Observe": locks.observe,
+            "Resign": locks.resign,
+            "MemberList": maintenance.members,
+            "Status": maintenance.status,
+            "Alarm": maintenance.alarm,
+            "Defragment": maintenance.defragment,
+            "Hash": maintenance.hash,
+            "HashKV": maintenance.hash,
+            "MoveLeader": maintenance.move_leader,
+            "Authenticate": users.authenticate,
+            "AuthStatus": users.status,
+            "UserGet": users.get,
+            "UserList": users.list,
+        }
+        streams: dict[str, _Streaming] = {"Watch": self._watch, "LeaseKeepAlive": leases.keep_alive}
+        single: dict[str, Callable[[Call, bytes], None]] = {
+            **{name: partial(_refuse, name) for name in METHODS if name not in streams},
+            **{name: partial(self._single, name, serve) for name, serve in served.items()},
+            "Range": kv.range,
+            "Put": kv.put,
+        }
+        return Routes(
+            {METHODS[name].path: self._guarded(name, handle) for name, handle in single.items()},
+            {
+                METHODS[name].path: self._guarded(name, partial(self._streaming, name, serve))
+                for name, serve in streams.items()
+            },
+            Pages(store, identity, maintenance, self._hub, self._started).by_path(),
+        )
+
+    def _guarded(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
+        path, started = METHODS[name].path, self._started
+        admit = self._users.admit if self._users.enabled and name != "Authenticate" else None
+
+        def guarded(call: Call, *data: bytes) -> T:
+            started[path] += 1
+            if admit is not None:
+                admit(call)
+            if self._leaderless and _needs_leader(call):
+                raise StatusError(statuses.NO_LEADER)
+            try:
+                return handle(call, *data)
+            except RayconsError as error:
+                raise StatusError(statuses.of_error(error)) from error
+
+        return guarded
+
+    def _single(self, name: str, serve: _Single, call: Call, data: bytes) -> None:
+        method = METHODS[name]
+        self._serve(call, serve(call, parsed(method.request, data)), method.responses_stream)
+
+    def _streaming(self, name: str, serve: _Streaming, call: Call) -> Listener:
+        requests = Requests(call, partial(parsed, METHODS[name].request))
+        self._serve(call, serve(call, requests), True)
+        return requests
+
+    def _serve(self, call: Call, work: Coroutine[Any, Any, bytes | None], streams: bool) -> None:
+        task = self._tasks.serve(call, work)
+        if streams and _needs_leader(call):
+            self._need_leader.add(call)
+            task.add_done_callback(lambda _: self._need_leader.discard(call))
+
+    def _watch(self, call: Call, requests: Requests) -> Coroutine[Any, Any, None]:
+        stream = WatchStream(
+            call, self._store, self._hub, self._identity, self._settings.progress_s
+        )
+        return stream.serve(requests)
+
+    async def _look_for_leader(self) -> None:
+        """End the streams that require a leader if there is none, so that they move elsewhere."""
+        client = self._store.client
+        while not client.closed:
+            await asyncio.sleep(LOOK_S)
+            try:
+                if self._leaderless or self._need_leader or client.leader not in client.reachable:
+                    await self._store.revision(LEADERLESS_S)
+                self._leaderless = False
+            except RayconsError as error:
+                self._leaderless = statuses.of_error(error) != statuses.TOO_MANY_REQUESTS
+            if self._leaderless:
+                for call in [*self._need_leader]:
+                    abort(call, StatusError(statuses.NO_LEADER))
+
+
+def _needs_leader(call: Call) -> bool:
+    return call.metadata.get("hasleader") == "true"
+
+
+def _refuse(name: str, call: Call, data: bytes) -> None:
+    text = f"{name} is not supported: {_INSTEAD.get(name, _USERS)}"
+    call.end(statuses.own(Code.UNIMPLEMENTED, text))

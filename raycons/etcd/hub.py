@@ -1,0 +1,305 @@
+"""Feeds all watches of a gateway from one question to the leader.
+
+    the leader --changes of the hull of all watched ranges--> hub --> current watchers
+                                                               '-> recent changes --,
+    the leader --changes of one range-----------------------------> a lagging watcher
+
+Rules of this file
+- A watcher is *current* or *lagging*. A current one was sent every change up to the hub's revision.
+  A lagging one was sent every change up to its own `after`, and a task brings it up to date.
+- A watcher whose client does not read becomes lagging, and nothing is kept for it. It goes on from
+  the recent changes, or from the history, so it holds up no others and takes no memory.
+- A revision is sent whole, and `after` never falls: nothing is skipped, and nothing is repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Protocol
+
+from raycons.etcd.calls import Tasks
+from raycons.etcd.events import Delivery, Notice, Style, deliveries, notices_of, read_previous
+from raycons.etcd.spans import BySpan, Hull, hull_of
+from raycons.etcd.store import CompactedError, Store
+from raycons.machines.kv.annals import Span, includes
+
+RECENT_BYTES = 32 * 1024 * 1024
+_ASKING = 8  # lagging watchers that ask the leader at a time
+_LATE_TOGETHER = 2048  # recent changes that a lagging watcher looks at in one turn
+
+_REVISION = attrgetter("revision")
+
+
+class Outlet(Protocol):
+    """The stream of one client, which may have many watchers."""
+
+    turn: asyncio.Lock  # of its watchers, to ask the leader
+
+    def has_room(self) -> bool:
+        """Whether to send more."""
+
+    async def room(self) -> None:
+        """Wait until it has room."""
+
+    def deliver(self, watcher: Watcher, delivery: Delivery) -> None:
+        """Send events."""
+
+    def caught_up(self) -> None:
+        """A lagging watcher has become current."""
+
+    def compacted(self, watcher: Watcher, revision: int) -> None:
+        """The watcher has ended, because changes up to this revision are gone."""
+
+    def failed(self, error: Exception) -> None:
+        """A watcher cannot go on."""
+
+
+class Watcher:
+    """One watch; it gets the changes after the revision `after`."""
+
+    __slots__ = ("after", "catching_up", "current", "outlet", "span", "style")
+
+    def __init__(self, outlet: Outlet, span: Span, after: int, style: Style) -> None:
+        self.outlet = outlet
+        self.span = span
+        self.after = after  # while it is current, the hub's revision counts if that is higher
+        self.style = style
+        self.current = False
+        self.catching_up: asyncio.Task[None] | None = None
+
+
+class Hub:
+    """All watchers of a gateway; see the rules at the head of this file."""
+
+    def __init__(self, store: Store, tasks: Tasks) -> None:
+        self.revision = 0
+        self.watchers = 0
+        self._store = store
+        self._tasks = tasks
+        self._current = BySpan[Watcher]()
+        self._following: asyncio.Task[None] | None = None
+        self._hull: Hull = (b"", b"")  # of the question that is open
+        self._wanted = self._hull  # of the next one
+        self._recent: list[Notice] = []
+        self._recent_bytes = 0
+        self._recent_after = 0  # `_recent` has all changes of the hull after this revision
+        self._asking = asyncio.Semaphore(_ASKING)
+        self._hurried = False  # whether the next question must not wait
+        self._waiting: asyncio.Future[object] | None = None  # the question that waits for news
+        self._round_ended = asyncio.Event()
+
+    # --- watchers ---------------------------------------------------------------------------------
+
+    def add(self, watcher: Watcher, now: int) -> None:
+        """Begin a watch; `now` is a recent revision of the store."""
+        self.watchers += 1
+        self._ensure_following(watcher, now)
+        # The leader decides whether a revision of the past is compacted.
+        if watcher.after < now or not self._admit(watcher):
+            self._lag(watcher, ask_leader=watcher.after < now)
+
+    def remove(self, watcher: Watcher) -> None:
+        """End a watch; nothing more is sent for it."""
+        self.watchers -= 1
+        if watcher.current:
+            self._current.remove(watcher.span, watcher)
+        elif watcher.catching_up is not None:
+            watcher.catching_up.cancel()
+        watcher.current, watcher.catching_up = False, None
+        if not self.watchers:
+            self._stop()
+
+    async def reach(self, revision: int) -> None:
+        """Wait until current watchers have every change up to this revision."""
+        while self._following is not None and self.revision < revision:
+            await self._next_round()
+
+    def _admit(self, watcher: Watcher) -> bool:
+        watcher.current = self._covers(watcher) and watcher.after >= self.revision
+        if watcher.current:
+            self._current.add(watcher.span, watcher)
+        return watcher.current
+
+    def _covers(self, watcher: Watcher) -> bool:
+        return self._following is not None and hull_of(watcher.span, self._hull) == self._hull
+
+    def _lag(self, watcher: Watcher, *, ask_leader: bool = False) -> None:
+        if watcher.current:
+            self._current.remove(watcher.span, watcher)
+            watcher.current, watcher.after = False, max(watcher.after, self.revision)
+        watcher.catching_up = self._tasks.start(self._catch_up(watcher, ask_leader))
+
+    # --- lagging watchers -------------------------------------------------------------------------
+
+    async def _catch_up(self, watcher: Watcher, ask_leader: bool) -> None:
+        try:
+            while ask_leader or not self._admit(watcher):
+                await watcher.outlet.room()
+                if self._following is not None and not self._covers(watcher):
+                    self._wanted = hull_of(watcher.span, self._wanted)
+                    await self._next_round()
+                elif ask_leader or not self._covers(watcher) or watcher.after < self._recent_after:
+                    await self._from_leader(watcher)
+                    ask_leader = False
+                else:
+                    await self._from_recent(watcher)
+        except CompactedError as error:
+            watcher.outlet.compacted(watcher, error.revision)
+        except Exception as error:  # noqa: BLE001 - the stream ends with it
+            watcher.outlet.failed(error)
+        else:
+            watcher.catching_up = None
+            watcher.outlet.caught_up()
+
+    async def _from_leader(self, watcher: Watcher) -> None:
+        # An answer from the history is expensive, so all of it is sent, but one at a time.
+        async with watcher.outlet.turn:
+            await watcher.outlet.room()
+            async with self._asking:
+                events, reached, more = await self._store.events(
+                    watcher.span, watcher.after, waits=False
+                )
+                for delivery in await self._prepared(watcher, notices_of(events)):
+                    watcher.outlet.deliver(watcher, delivery)
+        watcher.after = max(watcher.after, reached)
+        if not more:
+            self._ensure_following(watcher, reached)
+
+    async def _from_recent(self, watcher: Watcher) -> None:
+        recent, reached = self._recent, self.revision
+        first = bisect_right(recent, watcher.after, key=_REVISION)
+        if first + _LATE_TOGETHER < len(recent):
+            reached = recent[first + _LATE_TOGETHER].revision
+        later = recent[first : bisect_right(recent, reached, key=_REVISION)]
+        own = [notice for notice in later if includes(watcher.span, notice.event.key)]
+        if self._send(watcher, await self._prepared(watcher, own)):
+            watcher.after = max(watcher.after, reached)
+
+    async def _prepared(self, watcher: Watcher, notices: list[Notice]) -> list[Delivery]:
+        if watcher.style.previous:
+            await read_previous(self._store, [each for each in notices if each.lacks_previous])
+        return deliveries(notices, watcher.style)
+
+    def _send(self, watcher: Watcher, responses: Sequence[Delivery]) -> bool:
+        """Send as many whole revisions as the client has room for; returns whether all."""
+        outlet, whole = watcher.outlet, True
+        for delivery in responses:
+            if whole and not outlet.has_room():
+                return False
+            outlet.deliver(watcher, delivery)
+            whole = delivery.ends_revision
+            watcher.after = delivery.revision
+        return True
+
+    # --- current watchers -------------------------------------------------------------------------
+
+    def _ensure_following(self, watcher: Watcher, now: int) -> None:
+        if self._following is None:
+            self._hull = self._wanted = hull_of(watcher.span)
+            self.revision = now
+            self._forget_recent()
+            self._following = self._tasks.start(self._follow())
+
+    def _stop(self) -> None:
+        if self._following is not None:
+            self._following.cancel()
+        self._following = None
+        self._forget_recent()
+        self._end_round()
+
+    async def _next_round(self) -> None:
+        """Wait until the hub has a new answer of the leader."""
+        self._hurried = True
+        if self._waiting is not None:
+            self._waiting.cancel()
+        await self._round_ended.wait()
+
+    def _end_round(self) -> None:
+        self._round_ended.set()
+        self._round_ended = asyncio.Event()
+
+    async def _follow(self) -> None:
+        try:
+            while True:
+                notices, reached = await self._next_changes()
+                await self._distribute(notices, reached)
+                # Only now, at the newest revision: an older one may be compacted.
+                if self._wanted != self._hull:
+                    self._hull = self._wanted
+                    self._forget_recent()
+                self._end_round()
+        except Exception:  # noqa: BLE001 - each watcher finds out by itself what is wrong
+            for watchers in [*self._current.under.values()]:
+                for watcher in [*watchers]:
+                    self._lag(watcher, ask_leader=True)
+            self._stop()
+
+    async def _next_changes(self) -> tuple[list[Notice], int]:
+        while True:
+            waits, self._hurried = not self._hurried, False
+            asking = asyncio.ensure_future(
+                self._store.events(self._hull, self.revision, waits=waits, follows=True)
+            )
+            self._waiting = asking if waits else None  # type: ignore[assignment]
+            try:
+                await asyncio.wait((asking,))
+            finally:
+                asking.cancel()
+            if not asking.cancelled():
+                events, reached, _ = asking.result()
+                return notices_of(events), max(reached, self.revision)
+
+    async def _distribute(self, notices: list[Notice], reached: int) -> None:
+        by_span = self._by_span(notices)
+        while lacking := self._lacking_previous(by_span):
+            await read_previous(self._store, lacking)
+            by_span = self._by_span(notices)  # watchers may have come and gone
+        for span, own in by_span.items():
+            shared: dict[Style, list[Delivery]] = {}
+            for watcher in [*self._current.under.get(span, ())]:
+                if not watcher.current:
+                    continue  # its stream has ended meanwhile
+                style, after = watcher.style, watcher.after
+                if after >= own[0].revision:
+                    responses = deliveries((each for each in own if each.revision > after), style)
+                elif style in shared:
+                    responses = shared[style]
+                else:
+                    responses = shared[style] = deliveries(own, style)
+                if not self._send(watcher, responses):
+                    self._lag(watcher)
+        self.revision = reached
+        self._remember(notices)
+
+    def _by_span(self, notices: list[Notice]) -> dict[Span, list[Notice]]:
+        by_span: dict[Span, list[Notice]] = defaultdict(list)
+        for notice in notices:
+            for span in self._current.spans_with(notice.event.key):
+                by_span[span].append(notice)
+        return by_span
+
+    def _lacking_previous(self, by_span: dict[Span, list[Notice]]) -> list[Notice]:
+        lacking = (
+            notice
+            for span, notices in by_span.items()
+            if any(watcher.style.previous for watcher in self._current.under[span])
+            for notice in notices
+            if notice.lacks_previous
+        )
+        return [*dict.fromkeys(lacking)]
+
+    def _remember(self, notices: list[Notice]) -> None:
+        self._recent += notices
+        self._recent_bytes += sum(notice.size_bytes for notice in notices)
+        while self._recent_bytes > RECENT_BYTES:
+            self._recent_after = self._recent[len(self._recent) // 4].revision
+            kept = bisect_right(self._recent, self._recent_after, key=_REVISION)
+            self._recent_bytes -= sum(notice.size_bytes for notice in self._recent[:kept])
+            del self._recent[:kept]
+
+    def _forget_recent(self) -> None:
+        self._recent, self._recent_bytes, self._recent_after = [], 0, self.revision

@@ -1,0 +1,183 @@
+"""The services Lock and Election.
+
+They use the keys of etcd's recipes, so they exclude clients that run those themselves: each
+contender puts `name/lease` under its lease, and the key that was created first wins.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from operator import attrgetter
+
+from raycons.errors import RayconsError
+from raycons.etcd import leases, statuses
+from raycons.etcd.calls import Tasks
+from raycons.etcd.events import Notice
+from raycons.etcd.identity import Identity
+from raycons.etcd.ranges import fill_pair
+from raycons.etcd.schema import Message, message
+from raycons.etcd.server.contract import Call, Status, StatusError
+from raycons.etcd.store import CompactedError, Store
+from raycons.machines.kv.annals import Span
+from raycons.machines.kv.commands import Relation
+from raycons.machines.kv.etcd.messages import (
+    Condition,
+    Pair,
+    Remove,
+    Set,
+    Show,
+    Subject,
+    Transact,
+    Transacted,
+)
+from raycons.machines.kv.keys import after_prefix
+
+_SESSION_S = 60  # the time to live of the lease for a request without one, as in etcd
+_CREATED = attrgetter("create_revision")
+
+_LockResponse = message("LockResponse")
+_CampaignResponse = message("CampaignResponse")
+_LeaderResponse = message("LeaderResponse")
+
+
+class Locks:
+    """Locks and elections."""
+
+    def __init__(self, store: Store, identity: Identity, tasks: Tasks) -> None:
+        self._store = store
+        self._header = identity.header
+        self._tasks = tasks
+
+    async def lock(self, call: Call, request: Message) -> bytes:
+        """Lock."""
+        own, revision = await self._win(request.name, request.lease, b"", statuses.SESSION_EXPIRED)
+        return self._header(revision) + bytes(_LockResponse(key=own.key).SerializeToString())
+
+    async def unlock(self, call: Call, request: Message) -> bytes:
+        """Unlock."""
+        if not request.key:
+            raise StatusError(statuses.EMPTY_KEY)
+        done = await self._store.submit(Transact((), (Remove(request.key),)))
+        return self._header(done.revision)
+
+    async def campaign(self, call: Call, request: Message) -> bytes:
+        """Campaign."""
+        name = request.name
+        own, revision = await self._win(name, request.lease, request.value, statuses.NOT_ELECTED)
+        leader = {"name": name, "key": own.key, "rev": own.create_revision, "lease": own.lease}
+        return self._header(revision) + bytes(_CampaignResponse(leader=leader).SerializeToString())
+
+    async def proclaim(self, call: Call, request: Message) -> bytes:
+        """Proclaim."""
+        leader = _leader(request)
+        done = await self._if_created(
+            leader.key, leader.rev, Set(leader.key, request.value, leader.lease)
+        )
+        if not done.succeeded[0]:
+            raise StatusError(statuses.NOT_ELECTED)
+        return self._header(done.revision)
+
+    async def resign(self, call: Call, request: Message) -> bytes:
+        """Resign."""
+        leader = _leader(request)
+        done = await self._if_created(leader.key, leader.rev, Remove(leader.key))
+        return self._header(done.revision)
+
+    async def leader(self, call: Call, request: Message) -> bytes:
+        """Leader."""
+        found = await self._store.show(Show(*_contenders(request.name)))
+        if not found.pairs:
+            raise StatusError(statuses.NOBODY_ELECTED)
+        return self._leader_response(min(found.pairs, key=_CREATED), found.revision)
+
+    async def observe(self, call: Call, request: Message) -> None:
+        """Observe: every leader, and each of its values."""
+        span = _contenders(request.name)
+        told: Pair | None = None
+
+        async def tell(revision: int) -> None:
+            nonlocal told
+            leader = min(pairs.values(), key=_CREATED, default=None)
+            if leader is not None and leader != told:
+                told = leader
+                await call.drained()
+                call.send(self._leader_response(leader, revision))
+
+        while True:
+            found = await self._store.show(Show(*span))
+            pairs, after = {pair.key: pair for pair in found.pairs}, found.revision
+            await tell(after)
+            with contextlib.suppress(CompactedError):
+                while True:
+                    events, after, _ = await self._store.events(span, after, waits=True)
+                    for event, following in zip(events, [*events[1:], None], strict=False):
+                        if event.version:
+                            pairs[event.key] = Notice(event).pair
+                        else:
+                            del pairs[event.key]
+                        if following is None or following.revision > event.revision:
+                            await tell(event.revision)
+
+    def _leader_response(self, leader: Pair, revision: int) -> bytes:
+        response = _LeaderResponse()
+        fill_pair(response.kv, leader)
+        return self._header(revision) + bytes(response.SerializeToString())
+
+    async def _win(self, name: bytes, lease: int, value: bytes, lost: Status) -> tuple[Pair, int]:
+        """Contend, and wait until no earlier key is left; returns the own one, and a revision."""
+        if not lease:
+            lease, _ = await leases.grant(self._store, _SESSION_S)
+        key = b"%s/%x" % (name, lease)
+        # In a task of its own, so that its outcome is known even if the caller leaves.
+        entering = self._tasks.start(self._enter(key, lease, value))
+        try:
+            created, _ = await asyncio.shield(entering)
+            while True:
+                found = await self._store.show(Show(*_contenders(name), keys_only=True))
+                own = next((pair for pair in found.pairs if pair.key == key), None)
+                if own is None or own.create_revision != created:
+                    raise StatusError(lost)
+                earlier = [pair for pair in found.pairs if pair.create_revision < created]
+                if not earlier:
+                    return own, found.revision
+                with contextlib.suppress(CompactedError):
+                    last = max(earlier, key=_CREATED)
+                    await self._store.events((last.key, None), found.revision, waits=True)
+        except BaseException:
+            self._tasks.start(self._withdraw(key, entering))
+            raise
+
+    async def _enter(self, key: bytes, lease: int, value: bytes) -> tuple[int, bool]:
+        """Put the key; returns the revision that created it, and whether this call did."""
+        put = Set(key, value, lease)
+        same = Condition(key, None, Subject.VALUE, Relation.EQUAL, value)
+        done = await self._store.submit(
+            Transact((), (Transact((same,), (), (put,)), Show(key, keys_only=True)))
+        )
+        (own,) = done.results[-1].pairs
+        return own.create_revision, own.version == 1 and not done.succeeded[1]
+
+    async def _withdraw(self, key: bytes, entering: asyncio.Task[tuple[int, bool]]) -> None:
+        """Delete the key of a call that has failed. If that fails, it ends with its lease."""
+        with contextlib.suppress(RayconsError, StatusError):
+            created, is_new = await entering
+            if is_new:
+                await self._if_created(key, created, Remove(key))
+
+    async def _if_created(self, key: bytes, revision: int, step: Set | Remove) -> Transacted:
+        if not key:
+            raise StatusError(statuses.EMPTY_KEY)
+        same = Condition(key, None, Subject.CREATE_REVISION, Relation.EQUAL, revision)
+        done: Transacted = await self._store.submit(Transact((same,), (step,)))
+        return done
+
+
+def _contenders(name: bytes) -> Span:
+    return name + b"/", after_prefix(name + b"/")
+
+
+def _leader(request: Message) -> Message:
+    if not request.HasField("leader"):
+        raise StatusError(statuses.NO_LEADER_KEY)
+    return request.leader

@@ -1,0 +1,138 @@
+"""The services Cluster and Maintenance."""
+
+from __future__ import annotations
+
+import zlib
+from typing import Any
+
+from raycons import errors
+from raycons.etcd import statuses
+from raycons.etcd.identity import VERSION, Identity
+from raycons.etcd.ranges import fill_pair
+from raycons.etcd.schema import Message, message
+from raycons.etcd.server.contract import Call, Code, StatusError
+from raycons.etcd.store import NOW, CompactedError, Store
+from raycons.machines.kv.etcd.messages import Show, Shown
+from raycons.member.protocol import Transfer
+
+_GET, _DEACTIVATE = 0, 2  # actions on alarms
+_NO_SPACE = 1
+_STATUS_S = 1.0  # for the gateway's own member; then any other one may answer
+
+_Members = message("MemberListResponse")
+_Status = message("StatusResponse")
+_Alarms = message("AlarmResponse")
+_Hash = message("HashKVResponse")  # which also serves as a HashResponse
+_Pairs = message("RangeResponse")
+
+
+class Maintenance:
+    """Describes and maintains the cluster."""
+
+    def __init__(self, store: Store, identity: Identity) -> None:
+        self._store = store
+        self._client = store.client
+        self._identity = identity
+
+    async def inspect(self) -> dict[str, Any]:
+        """The status of the member that the gateway speaks for, or else of any."""
+        own = self._identity.member
+        if own in self._client.reachable:
+            try:
+                return await self._client.inspect(own, timeout_s=_STATUS_S)
+            except errors.Unavailable:
+                pass
+        return await self._client.inspect(0)
+
+    async def members(self, call: Call, request: Message) -> bytes:
+        """MemberList."""
+        if request.linearizable:
+            await self._store.revision()
+        status = await (self._client.inspect() if request.linearizable else self.inspect())
+        listed = {member["id"]: member for member in status["members"]}
+        urls, addresses = self._identity.urls(sorted(listed)), self._client.members
+        members = [
+            {
+                "ID": id,
+                "name": f"member-{id}",
+                "peerURLs": [f"raycons://{addresses[id]}"] if id in addresses else [],
+                "clientURLs": urls[id],
+                "isLearner": member["role"] != "voter",
+            }
+            for id, member in listed.items()
+        ]
+        return await self._with_header(_Members(members=members))
+
+    async def status(self, call: Call, request: Message) -> bytes:
+        """Status."""
+        status = await self.inspect()
+        problems = [] if status["leader"] else [statuses.NO_LEADER.text]
+        if status.get("refuses_data"):
+            problems.append(f"memberID:{status['id']} alarm:NOSPACE")
+        response = _Status(
+            version=VERSION,
+            dbSize=status["store_bytes"],
+            dbSizeInUse=status["store_bytes"],
+            leader=status["leader"],
+            raftIndex=status["commit"],
+            raftTerm=status["term"],
+            raftAppliedIndex=status["applied"],
+            errors=problems,
+            isLearner=status["role"] == "learner",
+        )
+        return await self._with_header(response)
+
+    async def alarm(self, call: Call, request: Message) -> bytes:
+        """Alarm. There is one while the disks are full, and it ends by itself."""
+        status = await self.inspect()
+        full = bool(status.get("refuses_data"))
+        if request.action != _GET and (full or request.action != _DEACTIVATE):
+            text = "the only alarm is NOSPACE, which begins and ends with the room on the disks"
+            raise StatusError(statuses.own(Code.FAILED_PRECONDITION, text))
+        alarms = [{"memberID": status["id"], "alarm": _NO_SPACE}] if full else []
+        return await self._with_header(_Alarms(alarms=alarms))
+
+    async def defragment(self, call: Call, request: Message) -> bytes:
+        """Defragment: delete what was compacted. The members' stores free its space themselves."""
+        await self._store.sweep()
+        return self._identity.header(await self._store.revision())
+
+    async def hash(self, call: Call, request: Message) -> bytes:
+        """Hash, and HashKV: a checksum of all keys at a revision."""
+        asked = max(0, getattr(request, "revision", 0))
+        checksum = 0
+
+        def add(page: Shown) -> None:
+            nonlocal checksum
+            pairs = _Pairs()
+            for pair in page.pairs:
+                fill_pair(pairs.kvs.add(), pair)
+            checksum = zlib.crc32(pairs.SerializeToString(), checksum)
+
+        now = await self._store.each_page(Show(b"\0", b"", revision=asked), add)
+        response = _Hash(hash=checksum)
+        if hasattr(request, "revision"):
+            response.hash_revision = asked or now
+            response.compact_revision = await self._compacted()
+        return self._identity.header(now) + bytes(response.SerializeToString())
+
+    async def move_leader(self, call: Call, request: Message) -> bytes:
+        """MoveLeader."""
+        status = await self._client.inspect()
+        voters = [member["id"] for member in status["members"] if member["role"] == "voter"]
+        if request.targetID not in voters:
+            raise StatusError(statuses.BAD_TRANSFEREE)
+        await self._client.manage(Transfer(request.targetID))
+        return self._identity.header(await self._store.revision())
+
+    async def _compacted(self) -> int:
+        """The revision of the last compaction, as a watch would be told; -1: there was none."""
+        try:
+            await self._store.events((NOW.key, None), 0, waits=False)
+        except CompactedError as error:
+            return error.revision + 1
+        return -1
+
+    async def _with_header(self, response: Message) -> bytes:
+        found = await self._store.show(NOW, serializable=True)
+        return self._identity.header(found.revision) + bytes(response.SerializeToString())

@@ -1,0 +1,92 @@
+"""Turns a request for a range into a query, and the result into the response."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from raycons.etcd import statuses
+from raycons.etcd.schema import Message
+from raycons.etcd.server.contract import StatusError
+from raycons.machines.kv.annals import Span
+from raycons.machines.kv.etcd.messages import Pair, Show, Shown
+
+_DESCEND = 2
+_BY_VALUE = 4
+_SORTED_BY = ("key", "version", "create_revision", "mod_revision", "value")  # by sort target
+
+
+def span_of(request: Message) -> Span:
+    """The keys that a request is about; raises StatusError."""
+    key, end = request.key, request.range_end
+    if not key:
+        raise StatusError(statuses.EMPTY_KEY)
+    return key, end_of(end)
+
+
+def end_of(range_end: bytes) -> bytes | None:
+    r"""The end of a `Range`.
+
+    >>> end_of(b""), end_of(b"\0"), end_of(b"b")
+    (None, b'', b'b')
+    """
+    return b"" if range_end == b"\0" else range_end or None
+
+
+def query_for(request: Message) -> Show:
+    """What to read; all keys if the gateway has to filter or sort them. Raises StatusError."""
+    key, end = span_of(request)
+    order, target = request.sort_order, request.sort_target
+    if not (0 <= order <= _DESCEND and 0 <= target <= _BY_VALUE):
+        raise StatusError(statuses.INVALID_SORT)
+    revision, limit = max(0, request.revision), max(0, request.limit)
+    if target or _is_filtered(request):
+        keys_only = request.keys_only and target != _BY_VALUE
+        return Show(key, end, 0, revision, keys_only, request.count_only)
+    return Show(key, end, limit, revision, request.keys_only, request.count_only, order == _DESCEND)
+
+
+def fill_range(response: Message, request: Message, found: Shown) -> None:
+    """Set the fields of a response, except its header, from the result of `query_for`."""
+    pairs, more = found.pairs, found.more
+    if request.sort_target or _is_filtered(request):
+        pairs = tuple(_chosen(request, pairs))
+        more = 0 < request.limit < len(pairs)
+        if more:
+            pairs = pairs[: request.limit]
+    add, keys_only = response.kvs.add, request.keys_only
+    for pair in pairs:
+        fill_pair(add(), pair, keys_only)
+    response.more, response.count = more, found.count
+
+
+def fill_pair(message: Message, pair: Pair, keys_only: bool = False) -> None:
+    """Set the fields of a `KeyValue`."""
+    message.key = pair.key
+    message.create_revision = pair.create_revision
+    message.mod_revision = pair.mod_revision
+    message.version = pair.version
+    if pair.value and not keys_only:
+        message.value = pair.value
+    if pair.lease:
+        message.lease = pair.lease
+
+
+def _is_filtered(request: Message) -> bool:
+    return bool(
+        request.min_mod_revision
+        or request.max_mod_revision
+        or request.min_create_revision
+        or request.max_create_revision
+    )
+
+
+def _chosen(request: Message, pairs: tuple[Pair, ...]) -> list[Pair]:
+    mod = request.min_mod_revision, request.max_mod_revision or 2**63
+    create = request.min_create_revision, request.max_create_revision or 2**63
+    within = [
+        pair
+        for pair in pairs
+        if mod[0] <= pair.mod_revision <= mod[1] and create[0] <= pair.create_revision <= create[1]
+    ]
+    by = attrgetter(_SORTED_BY[request.sort_target])
+    return sorted(within, key=by, reverse=request.sort_order == _DESCEND)

@@ -1,0 +1,199 @@
+"""The store as the services use it: whole results, and etcd's errors."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from raycons import errors
+from raycons.client.calls import Pending
+from raycons.client.deferring import with_numbers
+from raycons.client.feed import Feed
+from raycons.client.nearby import SESSION, Bound
+from raycons.client.pages import FirstEntries, Pages
+from raycons.client.shell import QUESTION_S, AsyncClient
+from raycons.etcd import statuses
+from raycons.etcd.server.contract import Code, StatusError
+from raycons.machines.kv.annals import Span
+from raycons.machines.kv.commands import Erasing, Failed, Failure, Range, Sweep
+from raycons.machines.kv.etcd.messages import Event, Events, Show, Shown, ShownPart
+from raycons.machines.kv.formats import AnyOperation
+from raycons.machines.kv.ranges import pairs_bytes
+from raycons.member.clock import boottime
+from raycons.member.protocol import ReadLevel
+
+RETRY_S = 0.1  # the pause after a question that no leader answered
+MOST_RANGE_BYTES = 512 * 1024 * 1024  # of one response
+_LONG_RANGES = 4  # that the gateway holds at a time; the others wait
+_LONG_BYTES = 4 * 1024 * 1024
+_SESSION_S = 1.0  # after this time, any member may answer a serializable read
+_ATTEMPTS = 3  # to read the present state in parts, while it is being compacted
+_SWEPT_AT_ONCE = 2048
+_COUNTING_S = 600.0  # for the keys of a long deletion
+
+NOW = Show(b"\0", count_only=True)  # asks for nothing but the revision
+
+
+class CompactedError(Exception):
+    """The changes up to `revision` are gone."""
+
+    def __init__(self, revision: int) -> None:
+        super().__init__(revision)
+        self.revision = revision
+
+
+class Store:
+    """Operations, ranges and changes. They raise StatusError and the errors of the client."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self.client = client
+        self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
+
+    async def submit(self, operation: AnyOperation) -> Any:
+        """The result of an operation."""
+        return _accepted(await self._outcome(self.client.begin(operation)))
+
+    async def revision(self, timeout_s: float | None = None) -> int:
+        """A revision that includes everything that was acknowledged before."""
+        return (await self._part(NOW, ReadLevel.LINEARIZABLE, timeout_s)).revision
+
+    async def deleted(self, erasure: int) -> int:
+        """How many keys a long deletion has deleted."""
+        counted = await with_numbers(self.client, Erasing(0, erasure), boottime() + _COUNTING_S)
+        return int(counted.deleted)
+
+    async def sweep(self) -> None:
+        """Wait until the history that was compacted is deleted."""
+        while not (await self.submit(Sweep(_SWEPT_AT_ONCE))).finished:
+            pass
+
+    # --- ranges -----------------------------------------------------------------------------------
+
+    async def show(self, asked: Show, *, serializable: bool = False) -> Shown:
+        """All pairs of a range up to its limit, and their number without it.
+
+        A serializable read includes what this gateway has seen, unless no member can confirm that.
+        """
+        if not serializable:
+            return await self._whole(asked, ReadLevel.LINEARIZABLE)
+        try:
+            return await self._whole(asked, SESSION, _SESSION_S)
+        except errors.Unavailable:
+            return await self._whole(asked, ReadLevel.STALE)
+
+    async def each_page(self, asked: Show, use: Callable[[Shown], object]) -> int:
+        """Pass all parts of a range to `use`; returns the store's revision at the first one."""
+        return await self._pages(asked, ReadLevel.LINEARIZABLE, None, use)
+
+    async def _whole(
+        self, asked: Show, level: ReadLevel | Bound, timeout_s: float | None = None
+    ) -> Shown:
+        if asked.end is None:
+            return await self._part(asked, level, timeout_s)
+        read = self._counted if asked.count_only else self._entries
+        for _ in range(0 if asked.revision else _ATTEMPTS - 1):
+            try:
+                return await read(asked, level, timeout_s)
+            except StatusError as error:
+                if error.status != statuses.COMPACTED:
+                    raise
+        return await read(asked, level, timeout_s)
+
+    async def _entries(
+        self, asked: Show, level: ReadLevel | Bound, timeout_s: float | None
+    ) -> Shown:
+        entries = FirstEntries(asked)
+        size_bytes = 0
+        async with contextlib.AsyncExitStack() as turn:
+            while entries.query is not None:
+                page = await self._part(entries.query, level, timeout_s)
+                entries.turn(page)
+                before, size_bytes = size_bytes, size_bytes + pairs_bytes(page)
+                if size_bytes > MOST_RANGE_BYTES:
+                    text = f"the range has more than {MOST_RANGE_BYTES} bytes: give it a limit"
+                    raise StatusError(statuses.own(Code.RESOURCE_EXHAUSTED, text))
+                if before <= _LONG_BYTES < size_bytes:
+                    await turn.enter_async_context(self._long_ranges)
+        pairs: Any = tuple(entries.pairs)
+        if entries.uncounted is None:
+            return Shown(entries.revision, pairs, len(pairs), False)
+        others = await self._counted(entries.uncounted, level, timeout_s)
+        return Shown(entries.revision, pairs, len(pairs) + others.count, others.count > 0)
+
+    async def _counted(
+        self, asked: Range, level: ReadLevel | Bound, timeout_s: float | None
+    ) -> Shown:
+        counts: list[int] = []
+        revision = await self._pages(
+            replace(asked, limit=0), level, timeout_s, lambda page: counts.append(page.count)
+        )
+        return Shown(revision, (), sum(counts), False)
+
+    async def _pages(
+        self,
+        asked: Range,
+        level: ReadLevel | Bound,
+        timeout_s: float | None,
+        use: Callable[[Shown], object],
+    ) -> int:
+        pages, revision = Pages(asked), 0
+        while pages.query is not None:
+            page = await self._part(pages.query, level, timeout_s)
+            pages.turn(page)
+            use(page)
+            revision = revision or page.revision
+        return revision
+
+    async def _part(self, asked: Range, level: ReadLevel | Bound, timeout_s: float | None) -> Shown:
+        result = await self._outcome(self.client.begin_read(asked, level, timeout_s))
+        found = _accepted(result[0] if isinstance(result, tuple) else result)  # with its age
+        if not isinstance(found, Shown | ShownPart):
+            raise errors.ProtocolMismatch(f"the answer to a range is {type(found).__name__}")
+        return found  # type: ignore[return-value]  # `Pages` tells them apart
+
+    # --- changes ----------------------------------------------------------------------------------
+
+    async def events(
+        self, span: Span, after: int, *, waits: bool, follows: bool = False
+    ) -> tuple[list[Event], int, bool]:
+        """The next changes, the revision up to which they are all, and whether there are more.
+
+        It asks until a leader answers; see `Events` for the flags. Raises CompactedError.
+        """
+        feed = Feed(*span, after)
+        while True:
+            question = Events(**asdict(feed.question), waits=waits, follows=follows)
+            try:
+                reply = await self._outcome(self.client.begin_question(question, QUESTION_S))
+            except (errors.NotApplied, errors.OutcomeUnknown):
+                if self.client.closed:
+                    raise
+                await asyncio.sleep(RETRY_S)
+                continue
+            if isinstance(reply, Failed) and reply.reason is Failure.COMPACTED:
+                raise CompactedError(reply.bound)
+            if isinstance(reply, Failed) and reply.reason is Failure.FUTURE_REVISION:
+                return [], reply.bound, False
+            feed.told(_accepted(reply))
+            if not feed.question.place:
+                events: list[Any] = [feed.take()[0] for _ in range(len(feed))]
+                if any(event.place for event in events):
+                    events.sort(key=lambda event: (event.revision, event.place))
+                return events, reply.revision, reply.more
+
+    async def _outcome(self, pending: Pending) -> Any:
+        try:
+            return await pending.done
+        except BaseException as error:
+            self.client.ended(pending, error)
+            raise
+
+
+def _accepted(result: Any) -> Any:
+    if isinstance(result, Failed):
+        raise StatusError(statuses.of_failure(result))
+    return result
