@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 # the server ends its half, and discards input for a while.
 _LINGER_S = 2.0
 _LINGER_BYTES = 16 << 20
+# After a read of this size, the other connections have their turn: uvloop would read 32 times.
+_LARGE_READ_BYTES = 128 << 10
 
 
 class Connections:
@@ -123,7 +125,7 @@ class Connection(asyncio.Protocol):
         self._first_bytes = b""
         self._since = self._loop.time()  # the start, and later the end of the server's half
         self._discarded_bytes = 0
-        self._reading = True
+        self._reading, self._yielding = True, False
         self._flush_due = self._ending = self._half_closed = self._gone = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -148,6 +150,9 @@ class Connection(asyncio.Protocol):
             return
         connections = self._connections
         connections.open.move_to_end(self)
+        if len(data) >= _LARGE_READ_BYTES:
+            self._yielding = True
+            self._wake()
         if connections.tls is not None:
             self._channel = self._channel or Channel(connections.tls)
             data = self._channel.decrypt(data)
@@ -161,6 +166,10 @@ class Connection(asyncio.Protocol):
                 connections.strangers.pop(self, None)
             self._account(self._session)
 
+    def eof_received(self) -> None:
+        """A client that ends its half has left, even if the socket still has bytes to send."""
+        self.close()
+
     def connection_lost(self, exc: Exception | None) -> None:
         """See `asyncio.Protocol`."""
         self._ending = self._gone = True
@@ -169,7 +178,6 @@ class Connection(asyncio.Protocol):
         session, self._session, self._channel, self.held_bytes = self._session, None, None, 0
         if session is not None:
             session.close()
-            session.take()
 
     def pause_writing(self) -> None:
         """See `asyncio.Protocol`."""
@@ -184,7 +192,8 @@ class Connection(asyncio.Protocol):
     @property
     def busy(self) -> bool:
         """See `Session`."""
-        return self._session is not None and self._session.busy
+        session = self._session
+        return session is not None and (session.busy or self._transport.get_write_buffer_size() > 0)
 
     @property
     def largest_reply_bytes(self) -> int:
@@ -243,7 +252,7 @@ class Connection(asyncio.Protocol):
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        self._flush_due = False
+        self._flush_due = self._yielding = False
         if self._half_closed or self._gone or self._transport.is_closing():
             return
         session, channel = self._session, self._channel
@@ -284,7 +293,8 @@ class Connection(asyncio.Protocol):
             return
         held_bytes, reading = self._transport.get_write_buffer_size(), True
         if session is not None:
-            held_bytes, reading = held_bytes + session.held_bytes, session.wants_input
+            held_bytes += session.held_bytes
+            reading = session.wants_input and not self._yielding
         if reading != self._reading:
             self._reading = reading
             (self._transport.resume_reading if reading else self._transport.pause_reading)()

@@ -115,16 +115,16 @@ class Http1:
 
     def answer(self, response: Response, body: bytes, trailers: bytes = b"") -> None:
         """See `Exchange`."""
-        fields = [("content-length", str(len(body)))]
-        if self._parser.their_state is not h11.DONE:  # the rest of the request will not be read
-            fields.append(("connection", "close"))
-        self.begin(response._replace(fields=(*response.fields, *fields)))
+        length = "content-length", str(len(body))
+        self.begin(response._replace(fields=(*response.fields, length)))
         self.write(body)
         self.finish()
 
     def begin(self, response: Response) -> None:
         """See `Exchange`."""
         status, fields = response.status, [(name.title(), text) for name, text in response.fields]
+        if status != 200 and self._parser.their_state in (h11.SEND_BODY, h11.ERROR):
+            fields.append(("Connection", "close"))  # the rest of the request will not be read
         self._send(
             h11.Response(status_code=status, headers=fields, reason=_PHRASES.get(status, ""))
         )
@@ -160,27 +160,27 @@ class Http1:
             if parser.our_state is h11.DONE:
                 if self._output:  # a client that does not read gets no further responses
                     return
-                if parser.their_state is not h11.DONE:
-                    self.close()
-                    return
-                parser.start_next_cycle()
-                self._head_only = False
+                if parser.their_state is h11.DONE:
+                    parser.start_next_cycle()
+                    self._head_only = False
             try:
                 event = parser.next_event()
             except h11.RemoteProtocolError as error:
                 self._refuse(error.error_status_hint)
                 return
             if event is h11.NEED_DATA:
+                if parser.our_state is h11.DONE:  # the request has outlasted its response
+                    self.close()
                 self._unparsed_bytes = 0
                 self._in_head = parser.their_state is h11.IDLE and bool(parser.trailing_data[0])
                 return
             if isinstance(event, h11.Request):
                 self._open(event)
-            elif isinstance(event, h11.Data | h11.EndOfMessage) and self.reader is not None:
-                last = isinstance(event, h11.EndOfMessage)
-                self.reader.feed(b"" if isinstance(event, h11.EndOfMessage) else event.data, last)
-            else:  # the next request waits for the response to this one
+            elif event is h11.PAUSED:  # the next request waits for the response to this one
                 return
+            elif self.reader is not None:
+                last = isinstance(event, h11.EndOfMessage)
+                self.reader.feed(event.data if isinstance(event, h11.Data) else b"", last)
         self._wake()
 
     def _open(self, request: h11.Request) -> None:

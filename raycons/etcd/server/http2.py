@@ -129,17 +129,16 @@ class Http2:
         """See `Session`."""
         streams = self._streams
         streams.send_waiting()
-        data = b"".join(streams.frames)
-        streams.frames.clear()
         if self._blocked:
-            self._unread_bytes += len(data)
+            self._unread_bytes += sum(map(len, streams.frames))
             if self._unread_bytes > UNREAD_BYTES:
                 self._go_away(Error.ENHANCE_YOUR_CALM, "the client does not read")
-                return data + b"".join(streams.frames)
         elif streams.room < TURN_BYTES:
             streams.room, self._idle_frames = TURN_BYTES, 0
             if streams.waiting and streams.window > 0:
                 streams.wake()
+        data = b"".join(streams.frames)
+        streams.frames.clear()
         return data
 
     def set_blocked(self, blocked: bool) -> None:

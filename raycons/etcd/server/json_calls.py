@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import http
+import re
 
 from raycons.etcd.schema import Method
 from raycons.etcd.server.calls import BaseCall, Calls, too_large
 from raycons.etcd.server.contract import Code, Status, StatusError
 from raycons.etcd.server.exchange import Exchange, Head, Response
-from raycons.etcd.server.headers import response
+from raycons.etcd.server.headers import response, timeout_s
 from raycons.etcd.server.json_messages import BadJson, Splitter, dumps, from_json, to_json
 
 _HTTP_STATUS = {  # 500 for the others
+    Code.OK: 200,
     Code.CANCELLED: 408,
     Code.INVALID_ARGUMENT: 400,
     Code.DEADLINE_EXCEEDED: 504,
@@ -27,6 +29,7 @@ _HTTP_STATUS = {  # 500 for the others
     Code.UNAUTHENTICATED: 401,
 }
 _METADATA = "grpc-metadata-"
+_LENGTH = re.compile("[0-9]{1,20}")
 
 
 def _response(status: int) -> Response:
@@ -36,7 +39,16 @@ def _response(status: int) -> Response:
 class JsonCall(BaseCall):
     """A call as a POST, in either version of HTTP."""
 
-    __slots__ = ("_answer", "_method", "_requests", "_splitter", "_unreadable")
+    __slots__ = (
+        "_answer",
+        "_in_chunks",
+        "_length",
+        "_method",
+        "_requests",
+        "_splitter",
+        "_timeout",
+        "_unreadable",
+    )
 
     def __init__(
         self, calls: Calls, exchange: Exchange, head: Head, timeout: bytes, method: Method
@@ -51,13 +63,23 @@ class JsonCall(BaseCall):
         self._splitter = Splitter()
         self._requests = 0
         self._unreadable = False  # a request of a stream was bad
-        self._answer: bytes | None = None  # the only response, until the status is known
-        length = head.fields.get("content-length", "")
-        if not method.requests_stream and length.isdecimal() and len(length) < 20:
-            try:
-                self._check_text(int(length))
-            except StatusError as error:
-                self.end(error.status)
+        self._in_chunks = method.responses_stream  # unless the request is refused as no call
+        self._answer = b"{}"  # the only response, until the status is known
+        self._length = head.fields.get("content-length", "")
+        self._timeout = timeout
+
+    def start(self, path: str) -> None:
+        """Refuse a request that is bad already by its head, so that its body need not be sent."""
+        try:
+            if self._timeout and timeout_s(self._timeout) is None:
+                raise StatusError(Status(Code.INVALID_ARGUMENT, "invalid grpc-timeout"))
+            if not self._method.requests_stream and _LENGTH.fullmatch(self._length):
+                self._check_text(int(self._length))
+        except StatusError as error:
+            self._in_chunks = False
+            self.end(error.status)
+        else:
+            super().start(path)
 
     def feed(self, data: bytes, last: bool) -> None:
         """See `Reader`."""
@@ -80,26 +102,21 @@ class JsonCall(BaseCall):
         self._exchange.write(b'{"result":%b}\n' % text)
 
     def _send_status(self, status: Status) -> None:
-        if status.code != Code.OK:
-            code, body = _HTTP_STATUS.get(status.code, 500), self._error(status)
-        elif self._method.responses_stream:
-            code, body = 200, b""
-        else:
-            code, body, self._answer = 200, self._answer or b"{}", None
-        if not self._responded:
-            self._exchange.answer(_response(code), body)
-            return
-        if body:
-            self._exchange.write(body)
-        self._exchange.finish()
-
-    def _error(self, status: Status) -> bytes:
         code, text = status
-        if not self._method.responses_stream or not self._requests:
-            return dumps({"error": text, "message": text, "code": code})
         number = _HTTP_STATUS.get(code, 500)
-        error = {"grpc_code": code, "http_code": number, "message": text}
-        return dumps({"error": error | {"http_status": http.HTTPStatus(number).phrase}})
+        if self._in_chunks:  # also an error before the first response: Patroni reads only chunks
+            if not self._responded:
+                self._exchange.begin(_response(number))
+            if code != Code.OK:
+                error = {"grpc_code": code, "http_code": number, "message": text}
+                error["http_status"] = http.HTTPStatus(number).phrase
+                self._exchange.write(dumps({"error": error}))
+            self._exchange.finish()
+        elif code == Code.OK:
+            self._exchange.answer(_response(number), self._answer)
+        else:
+            body = dumps({"error": text, "message": text, "code": code})
+            self._exchange.answer(_response(number), body)
 
     def _next_message(self) -> bytes | None:
         try:
@@ -111,6 +128,7 @@ class JsonCall(BaseCall):
             message = from_json(self._method.request, text)
         except BadJson as error:
             if not self._requests:
+                self._in_chunks = self._responded
                 code = Code.UNKNOWN if self._method.requests_stream else Code.INVALID_ARGUMENT
                 raise StatusError(Status(code, str(error))) from error
             # As in etcd, the requests end here, and those before still get their responses.

@@ -13,7 +13,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from raycons.etcd.server.contract import Code, Status, StatusError
 
 # Commas, brackets and quotes in one request. Each costs microseconds in which nobody else is
-# served; a transaction with the 3 times 128 parts that etcd allows has a third of this.
+# served; a transaction with the 3 times 128 parts that etcd allows has less than half of this.
 MARKS = 30_000
 
 _MARK = re.compile(rb'[{}"\\]')

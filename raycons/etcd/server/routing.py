@@ -34,22 +34,19 @@ def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
         return
     path, _, query = head.path.partition("?")
     method, page = _JSON_METHODS.get(path), calls.routes.pages.get(path)
+    refuse = functools.partial(_Refusal, calls, exchange, head)
     if "origin" in head.fields:
         # Browsers name the origin in every POST. This server has no page that sends one, so each
         # origin is foreign, also one whose name was bound to this address (DNS rebinding).
-        _Refusal(calls, exchange, 403, "Forbidden: the request has an Origin, as from a web page")
+        refuse(403, "Forbidden: the request has an Origin, as from a web page")
     elif method is not None and head.method == "POST":
-        call = JsonCall(calls, exchange, head, timeout, method)
-        if not call.ended:
-            call.start(method.path)
+        JsonCall(calls, exchange, head, timeout, method).start(method.path)
     elif page is not None and head.method == "GET":
         _PageRequest(calls, exchange, functools.partial(page, query))
     elif method is not None or page is not None:
-        _Refusal(calls, exchange, 405, "Method Not Allowed", ("allow", "GET" if page else "POST"))
+        refuse(405, "Method Not Allowed", ("allow", "GET" if page else "POST"))
     else:
-        _Refusal(
-            calls, exchange, 404, "Not Found" if path.startswith("/v3") else "404 page not found"
-        )
+        refuse(404, "Not Found" if path.startswith("/v3") else "404 page not found")
 
 
 class _BodyIgnored:
@@ -84,10 +81,17 @@ class _BodyIgnored:
 
 class _Refusal(_BodyIgnored):
     def __init__(
-        self, calls: Calls, exchange: Exchange, status: int, text: str, *fields: tuple[str, str]
+        self,
+        calls: Calls,
+        exchange: Exchange,
+        request: Head,
+        status: int,
+        text: str,
+        *fields: tuple[str, str],
     ) -> None:
         head = response(status, ("content-type", _TEXT), *fields)
-        super().__init__(calls, exchange, lambda: exchange.answer(head, f"{text}\n".encode()))
+        body = b"" if request.method == "HEAD" else f"{text}\n".encode()
+        super().__init__(calls, exchange, lambda: exchange.answer(head, body))
 
 
 class _PageRequest(_BodyIgnored):
