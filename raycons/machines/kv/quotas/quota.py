@@ -19,7 +19,7 @@ from itertools import pairwise
 
 import msgspec
 
-from raycons.machines.kv.quotas.messages import Draw, Drawn, Rule
+from raycons.machines.kv.quotas.messages import MOST_PERMITS, Draw, Drawn, Place, Rule
 
 MOST_RULES = 8
 MOST_TAKERS = 256
@@ -32,6 +32,8 @@ _TURNS = 16  # but a window has at least this many turns
 _SOONEST_US = 1000  # between two draws of a taker that waits
 _LATEST_US = 1_000_000  # for the first in line: permits may return early, and others may leave
 _LATER_US = 10_000  # more for each place before its own, so that a long line draws no more often
+_RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
+_SAME_US = 50_000  # how much delay and drift change the time since which a call seems to wait
 
 Moment = tuple[int, int]  # a time, and the permits that were used then or before
 
@@ -78,6 +80,17 @@ class Taker(msgspec.Struct, array_like=True):
     places: list[tuple[int, int]] = []  # since when calls wait, and for how many permits
     leaves_us: int = 0  # it loses its places unless it draws again by then
 
+    def line_up(self, places: tuple[Place, ...], now_us: int) -> None:
+        """Replace the places. The first keeps the time that it had.
+
+        Otherwise two calls that came at about the same time could swap their ranks with each draw,
+        and wait for each other.
+        """
+        first_us = now_us - places[0].waited_us if places else 0
+        known = [since_us for since_us, _ in self.places if abs(since_us - first_us) < _SAME_US]
+        shift_us = min((since_us - first_us for since_us in known), key=abs, default=0)
+        self.places = [(now_us - place.waited_us + shift_us, place.permits) for place in places]
+
 
 class Quota(msgspec.Struct, array_like=True):
     """A quota in its stored form."""
@@ -107,6 +120,11 @@ class Quota(msgspec.Struct, array_like=True):
         """Whether these rules can be in force beside the present ones."""
         return len({*rules, *(window.rule for window in self.windows)}) <= MOST_RULES
 
+    @property
+    def most_at_once(self) -> int:
+        """The lowest limit in force."""
+        return min((window.rule.limit for window in self.windows), default=MOST_PERMITS)
+
     def is_outdated(self, asked: Draw) -> bool:
         """Whether a later draw of the same taker has overtaken this one."""
         taker = self.takers.get(asked.taker)
@@ -116,7 +134,7 @@ class Quota(msgspec.Struct, array_like=True):
         """Settle the taker's loan, and lend it what is its due. Call `forget` first."""
         self._enforce(asked.rules, now_us + asked.loan_us)
         taker = self._settle(asked, now_us)
-        taker.places = [(now_us - place.waited_us, place.permits) for place in asked.places]
+        taker.line_up(asked.places, now_us)
         others = [
             place for other in self.takers.values() if other is not taker for place in other.places
         ]
@@ -134,7 +152,8 @@ class Quota(msgspec.Struct, array_like=True):
             taker.places = _without(taker.places, due)
         taker.leaves_us = now_us + again_us + asked.loan_us
         if taker.lent:
-            taker.ends_us = now_us + asked.loan_us
+            # Never earlier: if the answer is lost, the taker goes by the end of its last loan.
+            taker.ends_us = max(taker.ends_us, now_us + asked.loan_us)
         elif not taker.places:
             del self.takers[asked.taker]
         if len(self.takers) > MOST_TAKERS:
@@ -182,16 +201,19 @@ class Quota(msgspec.Struct, array_like=True):
     def _wait_us(self, since_us: int, need: int, others: list[Moment], now_us: int) -> int:
         """When a call that has waited since this time should ask again."""
         before = [permits for other_us, permits in others if other_us < since_us]
+        lent = sum(taker.lent for taker in self.takers.values() if taker.ends_us >= now_us)
         wait_us = _SOONEST_US
         for window in self.windows:
             # The calls before it fill some whole windows, and a part of the one that it shares.
             whole, part = divmod(sum(before) + need - 1, window.rule.limit)
             lacking, free_us = part + 1 - self._free(window, now_us), now_us
+            may_return = not whole and lacking <= lent
             for time_us, permits in sorted(self._counted(window, now_us)):
                 if lacking <= 0:
                     break
                 lacking, free_us = lacking - permits, time_us + window.span_us
-            wait_us = max(wait_us, free_us - now_us + whole * window.span_us)
+            until_us = free_us - now_us + whole * window.span_us
+            wait_us = max(wait_us, min(until_us, _RETURN_US) if may_return else until_us)
         return min(wait_us, _LATEST_US + len(before) * _LATER_US)
 
     def _evict(self) -> None:

@@ -17,7 +17,7 @@ from itertools import islice
 import msgspec
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.commands import Failed
+from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.quotas.messages import (
     LONGEST_LOAN_US,
     LONGEST_WINDOW_US,
@@ -122,6 +122,12 @@ class Quotas:
                 f"the quota {asked.name[:64]!r} has {len(quota.windows)} different limits and "
                 f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
             )
+        if asked.need > quota.most_at_once:  # it would hold up all others, for good
+            message = (
+                f"{asked.need} permits of {asked.name[:64]!r} are never free at once while another"
+                f" program's limit or burst of {quota.most_at_once} holds; take them in parts"
+            )
+            return Failed(Failure.CAPACITY, quota.most_at_once, message)
         drawn = quota.draw(asked, now_us)
         self._state.put(_CURRENT, _QUOTA + asked.name, self._encode(quota))
         if stored is None:
@@ -184,6 +190,7 @@ def _refused(asked: Draw) -> Failed | None:
     numbers += [number for place in places for number in (place.permits - 1, place.waited_us)]
     if not all(0 <= number < 2**62 for number in numbers):
         return invalid("the numbers of a draw are not negative, and fit 62 bits")
-    if not bool(places) <= asked.need <= sum(place.permits for place in places):
-        return invalid("a draw needs some of the permits that its places wait for, and no others")
+    wanted = sum(place.permits for place in places)
+    if not bool(places) <= asked.need <= min(wanted, *(rule.limit for rule in rules)):
+        return invalid("a draw needs some of the permits of its places, and no more than a limit")
     return None

@@ -1,0 +1,210 @@
+"""Limiters, for asyncio and for blocking code: at most so many requests in any window of time.
+
+    with cluster.limiter("llm", 100, per=1.0):      # among all processes of the Ray cluster
+        ask_the_model()
+
+The cluster lends permits to processes (`machines.kv.quotas`), and each takes them from its stock
+(`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
+"""
+
+# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `documented_like` has docstrings
+
+from __future__ import annotations
+
+import math
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Self
+
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.builder import is_number, whole
+from raycons.client.limits import Limits, Terms
+from raycons.client.names import check_length, name_bytes, name_of
+from raycons.errors import BadArgument
+from raycons.legible import brief
+from raycons.machines.kv.quotas.messages import LONGEST_WINDOW_US, MOST_PERMITS, Rule
+
+if TYPE_CHECKING:
+    from raycons.client.shell import AsyncClient
+    from raycons.cluster.handle import AsyncCluster
+
+MOST_NAME_BYTES = 1024
+
+
+class _Limiter:
+    def __init__(self, terms: Terms) -> None:
+        self._terms = terms
+        self._burst = terms.rules[-1].limit
+
+    @property
+    def name(self) -> str:
+        """The name of the quota."""
+        return name_of(self._terms.name)
+
+    def _checked(self, n: int, blocking: bool, timeout: float | None) -> float | None:
+        """The seconds to wait for permits; raises BadArgument."""
+        if whole("n", n) > self._burst:
+            raise BadArgument(
+                f"{n} permits of {self.name!r} are never free at once, only {self._burst}; take"
+                " them in parts, or give a higher limit or burst"
+            )
+        if timeout is not None and not (is_number(timeout) and timeout >= 0):
+            raise BadArgument(
+                f"timeout is {brief(timeout)}; give the seconds to wait for {self.name!r}, 0 to try"
+                " once, or None to wait until it is this call's turn"
+            )
+        return timeout if blocking else 0
+
+    def __repr__(self) -> str:
+        rule, *bursts = self._terms.rules
+        burst = f", burst={self._burst}" if bursts else ""
+        kind = type(self).__name__
+        return f"{kind}({self.name!r}, {rule.limit}, per={rule.per_us / 1e6:g}{burst})"
+
+
+class AsyncLimiter(_Limiter):
+    """A quota that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+
+    Entering its `async with` block takes one permit. It can be passed to tasks and actors.
+    """
+
+    def __init__(self, cluster: AsyncLimiters, terms: Terms) -> None:
+        super().__init__(terms)
+        self._cluster = cluster
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return AsyncLimiter, (self._cluster, self._terms)
+
+    async def take(
+        self, n: int = 1, *, blocking: bool = True, timeout: float | None = None
+    ) -> bool:
+        """Take `n` permits at once, or wait for them; first come, first served.
+
+        They count from the moment at which this returns, and are not given back.
+
+        Returns False if they are not free and `blocking` is False, or after `timeout` seconds (0:
+        the same as `blocking` False). The caller then has neither permits nor a place in the line.
+        While the cluster does not answer, the caller waits; if `blocking` is False, this raises
+        Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or burst of the quota.
+        """
+        timeout = self._checked(n, blocking, timeout)
+        self._cluster.check_open()
+        return not n or await Limits.of(self._cluster.client).take_on_loop(self._terms, n, timeout)
+
+    async def __aenter__(self) -> Self:
+        await self.take()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        """Nothing is released: a permit counts until its window has passed."""
+
+
+@documented_like(AsyncLimiter)
+class Limiter(_Limiter):
+    """A quota that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+
+    Entering its `with` block takes one permit. Threads can share it, and it can be passed to tasks
+    and actors.
+    """
+
+    def __init__(self, cluster: Limiters, terms: Terms) -> None:
+        super().__init__(terms)
+        self._cluster = cluster
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Limiter, (self._cluster, self._terms)
+
+    def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
+        timeout = self._checked(n, blocking, timeout)
+        limits = self._cluster._own_limits()
+        return not n or limits.take(self._terms, n, timeout)
+
+    def __enter__(self) -> Self:
+        self._cluster._own_limits().take(self._terms, 1, None)
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        """Nothing is released: a permit counts until its window has passed."""
+
+
+class AsyncLimiters:
+    """The limiters of an `AsyncCluster`."""
+
+    client: AsyncClient
+
+    def check_open(self) -> None:
+        """Raise Closed if the handle is closed."""
+        raise NotImplementedError
+
+    def limiter(
+        self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
+    ) -> AsyncLimiter:
+        """A quota: all programs together take at most `limit` permits in any `per` seconds.
+
+        Args:
+            name: its name. If programs give different limits for one name, all of them hold.
+            limit: the number of permits.
+            per: the seconds of the sliding window.
+            burst: spread the permits: at most this many in any `per * burst / limit` seconds.
+                None: the whole limit may be taken at once.
+        """
+        self.check_open()
+        return AsyncLimiter(self, terms_of(name, limit, per, burst))
+
+
+@documented_like(AsyncLimiters)
+class Limiters:
+    """The limiters of a `Cluster`."""
+
+    _cluster: AsyncCluster
+    _client: BlockingClient
+    _limits: Limits | None = None
+
+    def limiter(
+        self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
+    ) -> Limiter:
+        self._cluster.check_open()
+        return Limiter(self, terms_of(name, limit, per, burst))
+
+    def _own_limits(self) -> Limits:
+        """The permits of this process, not those of one that it was forked from."""
+        self._cluster.check_open()
+        if self._limits is None or self._limits.inherited:
+            self._limits = self._client.run(_limits_of)
+        return self._limits
+
+
+async def _limits_of(client: AsyncClient) -> Limits:
+    return Limits.of(client)
+
+
+def terms_of(name: str, limit: int, per: float, burst: int | None) -> Terms:
+    """The rules for these arguments of `limiter`; raises BadArgument.
+
+    >>> terms_of("llm", 100, 1.0, 10).rules
+    (Rule(limit=100, per_us=1000000), Rule(limit=10, per_us=100000))
+    """
+    try:
+        return _known_terms(name, limit, per, burst)
+    except TypeError:  # an argument cannot be hashed
+        return _terms(name, limit, per, burst)
+
+
+def _terms(name: str, limit: int, per: float, burst: int | None) -> Terms:
+    data = name_bytes("a limiter", name)
+    check_length(name, len(data), MOST_NAME_BYTES)
+    if whole("limit", limit, 1) > MOST_PERMITS:
+        raise BadArgument(f"limit is {limit}; give at most {MOST_PERMITS:,} permits")
+    if not is_number(per) or not 0 < per <= LONGEST_WINDOW_US / 1e6:
+        raise BadArgument(f"per is {brief(per)}; give the seconds of the window, up to ten years")
+    rule = Rule(int(limit), math.ceil(per * 1e6))
+    if burst is None or whole("burst", burst, 1) == limit:
+        return Terms(data, (rule,))
+    if burst > limit:
+        raise BadArgument(
+            f"burst is {burst}, but no window has more than the limit of {limit}; for larger bursts"
+            f" at the same rate, give a limit of {burst} with per={per * burst / limit:g}"
+        )
+    return Terms(data, (rule, Rule(int(burst), -(-rule.per_us * burst // limit))))
+
+
+_known_terms = lru_cache(maxsize=256, typed=True)(_terms)  # checks take longer than a permit
