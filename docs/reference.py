@@ -27,6 +27,7 @@ MODULES = {
     "raycons.client.entries": None,
     "raycons.client.transactions": ("Condition", "KeyOf", "Step", "Steps"),
     "raycons.cluster.batches": ("AsyncBatch", "FailedUnit", "Progress"),
+    "raycons.cluster.limiters": ("Limiter", "AsyncLimiter"),
     "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
     "raycons.databases.transaction": ("Transaction", "AsyncTransaction"),
     "raycons.databases.participants": ("Participant", "Prepared", "Away"),

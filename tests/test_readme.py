@@ -37,6 +37,7 @@ ONE_PROGRAM = (
     "data-model.md",
     "consistency.md",
     "coordination.md",
+    "quotas.md",
     "programs.md",
     "guide.md",
 )  # the guide destroys the cluster at its end

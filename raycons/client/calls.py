@@ -34,6 +34,7 @@ from raycons.machines.kv.coordination import (
     Who,
 )
 from raycons.machines.kv.etcd.messages import GrantNamed, Remove, Set, Show, Transact
+from raycons.machines.kv.quotas.messages import Draw
 from raycons.machines.sessions import Close, Do, KeepAlive, Open, SessionCommand
 from raycons.member.protocol import (
     AWAITED,
@@ -156,6 +157,8 @@ def operation_bytes(operation: Any) -> int:
             return len(name) + len(value) + len(key) + 2 * _OVERHEAD_BYTES
         case Grant(_, owner) | GrantNamed(_, _, owner):
             return len(owner) + 2 * _OVERHEAD_BYTES
+        case Draw(name, rules):
+            return len(name) + (8 + 2 * len(rules) + 2 * len(operation.places)) * _OVERHEAD_BYTES
         case Renew(leases):
             return (1 + len(leases)) * _OVERHEAD_BYTES
         case Add(key) | Changes(key) | Who(key) | Lengths(key) | Aside(key) | Settle(key):

@@ -25,6 +25,7 @@ from raycons.client.coordinator import Coordinator
 from raycons.client.core import ClientCore, KeepConnected, Lagging, Output, Search, Transmit
 from raycons.client.discovery import Discovery, Rediscover
 from raycons.client.gathering import COORDINATION_TYPES
+from raycons.client.limits import close_limits
 from raycons.client.names import check_names
 from raycons.client.nearby import Bound, Mark
 from raycons.client.not_picklable import NotPicklable
@@ -76,6 +77,8 @@ class AsyncClient(NotPicklable):
         rediscover: finds the members' addresses when a caller waits and no known member works.
         settings: bounds and timings.
         seed: for the jitter and the nonces; None: from the operating system.
+        cluster: its uuid, if known: a lock guards only writes to its own cluster.
+        home: this host, as in the members' addresses.
     """
 
     def __init__(
@@ -88,10 +91,6 @@ class AsyncClient(NotPicklable):
         cluster: str = "",
         home: str | None = None,
     ) -> None:
-        """`cluster`: its uuid, if known: a lock guards only writes to its own cluster.
-
-        `home`: this host, as in the members' addresses.
-        """
         self.cluster = cluster
         self.settings = settings or ClientSettings()
         self._loop = asyncio.get_running_loop()
@@ -310,6 +309,7 @@ class AsyncClient(NotPicklable):
         if asyncio.get_running_loop() is not self._loop:
             await self._close_at_home()
             return
+        await close_limits(self, self._lost)
         await self.end_claims()
         await self._close()
 

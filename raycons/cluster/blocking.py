@@ -33,6 +33,7 @@ from raycons.cluster.blocking_coordination import Coordination
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.handle import AsyncCluster, open_handles
 from raycons.cluster.joining import connect_cluster
+from raycons.cluster.limiters import Limiters
 from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
 from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
@@ -51,7 +52,7 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 
-class Cluster(Coordination):
+class Cluster(Coordination, Limiters):
     """A running cluster, made by `raycons.start` or `raycons.connect`. Threads can share it."""
 
     def __init__(self, cluster: AsyncCluster) -> None:

@@ -26,6 +26,7 @@ from raycons.cluster.coordination import AsyncCoordination
 from raycons.cluster.deadline import MARGIN_S, within
 from raycons.cluster.fleet import Charter, Fleet
 from raycons.cluster.heads import HEAD_S, joined_head
+from raycons.cluster.limiters import AsyncLimiters
 from raycons.cluster.naming import running_members
 from raycons.cluster.passport import Passport, remaker
 from raycons.cluster.rays import unwrap
@@ -68,7 +69,7 @@ def open_handles(name: str) -> list[AsyncCluster]:
     return [handle for handle in list(_open) if handle.name == name]
 
 
-class AsyncCluster(AsyncCoordination):
+class AsyncCluster(AsyncCoordination, AsyncLimiters):
     """A running cluster, made by `raycons.aio.start` or `raycons.aio.connect`.
 
     A handle that is garbage-collected without `close` closes its connections, with a

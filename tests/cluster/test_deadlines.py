@@ -24,6 +24,7 @@ from raycons.cluster import blocking, connection, fleet, handle, lifecycle
 from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
 from raycons.cluster.handle import AsyncCluster
+from raycons.cluster.limiters import AsyncLimiter
 from raycons.cluster.steps import AsyncOnce
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 from raycons.machines.kv.formats import COORDINATION
@@ -47,6 +48,7 @@ HANDLES = (
     AsyncItem,
     AsyncItems,
     AsyncOnce,
+    AsyncLimiter,
 )
 BOUNDED = {
     *("open", "close"),  # the one is `connect`'s, the other waits for two seconds at most

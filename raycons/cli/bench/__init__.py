@@ -11,6 +11,7 @@ from raycons.cli.bench.coordination import crowd, lock, watch
 from raycons.cli.bench.failovers import elections, failover
 from raycons.cli.bench.jobs import submit
 from raycons.cli.bench.large import large
+from raycons.cli.bench.limiters import limiter
 from raycons.cli.bench.loads import bound, read, write
 from raycons.cli.bench.partition import cap
 from raycons.cli.bench.programs import actor, parallel_map, queue
@@ -42,6 +43,7 @@ for command in (
     parallel_map,
     actor,
     queue,
+    limiter,
     transactions,
     failover,
     cap,
