@@ -10,7 +10,6 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 
-from raycons.client.kv import AsyncKv
 from raycons.etcd import hub
 from raycons.machines.kv.commands import Put, Txn
 from tests.etcd.site import PROGRESS, Etcd, Site, Stream, create, refused
@@ -200,7 +199,7 @@ def test_a_watch_that_requires_a_leader_ends_without_one(
     fresh.run(fresh.town.reopen(1))
 
     async def put() -> int:
-        return await AsyncKv(fresh.town.client(timeout_s=30.0)).put("a", b"")
+        return (await fresh.town.client(timeout_s=30.0).submit(Put(b"a", b""))).revision
 
     revision = fresh.run(put())
     assert revisions(patient.next().events) == [revision]

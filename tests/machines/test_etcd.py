@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from raycons.machines.contract import Table
 from raycons.machines.kv import KeyValueSettings, annals
@@ -262,3 +264,43 @@ def test_any_operation_is_answered_and_a_refused_one_changes_nothing(drawn: list
             assert rows(group.state) == before
         elif isinstance(result, Transacted):
             assert result.revision == group.machine.revision
+
+
+def random_operation(draw: random.Random, revision: int) -> Any:
+    key, name = b"%d" % draw.randrange(8), draw.randrange(1, 4)
+    some = [b"%d" % number for number in draw.sample(range(8), 4)]
+    return draw.choice(
+        [
+            GrantNamed(name, draw.choice((SECOND_US, TTL_US))),
+            GrantNamed(name, TTL_US),
+            EndNamed(name),
+            Transact((), tuple(Set(each, b"", name) for each in some)),
+            Transact((), tuple(Set(each, b"", name) for each in some)),
+            Transact((), (Set(key, b"1", keep_lease=True, previous=True), ALL)),
+            Transact((), (Remove(key, b"", previous=True), Set(b"+", b"", name))),
+            Deferring(Txn((), tuple(Put(each, b"") for each in some), ())),
+            Append(key, b"2"),
+            Put(key, b""),
+            Retire(max(0, revision - 8)),
+        ]
+    )
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_revision_keeps_its_leases_through_restarts_slices_and_sweeps(seed: int) -> None:
+    limits = KeyValueSettings(
+        short_lease=2, short_range=2, short_txn=2, carried_records=1, sweep_records=2
+    )
+    steady, restarted = groups = Group(limits), Group(limits)
+    draw, seen = random.Random(seed), {0: ()}
+    for _ in range(150):
+        due = steady.machine.due(steady.now_us) if draw.random() < 0.4 else None
+        body = due or msgspec.msgpack.encode((random_operation(draw, steady.machine.revision),))
+        restarted.restart()
+        assert steady.apply(body) == restarted.apply(body)
+        assert rows(steady.state) == rows(restarted.state)
+        seen[steady.machine.revision] = show(steady, ALL).pairs
+        for revision in seen.keys() & range(steady.machine.compacted + 1, max(seen) + 1):
+            assert show(restarted, replace(ALL, revision=revision)).pairs == seen[revision]
+        for group in groups:
+            group.now_us += SECOND_US // 5
