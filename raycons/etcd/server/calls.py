@@ -14,6 +14,10 @@ from raycons.etcd.server.limits import Limits
 
 log = logging.getLogger(__name__)
 
+# Of all streams in one turn of the event loop; after them, each stream passes on one a turn. A
+# single read can bring a hundred thousand.
+TURN_MESSAGES = 1000
+
 
 class Calls:
     """What the calls of one server share. `soon` runs a function in the loop's next turn."""
@@ -26,6 +30,14 @@ class Calls:
         self.soon = soon
         # A call's timeout as it came, until `expire` first sees it; then its deadline.
         self.deadlines: dict[BaseCall, bytes | float] = {}
+        self._turn_messages = 0
+
+    def count_message(self) -> bool:
+        """Count a request of a stream, and return whether this turn has room for more."""
+        if not self._turn_messages:
+            self.soon(self._next_turn)
+        self._turn_messages += 1
+        return self._turn_messages < TURN_MESSAGES
 
     def expire(self, now: float) -> None:
         """End the calls whose deadline has passed: never early, and at most two rounds late."""
@@ -39,6 +51,9 @@ class Calls:
                 call.fail(Status(Code.INTERNAL, "malformed grpc-timeout"))
             else:
                 self.deadlines[call] = now + seconds
+
+    def _next_turn(self) -> None:
+        self._turn_messages = 0
 
 
 def too_large(size_bytes: int, limit_bytes: int) -> StatusError:
@@ -56,6 +71,7 @@ class BaseCall(abc.ABC):
     __slots__ = (
         "_buffer",
         "_calls",
+        "_deferred",
         "_drained",
         "_exchange",
         "_finished",
@@ -86,7 +102,8 @@ class BaseCall(abc.ABC):
         self._listener: Listener | None = None
         self._buffer = bytearray()
         self._request: bytes | None = None
-        self._paused = self._input_ended = self._finished = self._responded = False
+        self._paused = self._deferred = False  # by the handler; until the next turn
+        self._input_ended = self._finished = self._responded = False
         self._incomplete_since: float | None = None
         self._drained: asyncio.Event | None = None
         exchange.reader = self
@@ -154,7 +171,7 @@ class BaseCall(abc.ABC):
         """See `Call`. The listener is called in a later turn, never from within this method."""
         if self._paused:
             self._paused = False
-            self._calls.soon(self._deliver)
+            self._defer()
 
     def feed(self, data: bytes, last: bool) -> None:
         """See `Reader`."""
@@ -192,9 +209,18 @@ class BaseCall(abc.ABC):
             self.end(status)
             _notify(on_cancel)
 
+    def _defer(self) -> None:
+        if not self._deferred:
+            self._deferred = True
+            self._calls.soon(self._continue)
+
+    def _continue(self) -> None:
+        self._deferred = False
+        self._deliver()
+
     def _deliver(self) -> None:
         try:
-            while not (self.ended or self._paused or self._finished):
+            while not (self.ended or self._paused or self._deferred or self._finished):
                 message = self._next_message()
                 if message is not None:
                     self._accept(message)
@@ -205,11 +231,14 @@ class BaseCall(abc.ABC):
         except Exception as error:  # noqa: BLE001
             self._raised(error)
         if not self.ended:
-            self._exchange.hold(len(self._buffer) + len(self._request or b""), self._paused)
+            held_bytes = len(self._buffer) + len(self._request or b"")
+            self._exchange.hold(held_bytes, self._paused or self._deferred)
 
     def _accept(self, message: bytes) -> None:
         if self._listener is not None:
             self._incomplete_since = None
+            if not self._calls.count_message():
+                self._defer()
             self._listener.received(message)
         elif self._request is None:
             self._request = message

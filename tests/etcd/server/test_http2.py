@@ -8,6 +8,7 @@ import h2.events
 import pytest
 from h2.settings import SettingCodes
 
+from raycons.etcd.server.calls import TURN_MESSAGES
 from raycons.etcd.server.contract import Code, Status
 from raycons.etcd.server.exchange import CONGESTED_BYTES
 from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
@@ -15,7 +16,7 @@ from raycons.etcd.server.streams import STREAM_WINDOW
 from tests.work import counted_calls
 
 from .toys import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
-from .wires import GREETING, Client, Wire, block, farewell, prefixed, request
+from .wires import GREETING, Client, Wire, block, farewell, opening, prefixed, request
 
 DONE = (0, b"")
 
@@ -189,6 +190,15 @@ def test_a_paused_call_slows_its_client_and_no_other_call() -> None:
     client.talk()
     assert not client.send(stream, data[-left:], end=True)
     assert client.seen == [*messages, b"finished"]
+
+
+def test_a_burst_of_requests_takes_several_turns_and_other_streams_go_on() -> None:
+    wire, burst = Wire(), [b"%d" % number for number in range(1500)]
+    data = opening(1, CHAT) + frame(DATA, END_STREAM, 1, prefixed(*burst))
+    wire.session.receive(GREETING + data + opening(3, CHAT) + frame(DATA, 0, 3, prefixed(b"other")))
+    assert wire.seen == [*burst[:TURN_MESSAGES], b"other"]
+    wire.exchange()
+    assert wire.seen[TURN_MESSAGES + 1 :] == [*burst[TURN_MESSAGES:], b"finished"]
 
 
 def test_the_window_of_the_connection_is_refilled() -> None:
