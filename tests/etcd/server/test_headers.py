@@ -58,6 +58,15 @@ def test_the_same_bytes_mean_something_else_after_the_table_has_changed(timeout:
         decoder.decode(newest)
 
 
+def test_the_first_of_two_timeouts_counts_also_when_it_comes_from_the_table() -> None:
+    decoder = Decoder(16384)
+    decoder.decode(block() + b"\x40\x0cgrpc-timeout\x021S")
+    for second in "2S", "3S":
+        assert (
+            timeout_s(decoder.decode(block() + b"\xbe" + encode(("grpc-timeout", second)))[1]) == 1
+        )
+
+
 def test_the_caches_are_bounded() -> None:
     decoder = Decoder(16384)
     for number in range(300):

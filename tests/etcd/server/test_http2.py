@@ -16,7 +16,7 @@ from raycons.etcd.server.streams import STREAM_WINDOW
 from tests.work import counted_calls
 
 from .toys import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
-from .wires import GREETING, Client, Wire, block, farewell, opening, prefixed, request
+from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
 
 DONE = (0, b"")
 
@@ -123,6 +123,17 @@ def test_a_stalled_stream_holds_up_no_other_and_ends_after_its_data() -> None:
     client.h2.increment_flow_control_window(300_005 - 65535, stalled)
     client.talk()
     assert (client.bodies[stalled], client.status(stalled)) == (prefixed(bytes(300_000)), DONE)
+
+
+def test_small_replies_obey_the_windows_of_their_stream_and_of_the_connection() -> None:
+    client = Client()
+    client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 3})
+    client.talk()
+    stream = client.call(ECHO, b"in threes")
+    assert (client.bodies[stream], client.status(stream)) == (prefixed(b"in threes"), DONE)
+    calls = b"".join(request(stream, ZEROS, b"10000") for stream in range(1, 21, 2))
+    output = Wire().exchange(GREETING + calls)
+    assert sum(len(payload) for kind, _, _, payload in parsed(output) if kind == DATA) == 65535
 
 
 def test_a_small_reply_overtakes_a_large_one() -> None:
