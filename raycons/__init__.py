@@ -1,10 +1,14 @@
-"""Consensus for Ray: replicated, durable, linearizable state that survives the loss of any host.
+"""Jobs, locks, schedules, queues and state inside Ray that outlive any process.
 
     import raycons
 
     cluster = raycons.start("prod", replicas=3)
-    kv = cluster.kv()
-    kv.put("jobs/42", b"queued")
+    for square in cluster.map("squares", lambda n: n * n, range(10)):  # resumes after a crash
+        print(square)
+    with cluster.lock("reindex"):  # released if this process dies
+        cluster.kv().put("jobs/42", b"done")  # on the disks of a majority when it returns
+
+Ray actors replicate all of it by consensus, so no Redis or etcd has to run beside Ray.
 
 `raycons.aio` is the same interface for asyncio, `raycons.errors` has the exceptions, and
 `raycons.trace` draws what members do.

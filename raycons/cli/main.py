@@ -95,9 +95,10 @@ class LazyGroup(GuidingGroup):
 )
 @click.version_option(__version__)
 def cli() -> None:
-    """Consensus for Ray: a replicated, durable, linearizable key-value store.
+    """Jobs, locks, schedules, queues and state inside Ray that outlive any process.
 
-    Joins the Ray cluster that RAY_ADDRESS names, or the one on this host.
+    Begin with `raycons up`. The commands join the Ray cluster that RAY_ADDRESS names, or the one on
+    this host.
     """
 
 
