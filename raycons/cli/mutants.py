@@ -15,11 +15,12 @@ from raycons.cli.output import Format, Text, emit, format_option, stderr, stdout
 from raycons.simulation.campaign import DEFAULT_SECONDS
 from raycons.simulation.mutants import Mutant, choose, page
 from raycons.simulation.mutants.hunt import Found, Hunt, hunt, live
+from raycons.simulation.mutants.registry import DUTIES
 
 STORY_LINES = 40
 
 
-@click.command(name="mutants")
+@click.command(name="mutants", epilog=f"Groups: {', '.join(DUTIES)}.")
 @click.argument("names", nargs=-1, metavar="[NAME...]")
 @click.option("--campaigns", type=click.IntRange(min=1), default=5, show_default=True)
 @click.option(
@@ -61,9 +62,7 @@ def command(
 ) -> None:
     """Check that the simulator finds planted bugs.
 
-    Plants all bugs, or those named. The name of a group (elections, replication, commit, reads,
-    leases, membership, snapshots, sessions, storage, identity, coordination, multipaxos, registers,
-    transactions) stands for all of its bugs.
+    Plants all bugs, or those named. The name of a group stands for all of its bugs.
 
     Exit code 1 if a campaign did not find a bug; with --seed, if that seed found it, as with
     `raycons simulate`.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import platform
-import re
 import time
 from pathlib import Path
 
@@ -50,18 +49,16 @@ def render(results: list[Found], report: Hunt, command: str) -> str:
 
 def _rows(results: list[Found], seeds: int) -> list[str]:
     lines = [
-        "| mutant | source | found | median | min | max | by | first seed |",
-        "|---|---|---|---|---|---|---|---|",
+        "| mutant | source | found | median | min | max | by |",
+        "|---|---|---|---|---|---|---|",
     ]
     for one in results:
-        seed = re.search(r"--seed (\S+)", one.replay)
         cells = [
             f"**{one.name}**: {one.description}",
             one.source,
             f"{one.found}/{one.campaigns}",
             *numbers(one, seeds),
             ", ".join(one.invariants) or "-",
-            seed[1] if seed else "-",
         ]
         lines.append(f"| {' | '.join(cells)} |")
     return lines
