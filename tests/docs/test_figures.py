@@ -1,0 +1,66 @@
+"""A measured figure has one place, and the numbers that follow from the code agree with it."""
+
+from __future__ import annotations
+
+import re
+from random import Random
+
+import pytest
+
+from raycons.bench.suite.profiles import plan_of
+from raycons.simulation import scenario
+from raycons.simulation.caspaxos.scenario import draw_registers
+from tests.deploy import commands
+
+from .pages import PAGES, compare, prose, quoted, read, rows
+
+MEASURING = "docs/measuring.md"
+# As in "12,000 writes a second", or "| writes a second | 12,000 |".
+RATE = re.compile(r"\d,\d{3} (?:\w+ )?a second|a second \| \d+,\d{3}")
+SHARES = {"a quarter": 1 / 4, "a third": 1 / 3, "half": 1 / 2, "two thirds": 2 / 3}
+SEEDS = 600
+
+
+def test_the_readme_has_the_headline_figures_of_the_page_on_measuring() -> None:
+    compare(
+        f"'Figures' in README.md, after {MEASURING}",
+        (" | ".join(row) for row in rows(read("README.md"), "headline")),
+        (" | ".join(row[:3]) for row in rows(read(MEASURING), "headline")),
+    )
+
+
+def test_the_commands_of_the_headline_figures_exist() -> None:
+    for row in rows(read(MEASURING), "headline"):
+        commands.check(*quoted(row[2]))
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if page != MEASURING])
+def test_no_other_page_gives_a_rate(page: str) -> None:
+    text = read(page)
+    for row in rows(text, "headline") if page == "README.md" else ():
+        text = text.replace(" | ".join(row), "")
+    rates = RATE.findall(prose(re.sub(r"```.*?```", "", text, flags=re.DOTALL)))
+    assert not rates, f"move these figures from {page} to {MEASURING}, and link to them"
+
+
+@pytest.mark.parametrize("profile", ["quick", "full"])
+def test_a_suite_is_said_to_take_as_long_as_its_plan(profile: str) -> None:
+    said = re.search(rf"--profile {profile}[^`]*` \D*(\d+) minutes", prose(read(MEASURING)))
+    assert said, f"{MEASURING} no longer says how long the {profile} suite takes"
+    minutes = plan_of(profile).expected_s / 60
+    assert int(said[1]) == pytest.approx(minutes, rel=0.1), f"mend 'The suite' in {MEASURING}"
+
+
+def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
+    slots = [scenario.draw(Random(seed), "multipaxos") for seed in range(SEEDS)]
+    registers = [draw_registers(seed) for seed in range(SEEDS)]
+    drawn = {
+        "of the MultiPaxos seeds run its roles": [one.roles is not None for one in slots],
+        "of the MultiPaxos seeds and": [one.quorums != "majority" for one in slots],
+        "of the CASPaxos seeds use quorums": [one.quorums != "majority" for one in registers],
+    }
+    text = prose(read("docs/verification.md"))
+    for phrase, hits in drawn.items():
+        _, share = min((abs(sum(hits) / SEEDS - SHARES[words]), words) for words in SHARES)
+        claim = f"{share} {phrase}"
+        assert claim.lower() in text.lower(), f"docs/verification.md should say {claim!r}"

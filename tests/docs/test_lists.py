@@ -1,0 +1,206 @@
+"""Each list in the documentation has all that the code has, and nothing else."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+import re
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from raycons.chaos import kinds
+from raycons.chaos.transactions import run as transactions
+from raycons.cli.main import cli
+from raycons.machines.contract import VERSION
+from raycons.machines.kv import formats
+from raycons.simulation.mutants import all_mutants
+from raycons.transport.contract import SPOKEN
+from raycons.verify.models import BUILT_IN
+
+from .pages import ROOT, compare, names, prose, quoted, read, rows, section
+
+PROJECT = tomllib.loads(read("pyproject.toml"))
+COMMAND_LINE = "docs/command-line.md"
+VERIFICATION = "docs/verification.md"
+
+
+def test_a_list_that_differs_names_its_page_and_the_difference() -> None:
+    listed = names("| tool | use |\n|---|---|\n| `a`, `b --x` | `c` |\n", "tool")
+    compare("page.md", listed, ["a", "b"])
+    with pytest.raises(AssertionError, match=r"mend page.md: add \['c'\]; remove \['a'\]"):
+        compare("page.md", listed, ["b", "c"])
+
+
+# --- the command line -----------------------------------------------------------------------------
+
+
+def subcommands(command: click.Command) -> dict[str, click.Command]:
+    if not isinstance(command, click.Group):
+        return {}
+    context = click.Context(command)
+    return {name: command.get_command(context, name) for name in command.list_commands(context)}
+
+
+def runnable(group: click.Command) -> Iterator[tuple[str, click.Command]]:
+    """All commands below the group that do something, each with its words."""
+    for name, command in subcommands(group).items():
+        if not isinstance(command, click.Group) or command.invoke_without_command:
+            yield name, command
+        yield from ((f"{name} {words}", inner) for words, inner in runnable(command))
+
+
+def test_the_commands_are_listed() -> None:
+    compare(f"the table in {COMMAND_LINE}", names(read(COMMAND_LINE), "command"), subcommands(cli))
+
+
+def test_the_row_of_a_group_lists_its_commands() -> None:
+    groups = subcommands(cli)
+    for first, description in rows(read(COMMAND_LINE), "command"):
+        name, *others = quoted(first)
+        if not others and (real := subcommands(groups[name])):
+            listed = [word for word in quoted(description) if re.fullmatch(r"\w[\w-]*", word)]
+            compare(f"the row of `{name}` in {COMMAND_LINE}", listed, real)
+
+
+def test_the_commands_without_a_format_are_listed() -> None:
+    claim = r"Every command takes `--format table\|json`, except (.*?)\."
+    found = re.search(claim, prose(read(COMMAND_LINE)))
+    assert found, f"{COMMAND_LINE} no longer says which commands take --format"
+    without = [
+        words
+        for words, command in runnable(cli)
+        if not any("--format" in parameter.opts for parameter in command.params)
+    ]
+    compare(f"'Output' in {COMMAND_LINE}", quoted(found[1]), without)
+
+
+def test_the_benches_are_listed() -> None:
+    benches = subcommands(subcommands(cli)["bench"])
+    listed = names(read("docs/measuring.md"), "command")
+    compare("the first table in docs/measuring.md", listed, benches)
+
+
+def test_the_faults_of_the_failover_bench_are_listed() -> None:
+    failover = subcommands(subcommands(cli)["bench"])["failover"]
+    [option] = [each for each in failover.params if "--fault" in each.opts]
+    sentence = prose(read("docs/measuring.md")).partition("Faults of `failover` are")[2]
+    listed = quoted(sentence.partition(". ")[0])
+    compare("'Faults of `failover`' in docs/measuring.md", listed, option.type.choices)
+
+
+# --- the structure --------------------------------------------------------------------------------
+
+
+def test_the_layers_are_listed_in_their_order() -> None:
+    contracts = PROJECT["tool"]["importlinter"]["contracts"]
+    [layers] = [each["layers"] for each in contracts if each["type"] == "layers"]
+    depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"\w+", layer)}
+    listed = [
+        name for row in rows(read("docs/contributing.md"), "layer") for name in quoted(row[1])
+    ]
+    compare("'The layers' in docs/contributing.md", listed, depth)
+    assert listed == sorted(listed, key=depth.get), "reorder 'The layers' in docs/contributing.md"
+
+
+def test_the_formats_of_commands_are_listed() -> None:
+    real = [str(number) for number in range(1, VERSION + 1)]
+    upgrades = section("docs/architecture.md", "Upgrades")
+    compare(
+        "'Upgrades' in docs/architecture.md", (row[0] for row in rows(upgrades, "format")), real
+    )
+    in_docstring = re.findall(r"^ +format (\d+) ", formats.__doc__, re.MULTILINE)
+    compare("the docstring of raycons/machines/kv/formats.py", in_docstring, real)
+
+
+def test_connections_have_one_version_as_long_as_the_page_says_so() -> None:
+    said = "Today connections have one version" in prose(read("docs/architecture.md"))
+    assert said == (SPOKEN.oldest == SPOKEN.newest), "mend 'Upgrades' in docs/architecture.md"
+
+
+def test_the_dependencies_are_listed() -> None:
+    listed = [
+        name.split()[0]
+        for first, _ in rows(read("docs/architecture.md"), "dependency")
+        if "(optional)" not in first
+        for name in first.split(",")
+    ]
+    real = [re.split(r"[^\w-]", each)[0] for each in PROJECT["project"]["dependencies"]]
+    compare("'Dependencies' in docs/architecture.md", listed, real)
+
+
+# --- verification ---------------------------------------------------------------------------------
+
+
+def test_the_models_of_the_checker_are_listed() -> None:
+    compare("the models in docs/histories.md", names(read("docs/histories.md"), "model"), BUILT_IN)
+
+
+def test_the_faults_of_chaos_are_listed() -> None:
+    for heading, real in (
+        ("A real cluster under faults", kinds.KINDS),
+        ("Transactions under faults", transactions.KINDS),
+    ):
+        listed = names(section(VERIFICATION, heading), "fault")
+        compare(f"the faults of {heading!r} in {VERIFICATION}", listed, real)
+
+
+def test_the_proofs_of_chaos_are_listed() -> None:
+    listed = [row[0] for row in rows(read(VERIFICATION), "proof")]
+    files = sorted((ROOT / "raycons" / "chaos").rglob("*.py"))
+    compare(f"the tables of proofs in {VERIFICATION}", listed, claims(files))
+
+
+def claims(files: list[Path]) -> Iterator[str]:
+    """The first arguments of `Proof`, and of the functions that pass their `claim` on to it."""
+    functions = [
+        (file, node)
+        for file in files
+        for node in ast.walk(ast.parse(file.read_text()))
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+    ]
+    passing = {
+        node.name for _, node in functions if [one.arg for one in node.args.args[:1]] == ["claim"]
+    }
+    for file, function in functions:
+        if function.name in passing:
+            continue
+        for call in ast.walk(function):
+            if isinstance(call, ast.Call) and called(call) in {"Proof", *passing}:
+                yield value(call.args[0], function, file)
+
+
+def called(call: ast.Call) -> str:
+    return getattr(call.func, "attr", None) or getattr(call.func, "id", "")
+
+
+def value(argument: ast.expr, function: ast.AST, file: Path) -> str:
+    """The text of a literal, of a constant of the module, or of a variable that is set to one."""
+    assigned = {
+        ast.unparse(node.targets[0]): ast.unparse(node.value)
+        for node in ast.walk(function)
+        if isinstance(node, ast.Assign)
+    }
+    source = ast.unparse(argument)
+    module = importlib.import_module(".".join(file.relative_to(ROOT).with_suffix("").parts))
+    return eval(assigned.get(source, source), vars(module))
+
+
+def test_the_planted_bugs_are_listed_as_their_code_describes_them() -> None:
+    compare(
+        "docs/planted-bugs.md (raycons mutants GROUP --update docs/planted-bugs.md)",
+        (f"{row[0]} | {row[1]}" for row in rows(read("docs/planted-bugs.md"), "mutant")),
+        (f"**{one.name}**: {one.description} | {one.source}" for one in all_mutants()),
+    )
+
+
+def test_every_campaign_has_found_its_planted_bug() -> None:
+    missed = [
+        row[0]
+        for row in rows(read("docs/planted-bugs.md"), "mutant")
+        if not re.fullmatch(r"(\d+)/\1", row[2])
+    ]
+    assert not missed, "docs/planted-bugs.md says that the simulator finds each in every campaign"
