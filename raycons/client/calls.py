@@ -34,6 +34,18 @@ from raycons.machines.kv.coordination import (
     Who,
 )
 from raycons.machines.kv.etcd.messages import GrantNamed, Remove, Set, Show, Transact
+from raycons.machines.kv.queues.messages import (
+    Contents,
+    Enqueue,
+    Finish,
+    SetSchedule,
+    SettleSome,
+    TakeMany,
+    Tick,
+    Together,
+    Track,
+    Unschedule,
+)
 from raycons.machines.kv.quotas.messages import Draw
 from raycons.machines.sessions import Close, Do, KeepAlive, Open, SessionCommand
 from raycons.member.protocol import (
@@ -149,6 +161,18 @@ def operation_bytes(operation: Any) -> int:
             return operation_bytes(inner) + _OVERHEAD_BYTES
         case Holding(claims, inner) | Expiring(inner, _, claims):
             return operation_bytes(inner) + (1 + len(claims)) * _OVERHEAD_BYTES
+        case Finish(_, _, _, results, error):
+            size_bytes = sum(map(len, filter(None, results))) + 4 * len(error)
+            return size_bytes + (2 + 2 * len(operation.numbers)) * _OVERHEAD_BYTES
+        case TakeMany():
+            return len(operation.name) + (4 + len(operation.delays_us)) * _OVERHEAD_BYTES
+        case Enqueue(name, values, keys):
+            size_bytes = len(name) + sum(map(len, values)) + sum(map(len, keys))
+            return size_bytes + (4 + len(values)) * _OVERHEAD_BYTES
+        case Together(inner, then, otherwise):
+            return sum(map(operation_bytes, (inner, *then, *otherwise, None)))
+        case SettleSome() | Tick() | SetSchedule() | Unschedule() | Track() | Contents():
+            return len(_encode(operation))
         case Claim(_, _, name) | Take(_, _, name) | TakeBeside(_, _, name):
             return len(name) + 3 * _OVERHEAD_BYTES
         case Push(name, value):

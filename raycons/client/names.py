@@ -14,6 +14,7 @@ from raycons.legible import brief
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.coordination import Aside, Claim, Lengths, Push, Settle, Take, Who
 from raycons.machines.kv.formats import AnyOperation, Question
+from raycons.machines.kv.queues.messages import Contents, Enqueue, SettleSome, Track
 
 INTERNAL = b"raycons/"  # begins the keys of durable actors, steps and transactions
 
@@ -86,11 +87,19 @@ def check_names(asked: AnyOperation | Question, most_bytes: int) -> None:
             | Take(_, _, name)
             | Push(name)
             | PushOnce(name)
+            | Enqueue(name)
             | Settle(name)
+            | SettleSome(name)
+            | Track(name)
+            | Contents(name)
             | Aside(name)
             | Who(name)
             | Lengths(name)
         ):
             check_length(name_of(name), len(name), most_bytes)
-    if isinstance(asked, PushOnce):
-        check_length(name_of(asked.key), len(asked.key), most_bytes)
+    match asked:
+        case PushOnce(_, _, key):
+            check_length(name_of(key), len(key), most_bytes)
+        case Enqueue(_, _, keys) if keys:
+            key = max(keys, key=len)
+            check_length(name_of(key), len(key), most_bytes)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.machines.kv import known
 from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
 from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.coordination import (
@@ -16,6 +15,7 @@ from raycons.machines.kv.coordination import (
     Settle,
     Take,
 )
+from raycons.machines.kv.queues import known
 from tests.machines.dict_state import rows
 from tests.machines.test_leases import SECOND_US, TTL_US, Group
 from tests.machines.test_queues import JOBS, Queue

@@ -8,7 +8,6 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from raycons.machines.kv import queues
 from raycons.machines.kv.commands import Failed, Put
 from raycons.machines.kv.coordination import (
     Aside,
@@ -29,6 +28,7 @@ from raycons.machines.kv.coordination import (
     Take,
 )
 from raycons.machines.kv.formats import Replies, Reply
+from raycons.machines.kv.queues import order
 
 from .test_leases import SECOND_US, Group
 
@@ -65,7 +65,7 @@ class Queue(Group):
             return 0, 0, 0
         ((name, *sizes),) = map(msgspec.structs.astuple, lengths.queues)
         assert name == JOBS
-        return tuple(sizes)  # type: ignore[return-value]
+        return tuple(sizes[:3])  # type: ignore[return-value]
 
 
 @pytest.fixture
@@ -182,7 +182,7 @@ class AgainstAList(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.look_ahead, queues._LOOK_AHEAD = queues._LOOK_AHEAD, 3
+        self.look_ahead, order._LOOK_AHEAD = order._LOOK_AHEAD, 3
         self.queue = Queue()
         self.free: dict[int, bytes] = {}  # by place
         self.taken: dict[tuple[int, int], int] = {}  # by claim
@@ -192,7 +192,7 @@ class AgainstAList(RuleBasedStateMachine):
         self.last_number = 0
 
     def teardown(self) -> None:
-        queues._LOOK_AHEAD = self.look_ahead
+        order._LOOK_AHEAD = self.look_ahead
 
     def serve(self) -> None:
         while self.waiting and self.free:

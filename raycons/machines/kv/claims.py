@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import struct
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from heapq import nsmallest
 
 import msgspec
@@ -25,7 +25,7 @@ import msgspec
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.bonds import NEVER_US
 from raycons.machines.kv.held import Held, Lapsed
-from raycons.machines.kv.queues import Queues
+from raycons.machines.kv.queues.table import Queues
 
 ClaimId = tuple[int, int]  # the lease, and the claim's number in it
 
@@ -33,6 +33,10 @@ _CURRENT = Table.CURRENT
 _CLAIM = b"\x07"
 _AFTER_CLAIMS = b"\x08"
 _KEY = struct.Struct(">cQQ")
+
+# The errors of items whose program has reported none. Part of the log's format.
+LOST = "the program that had taken it ended, or could not be reached"
+OVERDUE = "the program that had taken it exceeded at_most"
 
 
 class _Name:
@@ -54,9 +58,9 @@ class Claims:
         self._state = state
         self._queues = queues
         self._next_revision = next_revision
-        self._encode = msgspec.msgpack.Encoder().encode
         self.moved: list[ClaimId] = []  # granted or ended by this command
         self.remembers = False  # whether the command's format has `Lapsed`
+        self.is_fourth = False  # whether that format has the errors and ticks of items
         self.abandoned: set[int] = set()  # leases that have ended, but not all their claims
         self._lapsed = Lapsed(state)
         self._names: dict[bytes, _Name] = {}
@@ -129,6 +133,19 @@ class Claims:
         if not held.token:
             self._save(id, held)
 
+    def make_beside(self, first: ClaimId, items: Iterable[int], time_us: int) -> None:
+        """Grant items that were just taken to claims like `first`, with the next numbers."""
+        lease, number = first
+        model = self._claims[first]
+        label, at_most_us, delays_us = model.name, model.at_most_us, model.delays_us
+        name = self._names[label]
+        for step, item in enumerate(items, 1):
+            id = lease, number + step
+            held = Held(label, 1, 0, at_most_us, model.place + step, 0, 0, item, 0, delays_us)
+            self._claims[id] = held
+            self._lapsed.claimed(held)
+            self._granted(id, held, name, time_us)
+
     def granted(self, ids: Iterable[ClaimId], token: int) -> list[ClaimId]:
         """The one of these claims that was granted under `token`, if any."""
         return [id for id in ids if self._claims[id].token == token]
@@ -163,12 +180,20 @@ class Claims:
         return held
 
     def end(
-        self, ids: Iterable[ClaimId], time_us: int, *, done: bool = False, lapse: bool = False
+        self,
+        ids: Iterable[ClaimId],
+        time_us: int,
+        *,
+        results: Mapping[ClaimId, bytes | None] | None = None,
+        error: str = "",
+        lapse: bool = False,
     ) -> None:
         """End these claims, all of them before others are granted.
 
-        `done`: also delete the items that they hold, if any. `lapse`: they end with their lease.
+        With `results`, the items that they hold are done. Otherwise these return, with `error`.
+        `lapse`: the claims end with their lease.
         """
+        error = (LOST if lapse else error) if self.is_fourth else ""
         touched: dict[bytes, _Name] = {}
         for id in ids:
             held = self._claims.pop(id)
@@ -181,10 +206,10 @@ class Claims:
                 self._limited.pop(id, None)
                 if lapse and self.remembers:
                     self._lapsed.add(held)
-                if held.item and done:
-                    self._queues.done(held.name, held.item, time_us)
+                if held.item and results is not None:
+                    self._queues.done(held.name, held.item, results.get(id), time_us)
                 elif held.item:
-                    self._queues.give_back(held.name, held.item, held.most_deliveries)
+                    self._queues.give_back(held, error, time_us)
             else:
                 del name.waiting[id]
         for label, name in touched.items():
@@ -209,7 +234,7 @@ class Claims:
             if id[0] in self.abandoned:
                 return
             if not name.capacity:
-                item = self._queues.take(held.name)
+                item = self._queues.take(held.name, time_us)
                 if item is None:
                     return
                 held.item = item
@@ -233,4 +258,4 @@ class Claims:
             self._limited[id] = held.since_us + held.at_most_us
 
     def _save(self, id: ClaimId, held: Held) -> None:
-        self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), self._encode(held))
+        self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), held.stored())

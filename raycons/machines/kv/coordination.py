@@ -275,6 +275,7 @@ class Item(_Wire, frozen=True):
     place: int  # unique for all time in the group
     deliveries: int  # how often it was returned
     value: bytes
+    tick_us: int = 0  # the tick that has put it; not in answers to commands before format 4
 
 
 class Claimed(_Wire, tag=12, frozen=True):
@@ -361,6 +362,7 @@ class Length(_Wire, frozen=True):
     free: int
     taken: int
     aside: int
+    delayed: int = 0
 
 
 class LengthsDone(_Wire, tag=18, frozen=True):

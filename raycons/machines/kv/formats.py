@@ -8,7 +8,8 @@ its own.
     format 1    `commands`
     format 2    leases, claims, queues and counters: `coordination`
     format 3    resumed claims, keys of items, work in slices: `coordination`, `additions`
-    format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`
+    format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`;
+                priorities, delays, results and schedules of queues: `queues.messages`
 """
 
 from __future__ import annotations
@@ -63,6 +64,12 @@ from raycons.machines.kv.etcd.messages import (
     EventsPart,
     Show,
 )
+from raycons.machines.kv.queues.messages import (
+    QueueOperation,
+    QueueQuestion,
+    QueueReply,
+    QueueResult,
+)
 from raycons.machines.kv.quotas.messages import QuotaOperation, QuotaResult
 
 COORDINATION = 2  # the first format with more than `commands`
@@ -71,13 +78,13 @@ _Second = (
     Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
 )
 _Third = Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
-_Fourth = EtcdOperation | QuotaOperation
+_Fourth = EtcdOperation | QuotaOperation | QueueOperation
 
 Coordination = _Second | _Third | _Fourth
 AnyOperation = Operation | Coordination
-_FourthResult = EtcdResult | QuotaResult
+_FourthResult = EtcdResult | QuotaResult | QueueResult
 AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled | _FourthResult
-Question = Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events
+Question = Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events | QueueQuestion
 Reply = (
     ChangesDone
     | ChangesPart
@@ -89,6 +96,7 @@ Reply = (
     | ErasedDone
     | EventsDone
     | EventsPart
+    | QueueReply
     | Failed
 )
 
@@ -103,7 +111,7 @@ Replies = tuple[Reply, ...]
 # of operations and questions that are younger than format 2
 _FIRST_FORMATS: dict[type, int] = {
     **dict.fromkeys((*get_args(_Third), Erased), 3),
-    **dict.fromkeys((*get_args(_Fourth), Events), 4),
+    **dict.fromkeys((*get_args(_Fourth), Events, *get_args(QueueQuestion)), 4),
 }
 
 

@@ -9,6 +9,7 @@ has claimed the same name, or the same item of a queue, since (`additions.Resume
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import astuple
 from sortedcontainers import SortedDict
 
 from raycons.machines.contract import State, Table
@@ -19,8 +20,10 @@ _AFTER_LAPSED = b"\x0b"
 
 _MOST_LAPSED = 4096  # the newest claims are kept. Part of the log's format
 
+_encode = msgspec.msgpack.Encoder().encode
 
-class Held(msgspec.Struct, array_like=True):
+
+class Held(msgspec.Struct, array_like=True, gc=False):
     """A claim in its stored form."""
 
     name: bytes
@@ -32,6 +35,11 @@ class Held(msgspec.Struct, array_like=True):
     since_us: int = 0  # the replicated time when it was granted, or began to wait
     item: int = 0  # the place of the queue's item that it holds; 0: none
     most_deliveries: int = 0  # the limit for that item
+    delays_us: tuple[int, ...] = ()  # after which that item is free again; see `TakeMany`
+
+    def stored(self) -> bytes:
+        """Its record, which ends before `delays_us` if there are none, as in formats 2 and 3."""
+        return _encode(self if self.delays_us else astuple(self)[:-1])
 
 
 class Lapsed:
@@ -39,7 +47,6 @@ class Lapsed:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._encode = msgspec.msgpack.Encoder().encode
         self._claims: SortedDict[int, Held] = SortedDict()  # by token
         self._tokens: dict[tuple[bytes, int], set[int]] = {}  # by name and item
 
@@ -53,7 +60,7 @@ class Lapsed:
     def add(self, held: Held) -> None:
         """A granted claim ended with its lease."""
         self._index(held)
-        self._state.put(_CURRENT, _key(held.token), self._encode(held))
+        self._state.put(_CURRENT, _key(held.token), held.stored())
         if len(self._claims) > _MOST_LAPSED:
             self.take(self._claims.peekitem(0)[0])
 
@@ -70,8 +77,9 @@ class Lapsed:
 
     def claimed(self, held: Held) -> None:
         """Somebody was granted a new claim, so earlier ones on the same cannot be resumed."""
-        for token in sorted(self._tokens.get((held.name, held.item), ())):
-            self.take(token)
+        if self._tokens:
+            for token in sorted(self._tokens.get((held.name, held.item), ())):
+                self.take(token)
 
     def _index(self, held: Held) -> None:
         self._claims[held.token] = held

@@ -13,16 +13,14 @@ Rules of this file
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from heapq import nsmallest
-from itertools import islice
 
 import msgspec
 
 from raycons.machines.contract import Client, State, Table
-from raycons.machines.kv.additions import Resume, TakeBeside
 from raycons.machines.kv.bonds import NEVER_US, Bonds
-from raycons.machines.kv.claims import ClaimId, Claims
+from raycons.machines.kv.claims import OVERDUE, ClaimId, Claims
 from raycons.machines.kv.commands import (
     Compare,
     Delete,
@@ -35,29 +33,18 @@ from raycons.machines.kv.commands import (
 from raycons.machines.kv.coordination import (
     Alive,
     Attach,
-    Claim,
-    Claimant,
-    Claimants,
-    Claimed,
-    Decline,
     End,
     Ended,
     Grant,
     Granted,
-    Item,
     Lapse,
-    Release,
     Renew,
     Renewed,
-    Standing,
-    Take,
-    Who,
 )
 from raycons.machines.kv.etcd.names import LeaseNames
-from raycons.machines.kv.held import Held
 from raycons.machines.kv.owners import Owners
-from raycons.machines.kv.queues import Queues
-from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+from raycons.machines.kv.queues.table import Queues
+from raycons.machines.kv.settings import KeyValueSettings, invalid
 from raycons.machines.kv.versions import Versions
 
 _CURRENT = Table.CURRENT
@@ -65,10 +52,8 @@ _LEASE = b"\x06"
 _AFTER_LEASES = b"\x07"
 
 # Limit the work of one entry. Part of the log's format.
-_MOST_LAPSED = 256  # leases, and claims
+MOST_LAPSED = 256  # leases, and claims
 _MOST_KEYS_LAPSED = 1024
-
-AnyClaim = Claim | Take | TakeBeside | Resume
 
 _MAX_OWNER_BYTES = 1024
 _MOST_SUSTAINED = 1000  # leases that one command renews
@@ -95,13 +80,12 @@ class Lease(msgspec.Struct, array_like=True):
 
 
 class Leases:
-    """All leases of a group, with the claims made under them."""
+    """All leases of a group, with the claims made under them (`claiming`)."""
 
     def __init__(
         self, versions: Versions, state: State, queues: Queues, settings: KeyValueSettings
     ) -> None:
         self._versions = versions
-        self._queues = queues
         self._bonds: Bonds = versions.bonds
         self._state = state
         self._settings = settings
@@ -114,7 +98,7 @@ class Leases:
         self._claimed: dict[int, set[int]] = {}  # the numbers of each lease's claims
         self._first_end_us = 0  # no lease ends before this
         self.first_overdue_us = 0  # and none is overdue before this, unless it was at the last look
-        self._time_us = 0  # of the last command
+        self.time_us = 0  # of the last command
         self._defers = False  # whether the command's format has `Orphans`
         self._at_once = 0  # how many keys and claims of leases the command may still end itself
 
@@ -134,11 +118,12 @@ class Leases:
     def begin_command(self, version: int) -> None:
         """The next operations belong to a command in this format."""
         self._defers = self.claims.remembers = version >= 3
+        self.claims.is_fourth = version >= 4
         self._at_once = self._settings.short_lease
 
     def end_command(self, time_us: int) -> None:
         """Clear what the command at `time_us` ended and granted."""
-        self._time_us = time_us
+        self.time_us = time_us
         if self.ended or self.claims.moved:
             self.ended, self.claims.moved = [], []
 
@@ -146,6 +131,9 @@ class Leases:
 
     def __getitem__(self, id: int) -> Lease:
         return self._leases[id]
+
+    def __contains__(self, id: int) -> bool:
+        return id in self._leases
 
     def named(self, name: int) -> int:
         """The id of the lease that clients of etcd know by this name; 0: there is none."""
@@ -193,7 +181,7 @@ class Leases:
         """The reason to refuse the attachment of a key, or None."""
         if asked.ttl_us < 0 or bool(asked.ttl_us) == bool(asked.lease):
             return invalid("a key is attached to a lease, or has a time to live above 0")
-        return _ended(asked.lease) if asked.lease and asked.lease not in self._leases else None
+        return lease_ended(asked.lease) if asked.lease and asked.lease not in self._leases else None
 
     def alive(self, asked: Alive) -> Renewed:
         """Whether the lease has ended; this does not renew it."""
@@ -207,10 +195,11 @@ class Leases:
     def lapse(self, time_us: int) -> Ended:
         """End expired leases and claims, and delete expired keys: a limited number at a time."""
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
-        for id in over[:_MOST_LAPSED]:
+        for id in over[:MOST_LAPSED]:
             self._end(id, time_us)
-        overdue = self.claims.overdue(time_us)[:_MOST_LAPSED]
-        self._end_claims(overdue, time_us)
+        overdue = self.claims.overdue(time_us)[:MOST_LAPSED]
+        self.forget_claims(overdue)
+        self.claims.end(overdue, time_us, error=OVERDUE)
         keys = self._bonds.ended(time_us, _MOST_KEYS_LAPSED)
         self._delete(keys)
         return Ended(self._versions.revision, bool(over or overdue or keys))
@@ -245,7 +234,7 @@ class Leases:
         if may_delete(_MOST_KEYS_LAPSED * self._settings.max_value_bytes):
             return (Lapse(),)
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
-        ends = [End(id, self._leases[id].renewals) for id in over[:_MOST_LAPSED]]
+        ends = [End(id, self._leases[id].renewals) for id in over[:MOST_LAPSED]]
         deletions: list[Txn] = []
         for key in self._bonds.ended(time_us, _MOST_KEYS_LAPSED):
             pair = self._versions.get(key)
@@ -277,7 +266,7 @@ class Leases:
             self.claims.moved += claims
         else:
             self._at_once -= len(claims)
-            self._end_claims(claims, time_us, lapse=True)
+            self.end_with_lease(claims, time_us)
 
     def _delete_keys(self, lease: int) -> None:
         """Delete the keys of a lease at one revision; if they are many, their records later."""
@@ -306,175 +295,52 @@ class Leases:
         """End about this many claims whose lease has ended; returns the number."""
         lease = min(self.claims.abandoned)
         numbers = nsmallest(at_most, self._claimed[lease])
-        self._end_claims([(lease, number) for number in numbers], time_us, lapse=True)
+        self.end_with_lease([(lease, number) for number in numbers], time_us)
         return len(numbers)
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def claim(self, asked: Claim | Take, place: int, time_us: int) -> Claimed | Failed:
-        """Make a claim; returns its state, also if it exists already."""
-        present = self._present(asked)
-        if present is not None:
-            return present
-        refused = self._refused(asked)
-        if refused is not None:
-            return refused
-        if self._is_released(asked):
-            return Claimed(0, False)
-        if self.claims.abandoned and not self._is_free(asked):
-            abandoned = self.claims.abandoned_on(asked.name, _MOST_LAPSED)
-            self._end_claims(abandoned, time_us, lapse=True)
-        if not asked.waits and not self._is_free(asked):
-            return Claimed(0, False)
-        if isinstance(asked, Take):
-            held = Held(asked.name, 1, 0, asked.at_most_us, place)
-            held.most_deliveries = asked.most_deliveries
-        else:
-            held = Held(asked.name, asked.units, asked.capacity, asked.at_most_us, place)
-        return self._make(asked, held, time_us)
+    def unused(self, lease: int, start: int, most: int) -> int:
+        """How many numbers in a row from `start` on have no claim and no release; up to `most`."""
+        used = {*range(start, start + most)} & self._claimed.get(lease, set())
+        used.update(each for each in self._leases[lease].released if each >= start)
+        return min(most, min(used, default=start + most) - start)
 
-    def _is_free(self, asked: Claim | Take) -> bool:
-        if isinstance(asked, Take):
-            return self._queues.has_free(asked.name)
-        return self.claims.free(asked.name, asked.units)
+    def note_claims(self, lease: int, numbers: Iterable[int]) -> None:
+        """The lease has new claims with these numbers."""
+        self._claimed.setdefault(lease, set()).update(numbers)
 
-    def take_beside(self, asked: TakeBeside, place: int, time_us: int) -> Claimed | Failed:
-        """Claim another item beside the one that the same program has taken just before."""
-        present = self._present(asked)
-        if present is not None:
-            return present
-        first, name = self.claims.get((asked.lease, asked.beside)), asked.name
-        if first is None or not first.item or first.name != name or self._is_released(asked):
-            return Claimed(0, False)
-        free = self._queues.first_free(name)
-        if free is None or not all(
-            self._queues.is_fresh(name, each) for each in (first.item, free)
-        ):
-            return Claimed(0, False)
-        self.claims.set_no_limit((asked.lease, asked.beside))
-        return self._make(asked, Held(name, 1, 0, asked.at_most_us, place), time_us)
+    def note_released(self, id: int, numbers: Iterable[int], settled: int) -> None:
+        """Copies of these claims may still arrive, but none with a number below `settled`."""
+        lease = self._leases.get(id)
+        new = [] if lease is None else [each for each in numbers if each not in lease.released]
+        if lease is not None and new:
+            lease.released = tuple(each for each in (*lease.released, *new) if each >= settled)
+            self._save(id)
 
-    def resume(self, asked: Resume, place: int, time_us: int) -> Claimed | Failed:
-        """Grant again what ended with another lease; the answer is that to `claim`."""
-        present = self._present(asked)
-        if present is not None:
-            return present
-        if self._is_released(asked):
-            return Claimed(0, False)
-        if asked.former in self._leases:
-            self._end(asked.former, time_us)
-        if asked.former in self.claims.abandoned:
-            ids = ((asked.former, number) for number in self._claimed[asked.former])
-            self._end_claims(self.claims.granted(ids, asked.token), time_us, lapse=True)
-        held = self.claims.resume((asked.lease, asked.number), asked.token, place, time_us)
-        if held is None:
-            return Claimed(0, False)
-        self._claimed.setdefault(asked.lease, set()).add(asked.number)
-        return self._claimed_as(held)
+    def end_for_resume(self, former: int, token: int, time_us: int) -> None:
+        """End a lease, if it has not ended, and at once its claim with this token."""
+        if former in self._leases:
+            self._end(former, time_us)
+        if former in self.claims.abandoned:
+            self.end_with_lease(self.claims.granted(self._claims_of(former), token), time_us)
 
-    def standing(self, asked: Standing) -> Claimed | Failed:
-        """The current state of a claim."""
-        if asked.lease not in self._leases:
-            return _ended(asked.lease)
-        held = self.claims.get((asked.lease, asked.number))
-        return Claimed(0, False) if held is None else self._claimed_as(held)
+    def end_with_lease(self, ids: list[ClaimId], time_us: int) -> None:
+        """End claims whose lease has ended."""
+        self.forget_claims(ids)
+        self.claims.end(ids, time_us, lapse=True)
 
-    def _present(self, asked: AnyClaim) -> Claimed | Failed | None:
-        """The answer if the lease has ended, or if the claim exists; None: it has to be made."""
-        if asked.lease not in self._leases:
-            return _ended(asked.lease)
-        held = self.claims.get((asked.lease, asked.number))
-        return None if held is None else self._claimed_as(held)
-
-    def _is_released(self, asked: AnyClaim) -> bool:
-        return asked.number in self._leases[asked.lease].released
-
-    def _make(self, asked: Claim | Take | TakeBeside, held: Held, time_us: int) -> Claimed:
-        self._claimed.setdefault(asked.lease, set()).add(asked.number)
-        self.claims.make((asked.lease, asked.number), held, time_us)
-        return self._claimed_as(held)
-
-    def _claimed_as(self, held: Held) -> Claimed:
-        """The state of a claim, with its item if it has one."""
-        item = self._queues.get(held.name, held.item) if held.item else None
-        if item is None:
-            return Claimed(held.token, not held.token)
-        return Claimed(held.token, False, Item(held.item, item.deliveries, item.value))
-
-    def who(self, asked: Who) -> Claimants:
-        """The claims on names with a prefix."""
-        of_living = (
-            (lease, held)
-            for (lease, _), held in self.claims.beginning_with(asked.prefix)
-            if lease in self._leases
-        )
-        claims = (
-            Claimant(
-                held.name,
-                held.units,
-                held.capacity,
-                held.token,
-                held.since_us,
-                self._leases[lease].owner,
-            )
-            for lease, held in islice(of_living, asked.limit or None)
-        )
-        return Claimants(self._time_us, tuple(claims))
-
-    def release(self, asked: Release, time_us: int) -> Ended:
-        """End a claim; a late copy of its command does not make it again."""
-        id = (asked.lease, asked.number)
-        lease = self._leases.get(asked.lease)
-        found = lease is not None and self.claims.get(id) is not None
-        if found:
-            if isinstance(asked, Decline):
-                self.claims.decline(id)
-            self._end_claims([id], time_us, done=asked.done)
-        if asked.late and lease is not None and asked.number not in lease.released:
-            released = (*lease.released, asked.number)
-            lease.released = tuple(each for each in released if each >= asked.settled)
-            self._save(asked.lease)
-        return Ended(self._versions.revision, found)
-
-    def refuse_unheld(self, ids: tuple[ClaimId, ...]) -> Failed | None:
-        """The reason to refuse a write that depends on these claims, or None."""
-        for id in ids:
-            held = self.claims.get(id)
-            if held is None or not held.token or id[0] not in self._leases:
-                message = "the claim is not held any more; nothing was written"
-                return Failed(Failure.NOT_HELD, id[1], message)
-        return None
-
-    def _end_claims(
-        self, ids: list[ClaimId], time_us: int, *, done: bool = False, lapse: bool = False
-    ) -> None:
+    def forget_claims(self, ids: list[ClaimId]) -> None:
+        """The caller is about to end these claims."""
         for lease, number in ids:
             numbers = self._claimed[lease]
             numbers.remove(number)
             if not numbers:
                 del self._claimed[lease]
                 self.claims.abandoned.discard(lease)
-        self.claims.end(ids, time_us, done=done, lapse=lapse)
 
-    def _refused(self, asked: Claim | Take) -> Failed | None:
-        refused = refused_name(self._settings, asked.name)
-        if refused is not None:
-            return refused
-        if asked.number < 1:
-            return invalid(f"claims are numbered from 1, not {asked.number}")
-        if isinstance(asked, Claim) and not 0 < asked.units <= asked.capacity:
-            return invalid(f"{asked.units} units of {asked.capacity} cannot be claimed")
-        if asked.at_most_us < 0:
-            return invalid("a claim cannot be held for less than no time")
-        capacity = self.claims.capacity(asked.name)
-        wanted = asked.capacity if isinstance(asked, Claim) else 0
-        if capacity not in (None, wanted):
-            message = (
-                f"{asked.name[:64]!r} has a capacity of {capacity}, not {wanted}, as long "
-                "as anybody holds it or waits for it"
-            )
-            return Failed(Failure.CAPACITY, capacity or 0, message)
-        return None
+    def _claims_of(self, lease: int) -> Iterator[ClaimId]:
+        return ((lease, number) for number in self._claimed[lease])
 
     # --- both -------------------------------------------------------------------------------------
 
@@ -486,6 +352,6 @@ class Leases:
         self._state.put(_CURRENT, _LEASE + id.to_bytes(8), self._encode(self._leases[id]))
 
 
-def _ended(lease: int) -> Failed:
+def lease_ended(lease: int) -> Failed:
     """The answer to an operation with an ended lease."""
     return Failed(Failure.LEASE_ENDED, lease, "the lease has ended; nothing was done")

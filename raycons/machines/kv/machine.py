@@ -9,19 +9,18 @@ command overwrote. A read at an old revision follows these pages back (`undo`). 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TypeGuard
+from typing import TypeGuard, cast, get_args
 
 import msgspec
 
 from raycons.machines.contract import Client, Command, Live, State, Table, Tell, Ticket
 from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
 from raycons.machines.kv.bonds import NEVER_US
+from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import (
     Append,
     Compact,
     Delete,
-    DeleteDone,
-    Erasing,
     Failed,
     KeyValue,
     Put,
@@ -29,7 +28,6 @@ from raycons.machines.kv.commands import (
     Range,
     RangeDone,
     Swap,
-    SwapDone,
     Sweep,
     SweepDone,
     Txn,
@@ -37,7 +35,6 @@ from raycons.machines.kv.commands import (
 from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import (
     Add,
-    Added,
     Attach,
     CarryOn,
     Claim,
@@ -53,7 +50,7 @@ from raycons.machines.kv.coordination import (
     Settle,
     Take,
 )
-from raycons.machines.kv.etcd.messages import Show
+from raycons.machines.kv.etcd.messages import EtcdOperation, Show
 from raycons.machines.kv.etcd.operations import EtcdOperations
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyQueries, AnyResult
@@ -61,7 +58,11 @@ from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.owners import LeaseIds
 from raycons.machines.kv.questions import Questions
-from raycons.machines.kv.queues import Queues
+from raycons.machines.kv.queues.messages import Advance, QueueOperation, ids_needed
+from raycons.machines.kv.queues.operations import QueueOperations, items_bytes
+from raycons.machines.kv.queues.schedules import Timetable
+from raycons.machines.kv.queues.supply import Supply
+from raycons.machines.kv.queues.table import Queues
 from raycons.machines.kv.quotas.messages import Age, Draw
 from raycons.machines.kv.quotas.table import Quotas
 from raycons.machines.kv.ranges import pairs_bytes, read_range, refused_range
@@ -69,19 +70,18 @@ from raycons.machines.kv.reading import MALFORMED, MOST_AT_ONCE, Reader
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import (
     KeyValueSettings,
-    added,
     invalid,
-    joined,
-    refused_pair,
-    refused_span,
 )
-from raycons.machines.kv.supply import Supply
 from raycons.machines.kv.transactions import transact
 from raycons.machines.kv.versions import Versions
+from raycons.machines.kv.writes import Writes
 
 # The most that one `CarryOn` changes. Part of the log's format.
 _MOST_CARRIED = 4096
 _MOST_CARRIED_BYTES = 1024 * 1024
+
+_QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
+_SOON_US = 1_100_000  # more than the time between two calls of `due`
 
 
 class KeyValueMachine:
@@ -105,13 +105,25 @@ class KeyValueMachine:
         self._queues = Queues(state)
         self._leases = Leases(self._versions, state, self._queues, self._settings)
         self._supply = Supply(self._queues, self._leases.claims, self._settings)
+        self._claiming = Claiming(self._versions, self._leases, self._queues, self._settings)
+        self._writes = Writes(self._versions, self._leases, self._claiming, self._settings)
+        self._timetable = Timetable(state, self._supply)
+        self._queue_operations = QueueOperations(
+            self._versions, self._supply, self._claiming, self._timetable, self._carry_out
+        )
         self._quotas = Quotas(state, self._settings)
         self._views = Views(self._versions, state, self._settings)
         self._etcd = EtcdOperations(
             self._versions, self._views, self._leases, self._compaction, self._settings
         )
         self._questions = Questions(
-            self._versions, self._views, self._leases, self._supply, self._settings
+            self._versions,
+            self._views,
+            self._leases,
+            self._claiming,
+            self._supply,
+            self._timetable,
+            self._settings,
         )
         self._encoder = msgspec.msgpack.Encoder()
         self._reader = Reader(self._settings)
@@ -135,6 +147,7 @@ class KeyValueMachine:
         self._compaction.load()
         self._queues.load()
         self._leases.load()
+        self._timetable.load()
         self._quotas.load()
         self._questions.load()
 
@@ -145,8 +158,9 @@ class KeyValueMachine:
     def apply(self, command: Command, tell: Tell | None = None) -> bytes:
         """Carry out the encoded `Operations` in order; returns their encoded `Results`.
 
-        If the operations read more than `max_queries_bytes`, the last ones are not carried out and
-        have no result. Valid puts cannot fail, so their answer is sent before the work begins.
+        If the operations read more than `max_queries_bytes`, or are about more than `MOST_AT_ONCE`
+        items of queues, the last ones are not carried out and have no result. Valid puts cannot
+        fail, so their answer is sent before the work begins.
         """
         try:
             operations = self._reader.read(command)
@@ -170,6 +184,7 @@ class KeyValueMachine:
             self._leases.begin_command(command.version)
             self._quotas.begin_command(command.term)
             answer = self._encoder.encode(self._carry_out_all(operations, command))
+            self._queues.save()
         versions.save()
         self._questions.command_applied(before, command.time_us)
         return answer
@@ -261,21 +276,28 @@ class KeyValueMachine:
         return self._questions.woken()
 
     def due(self, time_us: int) -> bytes | None:
-        """See Machine: the end of leases, claims and keys, a compaction, or a sweep."""
-        ends = self._leases.due(time_us, self._may_delete)
-        if ends:
-            return self._encoder.encode(ends)
-        operation = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
-        return None if operation is None else self._encoder.encode((operation,))
+        """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
+        operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
+        if not operations:
+            other = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
+            operations = () if other is None else (other,)
+        if self._queues.timers.next_us(time_us) <= time_us:  # beside these, so that none starves
+            operations += (Advance(),)
+        return self._encoder.encode(operations) if operations else None
 
     @property
     def hurries(self) -> bool:
-        """See Machine: work that was left for later."""
-        return self._versions.unfinished or bool(self._leases.claims.abandoned)
+        """See Machine: work that was left for later, or a timer before the leader's next look."""
+        return (
+            self._versions.unfinished
+            or bool(self._leases.claims.abandoned)
+            or self._queues.timers.earliest_us < self._leases.time_us + _SOON_US
+        )
 
     def next_due_us(self, time_us: int) -> int | None:
-        """See Machine: when a lease, a claim or a key ends, or a lease is overdue."""
-        end_us = min(self._leases.next_end_us(time_us), self._leases.first_overdue_us)
+        """See Machine: when a lease, a claim or a key ends, a lease is overdue, or a timer due."""
+        leases, timer_us = self._leases, self._queues.timers.next_us(time_us)
+        end_us = min(leases.next_end_us(time_us), leases.first_overdue_us, timer_us)
         return None if end_us >= NEVER_US else end_us
 
     def liveness(self) -> Live:
@@ -285,27 +307,31 @@ class KeyValueMachine:
     def _carry_out_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
         results: list[AnyResult] = []
         room_bytes = self._settings.max_queries_bytes
-        first_id = command.index * MOST_AT_ONCE  # so that ids are never used twice
-        for id, operation in enumerate(operations, first_id):
-            if room_bytes < 0:
+        id = command.index * MOST_AT_ONCE  # so that ids are never used twice
+        last_id = id + MOST_AT_ONCE
+        for operation in operations:
+            of_queues = type(operation) in _QUEUE_OPERATIONS
+            next_id = id + (ids_needed(operation) if of_queues else 1)
+            if room_bytes < 0 or next_id > last_id:
                 break
             result = self._carry_out(operation, id, command.time_us)
             results.append(result)
-            room_bytes -= pairs_bytes(result)
+            room_bytes -= items_bytes(result) if of_queues else pairs_bytes(result)
+            id = next_id
         return results
 
     def _carry_out(self, operation: AnyOperation, id: int, time_us: int) -> AnyResult:
+        if type(operation) in _QUEUE_OPERATIONS:
+            return self._queue_operations.carry_out(cast(QueueOperation, operation), id, time_us)
         match operation:
             case Put(key, value):
-                return self._put(key, value)
-            case Append():
-                return self._append(operation)
+                return self._writes.put(key, value)
+            case Append() | Swap() | Add():
+                return self._writes.change(operation)
             case Delete():
-                return self._delete(operation)
+                return self._writes.delete(operation)
             case Range():
                 return self._range(operation)
-            case Swap():
-                return self._swap(operation)
             case Txn():
                 refused = self._reader.refused(operation)
                 return refused or transact(self._versions, self._settings, operation)
@@ -322,21 +348,19 @@ class KeyValueMachine:
             case Lapse():
                 return self._leases.lapse(time_us)
             case Claim() | Take():
-                return self._leases.claim(operation, id, time_us)
+                return self._claiming.claim(operation, id, time_us)
             case TakeBeside():
-                return self._leases.take_beside(operation, id, time_us)
+                return self._claiming.take_beside(operation, id, time_us)
             case Resume():
-                return self._leases.resume(operation, id, time_us)
+                return self._claiming.resume(operation, id, time_us)
             case Release():
-                return self._leases.release(operation, time_us)
+                return self._claiming.release(operation, time_us)
             case Push() | PushOnce():
                 return self._supply.push(operation, id, time_us)
             case Settle():
                 return self._supply.settle(operation, time_us)
             case Attach():
-                return self._attach(operation, time_us)
-            case Add():
-                return self._add(operation)
+                return self._writes.attach(operation, time_us)
             case Deferring(inner):
                 versions, limits = self._versions, self._settings
                 versions.deletes_at_once, versions.puts_at_once = (
@@ -349,76 +373,13 @@ class KeyValueMachine:
             case CarryOn(records):
                 return self._carry_on(records, time_us)
             case Expiring():
-                return self._change_for(operation, id, time_us)
+                return self._writes.change_for(operation, time_us)
             case Holding(claims, inner):
-                return self._leases.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
+                return self._claiming.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
             case Draw() | Age():
                 return self._quotas.carry_out(operation, time_us)
             case _:
-                return self._etcd.carry_out(operation, id, time_us)
-
-    def _put(self, key: bytes, value: bytes) -> PutDone | Failed:
-        refused = refused_pair(self._settings, key, value)
-        if refused is not None:
-            return refused
-        versions = self._versions
-        versions.revision += 1
-        versions.put(key, value, versions.revision)
-        return PutDone(versions.revision)
-
-    def _change(self, key: bytes, old: KeyValue | None, value: bytes) -> PutDone | Failed:
-        """Set a key to its changed value; it keeps its lease or time to live."""
-        # A deleted key may still have a bond, which is removed later (`erasures`).
-        bond = None if old is None else self._versions.bonds.kept(key)
-        done = self._put(key, value)
-        if bond is not None and isinstance(done, PutDone):
-            self._versions.bonds.tie(*bond)
-        return done
-
-    def _change_for(self, asked: Expiring, id: int, time_us: int) -> AnyResult:
-        if asked.ttl_us < 1:
-            return invalid("a time to live is above 0")
-        done = self._leases.refuse_unheld(asked.claims) or self._carry_out(
-            asked.operation, id, time_us
-        )
-        bonds, key = self._versions.bonds, asked.operation.key
-        failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
-        if not failed and bonds.kept(key) is None:
-            bonds.tie(key, ends_us=time_us + asked.ttl_us)
-        return done
-
-    def _append(self, asked: Append) -> PutDone | Failed:
-        pair = self._versions.get(asked.key)
-        longer = joined(self._settings, asked, None if pair is None else pair.value)
-        return longer if isinstance(longer, Failed) else self._change(asked.key, pair, longer)
-
-    def _attach(self, asked: Attach, time_us: int) -> PutDone | Failed:
-        refused = self._leases.refuse_bond(asked)
-        if refused is not None:
-            return refused
-        key = asked.put.key
-        done = self._put(key, asked.put.value)
-        if isinstance(done, PutDone):
-            ends_us = time_us + asked.ttl_us if asked.ttl_us else 0
-            self._versions.bonds.tie(key, lease=asked.lease, ends_us=ends_us)
-        return done
-
-    def _add(self, asked: Add) -> Added | Failed:
-        pair = self._versions.get(asked.key)
-        total = added(asked, None if pair is None else pair.value)
-        if isinstance(total, Failed):
-            return total
-        done = self._change(asked.key, pair, b"%d" % total)
-        return done if isinstance(done, Failed) else Added(done.revision, total)
-
-    def _delete(self, asked: Delete) -> DeleteDone | Erasing | Failed:
-        refused = refused_span(asked.key, asked.end)
-        if refused is not None:
-            return refused
-        versions = self._versions
-        done = versions.delete_all(asked, versions.revision, versions.revision + 1)
-        versions.revision = done.revision
-        return done
+                return self._etcd.carry_out(cast(EtcdOperation, operation), id, time_us)
 
     def _carry_on(self, records: int, time_us: int) -> SweepDone | Failed:
         if records < 1:
@@ -449,13 +410,3 @@ class KeyValueMachine:
         if refused is not None:
             return refused
         return read_range(self._versions, self._settings, asked, self._versions.revision)
-
-    def _swap(self, asked: Swap) -> SwapDone | Failed:
-        refused = refused_pair(self._settings, asked.key, asked.value)
-        if refused is not None:
-            return refused
-        pair = self._versions.get(asked.key)
-        if asked.expect != (None if pair is None else pair.value):
-            return SwapDone(self._versions.revision, False)
-        self._put(asked.key, asked.value)
-        return SwapDone(self._versions.revision, True)

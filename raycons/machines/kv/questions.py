@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from raycons.machines.contract import Ticket
 from raycons.machines.kv.changes import answered, refused_changes
+from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
     Alive,
@@ -33,8 +34,10 @@ from raycons.machines.kv.etcd.messages import Events
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.queues.messages import Contents, ContentsDone, Schedules, Track, Tracked
+from raycons.machines.kv.queues.schedules import Timetable
+from raycons.machines.kv.queues.supply import Supply
 from raycons.machines.kv.settings import KeyValueSettings, invalid
-from raycons.machines.kv.supply import Supply
 from raycons.machines.kv.versions import Versions
 from raycons.machines.kv.waiting import Waiting, is_news
 
@@ -50,13 +53,17 @@ class Questions:
         versions: Versions,
         views: Views,
         leases: Leases,
+        claiming: Claiming,
         supply: Supply,
+        timetable: Timetable,
         settings: KeyValueSettings,
     ) -> None:
         self._versions = versions
         self._views = views
         self._supply = supply
+        self._timetable = timetable
         self._leases = leases
+        self._claiming = claiming
         self._settings = settings
         self._waiting = Waiting()
         # A question that was withdrawn at this revision, and had no answer until then.
@@ -72,6 +79,7 @@ class Questions:
         """Wake the questions that a command may have answered; it followed revision `before`."""
         recent, leases, waiting = self._versions.recent, self._leases, self._waiting
         erasures = self._versions.erasures
+        settled, rescheduled = self._supply.take_settled(), self._timetable.take_changed()
         self._quiet = None
         if waiting:
             waiting.begin_command(before)
@@ -81,6 +89,9 @@ class Questions:
             waiting.counted(erasures.finished)
             waiting.moved(leases.claims.moved)
             waiting.ended(leases.ended)
+            waiting.settled(settled)
+            if rescheduled:
+                waiting.rescheduled()
         recent.trim()
         if erasures.finished:
             erasures.finished = []
@@ -115,15 +126,21 @@ class Questions:
             case Changes():
                 return self._changes(asked, room_bytes)
             case Standing():
-                return self._leases.standing(asked)
+                return self._claiming.standing(asked)
             case Who():
-                return self._leases.who(asked)
+                return self._claiming.who(asked)
             case Alive():
                 return self._leases.alive(asked)
             case Lengths():
                 return self._supply.lengths(asked)
             case Aside():
                 return self._supply.aside(asked)
+            case Contents():
+                return self._supply.contents(asked)
+            case Track():
+                return self._supply.track(asked)
+            case Schedules():
+                return self._timetable.listing()
             case Erased():
                 return self._erased(asked)
 
@@ -189,7 +206,9 @@ def _values_bytes(reply: Reply) -> int:
             return sum(len(each.key) + len(each.value or b"") for each in changes)
         case Claimed(_, _, Item(_, _, value)):
             return len(value)
-        case AsideDone(items):
+        case Tracked(_, result):
+            return len(result or b"")
+        case AsideDone(items) | ContentsDone(items):
             return sum(len(each.value) for each in items)
         case _:
             return 0

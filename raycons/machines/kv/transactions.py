@@ -58,9 +58,14 @@ def refused_txn(settings: KeyValueSettings, txn: Txn) -> Failed | None:
     )
 
 
+def succeeds(versions: Versions, txn: Txn) -> bool:
+    """Whether all comparisons of a transaction hold."""
+    return all(_holds(versions, compare) for compare in txn.compares)
+
+
 def transact(versions: Versions, settings: KeyValueSettings, txn: Txn) -> TxnDone | Failed:
     """Carry out a valid transaction; increments `versions.revision` if it changes something."""
-    succeeded = all(_holds(versions, compare) for compare in txn.compares)
+    succeeded = succeeds(versions, txn)
     steps = txn.then if succeeded else txn.otherwise
     if _only_puts(steps) and _RESULT_BYTES * len(steps) <= settings.max_txn_read_bytes:
         versions.revision += 1

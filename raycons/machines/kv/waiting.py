@@ -28,6 +28,14 @@ from raycons.machines.kv.coordination import (
 from raycons.machines.kv.etcd.messages import Events
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.queues.messages import (
+    ContentsDone,
+    Schedules,
+    SchedulesDone,
+    Stage,
+    Track,
+    Tracked,
+)
 from raycons.machines.kv.recent import overlap
 
 _Span = tuple[bytes, bytes]
@@ -49,6 +57,8 @@ class Waiting:
         self._claims: dict[ClaimId, dict[Ticket, None]] = {}
         self._leases: dict[int, dict[Ticket, None]] = {}
         self._erasures: dict[int, dict[Ticket, None]] = {}
+        self._items: dict[int, dict[Ticket, None]] = {}  # by place
+        self._schedules: dict[Ticket, None] = {}
 
     def __len__(self) -> int:
         return len(self._questions)
@@ -61,6 +71,10 @@ class Waiting:
                 self._leases.setdefault(lease, {})[ticket] = None
             case Erased(erasure):
                 self._erasures.setdefault(erasure, {})[ticket] = None
+            case Track(_, place):
+                self._items.setdefault(place, {})[ticket] = None
+            case Schedules():
+                self._schedules[ticket] = None
             case Standing(lease, number):
                 self._claims.setdefault((lease, number), {})[ticket] = None
             case Changes(key, None):
@@ -85,6 +99,10 @@ class Waiting:
                 _take(self._leases, lease, ticket)
             case Erased(erasure):
                 _take(self._erasures, erasure, ticket)
+            case Track(_, place):
+                _take(self._items, place, ticket)
+            case Schedules():
+                del self._schedules[ticket]
             case Standing(lease, number):
                 _take(self._claims, (lease, number), ticket)
             case Changes(key, None):
@@ -131,8 +149,19 @@ class Waiting:
 
     def moved(self, claims: Iterable[ClaimId]) -> None:
         """Wake the questions about these claims, which were granted or ended."""
-        for claim in claims:
-            self.woken.update(self._claims.get(claim, ()))
+        if self._claims:
+            for claim in claims:
+                self.woken.update(self._claims.get(claim, ()))
+
+    def settled(self, places: Iterable[int]) -> None:
+        """Wake the questions about these items, which have left their queues or were set aside."""
+        if self._items:
+            for place in places:
+                self.woken.update(self._items.get(place, ()))
+
+    def rescheduled(self) -> None:
+        """Wake the questions about schedules, of which one was set or deleted."""
+        self.woken.update(self._schedules)
 
     def ended(self, leases: Iterable[int]) -> None:
         """Wake the questions about these leases, which ended."""
@@ -165,8 +194,14 @@ def is_news(reply: Reply, asked: Question) -> bool:
         case Claimed(token, waits):
             known = asked.token if isinstance(asked, Standing) else 0
             return not waits and (not token or token != known)
-        case Claimants() | LengthsDone() | AsideDone():
+        case Claimants() | LengthsDone() | AsideDone() | ContentsDone():
             return True
+        case Tracked(stage):
+            waits = isinstance(asked, Track) and asked.waits
+            return not waits or stage not in (Stage.FREE, Stage.DELAYED, Stage.TAKEN)
+        case SchedulesDone(schedules):
+            ids = tuple(each.id for each in schedules)
+            return not isinstance(asked, Schedules) or asked.known != ids
         case Renewed(ended):
             return bool(ended)
         case ErasedDone(_, finished):

@@ -10,6 +10,7 @@ from raycons.machines.kv.coordination import Deferring, Holding
 from raycons.machines.kv.etcd.messages import Remove, Step, Transact
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.keys import PAIR, current_bounds
+from raycons.machines.kv.queues.messages import Together
 from raycons.machines.kv.versions import AT_ONCE_BYTES
 
 
@@ -54,7 +55,7 @@ def _deletions(
                 yield Delete(key, end), True
             case Txn(_, then, otherwise) | Transact(_, then, otherwise):
                 yield from _deletions((*then, *otherwise), defers)
-            case Holding(_, inner):
+            case Holding(_, inner) | Together(inner):
                 yield from _deletions((inner,), defers)
             case Deferring(inner):
                 yield from _deletions((inner,), defers=True)

@@ -6,10 +6,11 @@ from raycons.client.feed import Feed
 from raycons.client.leases import Leases as ClientLeases
 from raycons.client.presence import Presence
 from raycons.machines.kv import changes
+from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.claims import Claims
 from raycons.machines.kv.coordination import End, Lapse
 from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.queues import Queues
+from raycons.machines.kv.queues.order import Order
 from raycons.member.service import Service
 from raycons.member.watches import Watches
 from raycons.simulation.mutants import shared_worlds as worlds
@@ -84,7 +85,9 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
         "self._claimed.get(id, ())) if self.claims.get((id, number)).token]",
     )
     patch.edit(
-        Leases.who, "self._leases[lease].owner", "getattr(self._leases.get(lease), 'owner', b'')"
+        Claiming.who,
+        "self._leases[lease].owner",
+        "getattr(self._leases._leases.get(lease), 'owner', b'')",
     )
 
 
@@ -92,9 +95,9 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
 def release_by_name(patch: Patch) -> None:
     """A release frees the lock even if another client holds it by now."""
     patch.edit(
-        Leases.release,
-        "self._end_claims([id]",
-        "self._end_claims([next(iter(self.claims._names[self.claims.get(id).name].granted), id)]",
+        Claiming.release,
+        "self._end([id]",
+        "self._end([next(iter(self._claims._names[self._claims.get(id).name].granted), id)]",
     )
 
 
@@ -115,7 +118,7 @@ def release_reported_as_a_loss(patch: Patch) -> None:
 @mutant("a message may arrive twice, and late", worlds.shared)
 def claim_after_its_release(patch: Patch) -> None:
     """A delayed copy of a released claim makes the claim again, without an owner."""
-    patch.edit(Leases.claim, "self._is_released(asked)", "False")
+    patch.edit(Claiming.claim, "self._is_released(asked)", "False")
 
 
 @mutant("first come, first served", worlds.shared)
@@ -137,7 +140,7 @@ def queue_reordered_in_a_restart(patch: Patch) -> None:
 @mutant("the write itself must check that the lock is still held", worlds.shared)
 def write_of_a_former_holder(patch: Patch) -> None:
     """A write that depends on a lock is executed after the lock was lost."""
-    patch.attribute(Leases, "refuse_unheld", lambda leases, ids: None)
+    patch.attribute(Claiming, "refuse_unheld", lambda claiming, ids: None)
 
 
 # --- queues ---------------------------------------------------------------------------------------
@@ -146,7 +149,7 @@ def write_of_a_former_holder(patch: Patch) -> None:
 @mutant("an item of a queue belongs to a lease", worlds.shared_queue)
 def item_lost_with_its_worker(patch: Patch) -> None:
     """An item leaves its queue when the program that took it dies."""
-    patch.edit(Claims.end, "if held.item and done:", "if held.item:")
+    patch.edit(Claims.end, "touched: dict", "results = results or {}; touched: dict")
 
 
 @mutant("an item is with one worker at a time, also after a restart", worlds.shared_queue)
@@ -157,8 +160,8 @@ def taken_item_forgotten_in_a_restart(patch: Patch) -> None:
 
 @mutant("an item that returns keeps its place", worlds.shared_queue)
 def newest_item_first(patch: Patch) -> None:
-    """A queue hands out the item that was put or returned last."""
-    patch.edit(Queues.take, "heapq.heappop(queue.free)", "queue.free.pop()")
+    """An item that returns goes to the end of its queue."""
+    patch.edit(Order.add, "if ranks and rank < ranks[-1]:", "if False:")
 
 
 # --- watches --------------------------------------------------------------------------------------

@@ -1,7 +1,10 @@
 """The keys of queues' items, so that an item enters its queue once, however often it is put.
 
-    CURRENT  0B length (2) name key           the replicated time when its item ended; 0: it has not
+    CURRENT  0B length (2) name key           time (8) [place (8)]
     CURRENT  0C time (8) length (2) name key  the keys of ended items, in the order of these times
+
+The time is the replicated time when the key's item ended; 0: it has not. Only `Enqueue` notes the
+item's place.
 
 A program that was killed while it filled a queue puts its items again when it is restarted, which
 may be days later. Some of them may be done by then.
@@ -9,15 +12,18 @@ may be days later. Some of them may be done by then.
 
 from __future__ import annotations
 
+from itertools import islice
+
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.bonds import NEVER_US
 
 KEPT_US = 7 * 86_400 * 1_000_000  # how long the key of an ended item is known
 
 _CURRENT = Table.CURRENT
 _KEY = b"\x0b"
 _ENDED = b"\x0c"
-_TIME_BYTES = 8
+_AFTER_ENDED = b"\x0d"
+_TIME_BYTES = _PLACE_BYTES = 8
 
 # How many old keys each operation with a key removes. More than one, so that they do not pile up.
 _SWEPT = 2
@@ -28,45 +34,47 @@ class KnownKeys:
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._used: dict[bytes, bool] = {}  # whether a queue has known keys, if that was asked
+        self._earliest_us = 0  # no known key's item has ended before this
 
     def load(self) -> None:
         """Reset after the state was replaced."""
-        self._used = {}
+        self._earliest_us = 0
 
-    def has_any(self, name: bytes) -> bool:
-        """Whether the queue knows any keys; if not, its items need not be read for them."""
-        if name not in self._used:
-            start = _KEY + _subject(name, b"")
-            self._used[name] = any(self._state.scan(_CURRENT, start, after_prefix(start)))
-        return self._used[name]
+    def add(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
+        """Note the key of a new item, unless it is known: then returns the place noted with it.
 
-    def add(self, name: bytes, key: bytes, time_us: int) -> bool:
-        """Note the key of a new item; returns False if it is known."""
+        A place of 0 stands for none.
+        """
         self._sweep(time_us)
         subject = _subject(name, key)
-        if self._state.get(_CURRENT, _KEY + subject) is not None:
-            return False
-        self._state.put(_CURRENT, _KEY + subject, _time(0))
-        self._used[name] = True
-        return True
+        known = self._state.get(_CURRENT, _KEY + subject)
+        if known is not None:
+            return int.from_bytes(known[_TIME_BYTES:])
+        noted = place.to_bytes(_PLACE_BYTES) if place else b""
+        self._state.put(_CURRENT, _KEY + subject, _time(0) + noted)
+        return None
 
     def ended(self, name: bytes, key: bytes, time_us: int) -> None:
         """The item with this key has left its queue."""
         self._sweep(time_us)
         subject = _subject(name, key)
-        self._state.put(_CURRENT, _KEY + subject, _time(time_us))
+        noted = (self._state.get(_CURRENT, _KEY + subject) or b"")[_TIME_BYTES:]
+        self._state.put(_CURRENT, _KEY + subject, _time(time_us) + noted)
         self._state.put(_CURRENT, _ENDED + _time(time_us) + subject, b"")
+        self._earliest_us = min(self._earliest_us, time_us)
 
     def _sweep(self, time_us: int) -> None:
         """Remove some of the keys that were kept for long enough."""
-        end = _ENDED + _time(max(0, time_us - KEPT_US))
-        old = []
-        for stored, _ in self._state.scan(_CURRENT, _ENDED, end):
-            old.append(stored)
-            if len(old) == _SWEPT:
-                break
-        for stored in old:
+        before_us = time_us - KEPT_US
+        if before_us <= self._earliest_us:
+            return
+        rows = self._state.scan(_CURRENT, _ENDED + _time(self._earliest_us), _AFTER_ENDED)
+        first = [stored for stored, _ in islice(rows, _SWEPT)]
+        self._earliest_us = NEVER_US
+        for stored in first:
+            self._earliest_us = int.from_bytes(stored[len(_ENDED) :][:_TIME_BYTES])
+            if self._earliest_us >= before_us:
+                return
             self._state.delete(_CURRENT, stored)
             self._state.delete(_CURRENT, _KEY + stored[len(_ENDED) + _TIME_BYTES :])
 

@@ -1,0 +1,304 @@
+"""The operations that make and end claims (`claims`) under leases (`leases`)."""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import cast
+
+from msgspec.structs import astuple, replace
+
+from raycons.machines.kv.additions import Resume, TakeBeside
+from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.coordination import (
+    Claim,
+    Claimant,
+    Claimants,
+    Claimed,
+    Decline,
+    Ended,
+    Item,
+    Release,
+    Standing,
+    Take,
+    Who,
+)
+from raycons.machines.kv.held import Held
+from raycons.machines.kv.leases import MOST_LAPSED, Leases, lease_ended
+from raycons.machines.kv.queues.messages import (
+    LONGEST_US,
+    MOST_DELAYS,
+    MOST_ERROR_LENGTH,
+    MOST_ITEMS,
+    ClaimedMany,
+    Ending,
+    Finish,
+    Finished,
+    TakeMany,
+)
+from raycons.machines.kv.queues.supply import too_many
+from raycons.machines.kv.queues.table import Queues
+from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+from raycons.machines.kv.versions import Versions
+
+AnyClaim = Claim | Take | TakeBeside | Resume
+
+_LAST_NUMBER = 2**63  # of a `TakeMany`, so that the numbers after it can be stored
+
+
+class Claiming:
+    """Makes and ends the claims of a group."""
+
+    def __init__(
+        self, versions: Versions, leases: Leases, queues: Queues, settings: KeyValueSettings
+    ) -> None:
+        self._versions = versions
+        self._leases = leases
+        self._claims = leases.claims
+        self._queues = queues
+        self._settings = settings
+
+    # --- making -----------------------------------------------------------------------------------
+
+    def claim(self, asked: Claim | Take, place: int, time_us: int) -> Claimed | Failed:
+        """Make a claim; returns its state, also if it exists already."""
+        present = self._present(asked)
+        if present is not None:
+            return present
+        refused = self._refused(asked)
+        if refused is not None:
+            return refused
+        if self._is_released(asked):
+            return Claimed(0, False)
+        if self._claims.abandoned and not self._is_free(asked, time_us):
+            self._leases.end_with_lease(self._claims.abandoned_on(asked.name, MOST_LAPSED), time_us)
+        if not asked.waits and not self._is_free(asked, time_us):
+            return Claimed(0, False)
+        if isinstance(asked, Take):
+            held = Held(asked.name, 1, 0, asked.at_most_us, place)
+            held.most_deliveries = asked.most_deliveries
+            held.delays_us = asked.delays_us if isinstance(asked, TakeMany) else ()
+        else:
+            held = Held(asked.name, asked.units, asked.capacity, asked.at_most_us, place)
+        return self._make(asked, held, time_us)
+
+    def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
+        if isinstance(asked, Take):
+            return self._queues.first_free(asked.name, time_us) is not None
+        return self._claims.free(asked.name, asked.units)
+
+    def take_beside(self, asked: TakeBeside, place: int, time_us: int) -> Claimed | Failed:
+        """Claim another item beside the one that the same program has taken just before."""
+        present = self._present(asked)
+        if present is not None:
+            return present
+        first, name = self._claims.get((asked.lease, asked.beside)), asked.name
+        if first is None or not first.item or first.name != name or self._is_released(asked):
+            return Claimed(0, False)
+        free = self._queues.first_free(name, time_us)
+        if free is None or free[1].deliveries or self._queues.held(name, first.item).deliveries:
+            return Claimed(0, False)
+        self._claims.set_no_limit((asked.lease, asked.beside))
+        return self._make(asked, Held(name, 1, 0, asked.at_most_us, place), time_us)
+
+    def take_many(self, asked: TakeMany, place: int, time_us: int) -> Claimed | Failed:
+        """Claim several items; a repeated request gets those that it has taken before."""
+        refused = _refused_many(asked)
+        if refused is not None:
+            return refused
+        id = asked.lease, asked.number
+        is_new = self._claims.get(id) is None
+        first = self.claim(asked, place, time_us)
+        if asked.most == 1 or isinstance(first, Failed) or first.item is None:
+            return first
+        if not is_new:
+            beside = self._taken_beside(asked, first.token)
+        elif first.item.deliveries:
+            return first
+        else:
+            beside = self._take_fresh(asked, first.item, time_us)
+        return ClaimedMany(first.token, False, first.item, tuple(beside)) if beside else first
+
+    def _take_fresh(self, asked: TakeMany, first: Item, time_us: int) -> list[Item]:
+        lease, start = asked.lease, asked.number + 1
+        most = self._leases.unused(lease, start, asked.most - 1)
+        room_bytes = self._settings.max_range_bytes - len(first.value)
+        taken = self._queues.take_fresh(asked.name, most, room_bytes, time_us)
+        if taken:
+            self._claims.set_no_limit((lease, asked.number))
+            self._leases.note_claims(lease, range(start, start + len(taken)))
+            self._claims.make_beside((lease, asked.number), [at for at, _ in taken], time_us)
+        return [Item(place, 0, item.value, item.tick_us) for place, item in taken]
+
+    def _taken_beside(self, asked: TakeMany, token: int) -> list[Item]:
+        items = []
+        for step in range(1, asked.most):
+            held = self._claims.get((asked.lease, asked.number + step))
+            if held is None or held.token != token + step or not held.item:
+                break
+            items.append(self._item(held))
+        return items
+
+    def resume(self, asked: Resume, place: int, time_us: int) -> Claimed | Failed:
+        """Grant again what ended with another lease; the answer is that to `claim`."""
+        present = self._present(asked)
+        if present is not None:
+            return present
+        if self._is_released(asked):
+            return Claimed(0, False)
+        self._leases.end_for_resume(asked.former, asked.token, time_us)
+        held = self._claims.resume((asked.lease, asked.number), asked.token, place, time_us)
+        if held is None:
+            return Claimed(0, False)
+        self._leases.note_claims(asked.lease, (asked.number,))
+        return self._answer(held)
+
+    def _present(self, asked: AnyClaim) -> Claimed | Failed | None:
+        """The answer if the lease has ended, or if the claim exists; None: it has to be made."""
+        if asked.lease not in self._leases:
+            return lease_ended(asked.lease)
+        held = self._claims.get((asked.lease, asked.number))
+        return None if held is None else self._answer(held)
+
+    def _is_released(self, asked: AnyClaim) -> bool:
+        return asked.number in self._leases[asked.lease].released
+
+    def _make(self, asked: Claim | Take | TakeBeside, held: Held, time_us: int) -> Claimed:
+        self._leases.note_claims(asked.lease, (asked.number,))
+        self._claims.make((asked.lease, asked.number), held, time_us)
+        return self._answer(held)
+
+    def _refused(self, asked: Claim | Take) -> Failed | None:
+        refused = refused_name(self._settings, asked.name)
+        if refused is not None:
+            return refused
+        if asked.number < 1:
+            return invalid(f"claims are numbered from 1, not {asked.number}")
+        if isinstance(asked, Claim) and not 0 < asked.units <= asked.capacity:
+            return invalid(f"{asked.units} units of {asked.capacity} cannot be claimed")
+        if asked.at_most_us < 0:
+            return invalid("a claim cannot be held for less than no time")
+        capacity = self._claims.capacity(asked.name)
+        wanted = asked.capacity if isinstance(asked, Claim) else 0
+        if capacity not in (None, wanted):
+            message = (
+                f"{asked.name[:64]!r} has a capacity of {capacity}, not {wanted}, as long "
+                "as anybody holds it or waits for it"
+            )
+            return Failed(Failure.CAPACITY, capacity or 0, message)
+        return None
+
+    # --- ending -----------------------------------------------------------------------------------
+
+    def release(self, asked: Release, time_us: int) -> Ended:
+        """End a claim; a late copy of its command does not make it again."""
+        id = (asked.lease, asked.number)
+        found = asked.lease in self._leases and self._claims.get(id) is not None
+        if found:
+            if isinstance(asked, Decline):
+                self._claims.decline(id)
+            self._end([id], time_us, {} if asked.done else None)
+        if asked.late:
+            self._leases.note_released(asked.lease, (asked.number,), asked.settled)
+        return Ended(self._versions.revision, found)
+
+    def finish(self, asked: Finish, time_us: int) -> Finished:
+        """As `release`, for several claims, if `refused_finish` has no objection."""
+        lease, get = asked.lease, self._claims.get
+        ids = [(lease, number) for number in asked.numbers]
+        found = [id for id in ids if get(id) is not None] if lease in self._leases else []
+        if asked.ending is Ending.DECLINED:
+            for id in found:
+                self._claims.decline(id)
+        results = dict(zip(ids, asked.results, strict=False))
+        done = asked.ending is Ending.DONE
+        self._end(found, time_us, results if done else None, asked.error[:MOST_ERROR_LENGTH])
+        self._leases.note_released(lease, asked.late, asked.settled)
+        missing = {*ids}.difference(found) if len(found) < len(ids) else ()
+        return Finished(tuple(sorted(number for _, number in missing)))
+
+    def refused_finish(self, asked: Finish) -> Failed | None:
+        """The reason why the operation is invalid, or None."""
+        if max(len(asked.numbers), len(asked.late)) > MOST_ITEMS:
+            return too_many()
+        if len({*asked.numbers}) < len(asked.numbers):
+            return invalid("an item is finished twice")
+        if asked.results and len(asked.results) != len(asked.numbers):
+            return invalid("either each item has a result, or none")
+        most_bytes = self._settings.max_value_bytes
+        if any(len(result or b"") > most_bytes for result in asked.results):
+            return invalid(f"the result of an item has more than {most_bytes} bytes")
+        return None
+
+    def _end(
+        self,
+        ids: list[ClaimId],
+        time_us: int,
+        results: dict[ClaimId, bytes | None] | None,
+        error: str = "",
+    ) -> None:
+        self._leases.forget_claims(ids)
+        self._claims.end(ids, time_us, results=results, error=error)
+
+    # --- the state of claims ----------------------------------------------------------------------
+
+    def standing(self, asked: Standing) -> Claimed | Failed:
+        """The current state of a claim."""
+        if asked.lease not in self._leases:
+            return lease_ended(asked.lease)
+        held = self._claims.get((asked.lease, asked.number))
+        return Claimed(0, False) if held is None else self._claimed_as(held)
+
+    def who(self, asked: Who) -> Claimants:
+        """The claims on names with a prefix."""
+        of_living = (
+            (lease, held)
+            for (lease, _), held in self._claims.beginning_with(asked.prefix)
+            if lease in self._leases
+        )
+        claims = (
+            Claimant(
+                held.name,
+                held.units,
+                held.capacity,
+                held.token,
+                held.since_us,
+                self._leases[lease].owner,
+            )
+            for lease, held in islice(of_living, asked.limit or None)
+        )
+        return Claimants(self._leases.time_us, tuple(claims))
+
+    def refuse_unheld(self, ids: tuple[ClaimId, ...]) -> Failed | None:
+        """The reason to refuse a write that depends on these claims, or None."""
+        for id in ids:
+            held = self._claims.get(id)
+            if held is None or not held.token or id[0] not in self._leases:
+                message = "the claim is not held any more; nothing was written"
+                return Failed(Failure.NOT_HELD, id[1], message)
+        return None
+
+    def _answer(self, held: Held) -> Claimed:
+        """The state of a claim, in the format of the command. Sessions store these bytes."""
+        claimed = self._claimed_as(held)
+        if claimed.item is None or self._claims.is_fourth:
+            return claimed
+        return replace(claimed, item=cast(Item, astuple(claimed.item)[:-1]))
+
+    def _claimed_as(self, held: Held) -> Claimed:
+        return Claimed(held.token, not held.token, self._item(held) if held.item else None)
+
+    def _item(self, held: Held) -> Item:
+        item = self._queues.held(held.name, held.item)
+        return Item(held.item, item.deliveries, item.value, item.tick_us)
+
+
+def _refused_many(asked: TakeMany) -> Failed | None:
+    if not 0 < asked.most <= MOST_ITEMS or asked.number > _LAST_NUMBER:
+        return invalid(f"1 to {MOST_ITEMS} items are taken at once, under numbers of 63 bits")
+    delays_us = asked.delays_us
+    if delays_us and (
+        len(delays_us) > MOST_DELAYS or min(delays_us) < 0 or max(delays_us) > LONGEST_US
+    ):
+        return invalid(f"there are {MOST_DELAYS} delays at most, of 0 to {LONGEST_US} microseconds")
+    return None

@@ -1,0 +1,91 @@
+"""The stored form of queues and their items.
+
+    CURRENT  08 length (2) name                the queue, with its numbers of items
+    CURRENT  08 length (2) name place (8)      an item without a priority, free or taken
+    CURRENT  09 length (2) name place (8)      an item that was set aside
+    CURRENT  30 length (2) name place (8)      any other item: it has a priority, or is delayed
+    CURRENT  33 length (2) name place (8)      the end of an item, for as long as it is kept
+
+Records end after the fields of formats 2 and 3 if the later ones have their defaults, so commands
+in these formats store the same bytes as the releases that wrote them.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from raycons.machines.kv.queues.messages import Stage
+
+PLAIN = b"\x08"
+ASIDE = b"\x09"
+SPECIAL = b"\x30"
+ENDED = b"\x33"
+
+PLACE_BYTES = 8
+LAST_PLACE = 2**64 - 1  # no item has it
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Item(msgspec.Struct, array_like=True, gc=False):
+    """An item. Its times are replicated times."""
+
+    deliveries: int  # how often it was taken and returned
+    value: bytes
+    key: bytes = b""
+    priority: int = 0
+    due_us: int = 0  # when it becomes free; 0: it is not delayed
+    expires_us: int = 0  # 0: never
+    keep_us: int = 0  # for how long its end is kept
+    error: str = ""  # of its last attempt
+    tick_us: int = 0  # the tick of a schedule that has put it
+
+    def stored(self) -> bytes:
+        """Its record."""
+        if (
+            self.priority
+            or self.due_us
+            or self.expires_us
+            or self.keep_us
+            or self.error
+            or self.tick_us
+        ):
+            return _encode(self)
+        if self.key:
+            return _encode((self.deliveries, self.value, self.key))
+        return _encode((self.deliveries, self.value))
+
+
+class Sizes(msgspec.Struct, array_like=True):
+    """The numbers of a queue's items."""
+
+    items: int = 0  # free and taken
+    aside: int = 0
+    delayed: int = 0
+
+    def stored(self) -> bytes:
+        """The queue's record."""
+        return _encode(self if self.delayed else (self.items, self.aside))
+
+
+class End(msgspec.Struct, array_like=True, gc=False):
+    """How an item has left its queue."""
+
+    stage: Stage
+    result: bytes | None
+    error: str
+
+    def stored(self) -> bytes:
+        """Its record."""
+        return _encode(self)
+
+
+read_item = msgspec.msgpack.Decoder(Item).decode
+read_sizes = msgspec.msgpack.Decoder(Sizes).decode
+read_end = msgspec.msgpack.Decoder(End).decode
+
+
+def stored_key(kind: bytes, name: bytes, place: int | None = None) -> bytes:
+    """The stored key of a queue or an item; the queue itself sorts before its items."""
+    key = kind + len(name).to_bytes(2) + name
+    return key if place is None else key + place.to_bytes(PLACE_BYTES)

@@ -1,0 +1,290 @@
+"""The operations on queues that format 4 of the log added; see `kv.coordination` for the others.
+
+An operation on several items uses one of its command's ids for each (`ids_needed`).
+
+Never reuse a tag for another type, and add new fields only at the end, with a default.
+"""
+
+from __future__ import annotations
+
+import enum
+
+import msgspec
+
+from raycons.machines.kv.commands import Txn, TxnDone
+from raycons.machines.kv.coordination import Claimed, Deferring, Holding, Item, Settled, Take
+
+# The limits of one operation. Part of the log's format.
+MOST_ITEMS = 1000
+MOST_PRIORITY = 2**31 - 1  # and its negative is the lowest
+MOST_DELAYS = 100
+MOST_ERROR_LENGTH = 2000  # characters; the rest is cut off
+LONGEST_US = 10**17  # of any time: 3,000 years
+
+
+class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    pass
+
+
+class Terms(_Wire, frozen=True):
+    """How a queue treats an item. The times are spans of replicated time."""
+
+    priority: int = 0  # a higher one is taken first
+    after_us: int = 0  # from the put until the item is free
+    expires_us: int = 0  # from the put until nobody can take it any more; 0: never
+    keep_us: int = 0  # how long `Track` reports its end; 0: not at all
+
+
+class Ending(enum.IntEnum):
+    """What becomes of an item when its claim ends."""
+
+    DONE = 0  # it leaves its queue
+    FAILED = 1  # it returns, which counts as a delivery
+    DECLINED = 2  # it returns as if it had not been taken: no program has seen it
+
+
+class Stage(enum.IntEnum):
+    """Where an item is, or how it has left its queue."""
+
+    UNKNOWN = 0  # it has left, and no record of that is kept
+    FREE = 1
+    DELAYED = 2
+    TAKEN = 3
+    ASIDE = 4
+    DONE = 5
+    EXPIRED = 6
+    DISCARDED = 7
+
+
+# --- operations -----------------------------------------------------------------------------------
+
+
+class Enqueue(_Wire, tag=71, frozen=True):
+    """Add items to the queue `name`, except those whose key it knows (`additions.PushOnce`)."""
+
+    name: bytes
+    values: tuple[bytes, ...]
+    keys: tuple[bytes, ...] = ()  # one for each value, or none
+    terms: Terms = Terms()
+
+
+class TakeMany(Take, tag=72, frozen=True):
+    """A `Take`, and if that has an item at once, a `TakeBeside` under each of the next numbers.
+
+    An item that returns for the n-th time is free after the n-th of `delays_us`, or after the last.
+    """
+
+    most: int = 1  # items in all
+    delays_us: tuple[int, ...] = ()
+
+
+class Finish(_Wire, tag=73, frozen=True):
+    """End several claims on items; `settled` and `late` are as in `Release`."""
+
+    lease: int
+    numbers: tuple[int, ...]
+    ending: Ending
+    results: tuple[bytes | None, ...] = ()  # of items that are done: one for each, or none
+    error: str = ""  # of items that have failed
+    settled: int = 0
+    late: tuple[int, ...] = ()  # those of `numbers` whose claim may still arrive
+
+
+class SettleSome(_Wire, tag=74, frozen=True):
+    """As `Settle`, for the items in these places. It also deletes free and delayed ones."""
+
+    name: bytes
+    places: tuple[int, ...]
+    retry: bool
+
+
+class Advance(_Wire, tag=75, frozen=True):
+    """Free delayed items, and delete expired items and old results: a limited number at a time.
+
+    The leader proposes it. The replicated time of the entry decides what is due.
+    """
+
+
+QueueStep = Enqueue | Finish | SettleSome
+
+
+class Together(_Wire, tag=76, frozen=True):
+    """Carry out a transaction, and then the steps on queues that belong to the branch it took.
+
+    Nothing happens if the branch would finish a claim that is not granted.
+    """
+
+    operation: Txn | Holding | Deferring
+    then: tuple[QueueStep, ...]
+    otherwise: tuple[QueueStep, ...]
+
+
+class SetSchedule(_Wire, tag=77, frozen=True):
+    """Let ticks after `since_us` put `value` into a queue.
+
+    Ticks are named by their times: microseconds since 1970, which the state machine only compares.
+    A schedule that exists keeps its last tick, so ticks that it has missed can still enter. With
+    another `rule`, it has missed none before `since_us`.
+    """
+
+    queue: bytes
+    name: bytes
+    rule: bytes  # from which proposers compute the ticks
+    since_us: int
+    value: bytes
+    terms: Terms = Terms()
+
+
+class Unschedule(_Wire, tag=78, frozen=True):
+    """Delete a schedule; the answer is `Ended`."""
+
+    queue: bytes
+    name: bytes
+
+
+class Tick(_Wire, tag=79, frozen=True):
+    """Put an item for each of these ticks that is later than the schedule's last one.
+
+    None enters if the schedule has another `id` by now, or after the replicated time `until_us`.
+    """
+
+    queue: bytes
+    name: bytes
+    id: int
+    ticks_us: tuple[int, ...]
+    until_us: int = 0  # 0: at any time
+
+
+QueueOperation = QueueStep | TakeMany | Advance | Together | SetSchedule | Unschedule | Tick
+
+
+def ids_needed(operation: object) -> int:
+    """How many of its command's ids an operation uses, which also limits the command's work."""
+    match operation:
+        case Enqueue(_, items) | Finish(_, items) | SettleSome(_, items) | Tick(_, _, _, items):
+            needed = len(items)
+        case TakeMany():
+            needed = operation.most
+        case Together(_, then, otherwise):
+            needed = sum(map(ids_needed, (*then, *otherwise)))
+        case _:
+            return 1
+    return min(max(needed, 1), MOST_ITEMS)  # with more, it is refused
+
+
+# --- questions ------------------------------------------------------------------------------------
+
+
+class Track(_Wire, tag=80, frozen=True):
+    """Where an item is. With `waits`, the question stays open until it has left or is set aside."""
+
+    name: bytes
+    place: int
+    waits: bool = False
+
+
+class Contents(_Wire, tag=81, frozen=True):
+    """The next items of the queue `name`, in places above `after`."""
+
+    name: bytes
+    after: int = 0
+    only_aside: bool = False
+
+
+class Schedules(_Wire, tag=82, frozen=True):
+    """All schedules. The question stays open while they have the ids in `known`, if it is given."""
+
+    known: tuple[int, ...] | None = None
+
+
+QueueQuestion = Track | Contents | Schedules
+
+
+# --- results --------------------------------------------------------------------------------------
+
+
+class Enqueued(_Wire, tag=71, frozen=True):
+    """The item at position n of `values` has the place `first` + n, unless its key was known."""
+
+    first: int
+    # the positions of those, each with the place of the earlier item; 0: `PushOnce` has put it
+    known: tuple[tuple[int, int], ...] = ()
+
+
+class ClaimedMany(Claimed, tag=72, frozen=True):
+    """Also the items of the claims with the next numbers, which have the next tokens."""
+
+    beside: tuple[Item, ...] = ()
+
+
+class Finished(_Wire, tag=73, frozen=True):
+    """The numbers of the claims that did not exist."""
+
+    missing: tuple[int, ...]
+
+
+class Advanced(_Wire, tag=75, frozen=True):
+    """The number of timers that were due."""
+
+    timers: int
+
+
+class TogetherDone(_Wire, tag=76, frozen=True):
+    """The results of the transaction, and of the steps on queues."""
+
+    done: TxnDone
+    results: tuple[Enqueued | Finished | Settled, ...]
+
+
+class Ticked(_Wire, tag=79, frozen=True):
+    """The state of a schedule after `SetSchedule` or `Tick`, at the replicated time `time_us`."""
+
+    id: int  # 0: there is no such schedule
+    last_us: int  # no tick up to this one can enter
+    time_us: int
+
+
+class Tracked(_Wire, tag=80, frozen=True):
+    """Where an item is."""
+
+    stage: Stage
+    result: bytes | None = None
+    error: str = ""  # of its last attempt
+
+
+class Listed(_Wire, frozen=True):
+    """An item in a listing."""
+
+    place: int
+    stage: Stage
+    deliveries: int  # how often it was returned
+    value: bytes
+    key: bytes
+    priority: int
+    error: str
+
+
+class ContentsDone(_Wire, tag=81, frozen=True):
+    """Items by place; empty: there are no more."""
+
+    items: tuple[Listed, ...]
+
+
+class Scheduled(_Wire, frozen=True):
+    """A schedule in a listing."""
+
+    queue: bytes
+    name: bytes
+    id: int  # changes whenever the schedule is changed
+    rule: bytes
+    last_us: int
+
+
+class SchedulesDone(_Wire, tag=82, frozen=True):
+    """All schedules, by queue and name."""
+
+    schedules: tuple[Scheduled, ...]
+
+
+QueueResult = Enqueued | ClaimedMany | Finished | Advanced | TogetherDone | Ticked
+QueueReply = Tracked | ContentsDone | SchedulesDone

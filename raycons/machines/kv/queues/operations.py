@@ -1,0 +1,130 @@
+"""Carries out the operations on queues that format 4 added."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import assert_never
+
+from raycons.machines.kv.claiming import Claiming
+from raycons.machines.kv.commands import Failed, Txn, TxnDone
+from raycons.machines.kv.coordination import Claimed, Deferring, Ended, Holding, Item, Settled
+from raycons.machines.kv.formats import AnyResult
+from raycons.machines.kv.queues.messages import (
+    MOST_ITEMS,
+    Advance,
+    ClaimedMany,
+    Enqueue,
+    Enqueued,
+    Finish,
+    Finished,
+    QueueOperation,
+    QueueStep,
+    SetSchedule,
+    SettleSome,
+    TakeMany,
+    Tick,
+    Together,
+    TogetherDone,
+    Unschedule,
+    ids_needed,
+)
+from raycons.machines.kv.queues.schedules import Timetable
+from raycons.machines.kv.queues.supply import Supply, too_many
+from raycons.machines.kv.ranges import pairs_bytes
+from raycons.machines.kv.settings import invalid
+from raycons.machines.kv.transactions import succeeds
+from raycons.machines.kv.versions import Versions
+
+Transact = Callable[[Txn | Holding | Deferring, int, int], AnyResult]  # with an id and the time
+
+
+class QueueOperations:
+    """`transact` carries out the transaction of a `Together`."""
+
+    def __init__(
+        self,
+        versions: Versions,
+        supply: Supply,
+        claiming: Claiming,
+        timetable: Timetable,
+        transact: Transact,
+    ) -> None:
+        self._versions = versions
+        self._supply = supply
+        self._claiming = claiming
+        self._timetable = timetable
+        self._transact = transact
+
+    def carry_out(self, operation: QueueOperation, id: int, time_us: int) -> AnyResult:
+        """Carry out an operation, which may use `ids_needed` ids from `id` on."""
+        match operation:
+            case TakeMany():
+                return self._claiming.take_many(operation, id, time_us)
+            case Enqueue() | Finish() | SettleSome():
+                return self._refused(operation) or self._step(operation, id, time_us)
+            case Advance():
+                return self._supply.advance(time_us)
+            case Together():
+                return self._together(operation, id, time_us)
+            case SetSchedule():
+                return self._timetable.set(operation, id, time_us)
+            case Unschedule():
+                return Ended(self._versions.revision, self._timetable.delete(operation))
+            case Tick():
+                return self._timetable.tick(operation, id, time_us)
+            case _:
+                assert_never(operation)
+
+    def _refused(self, step: QueueStep) -> Failed | None:
+        if isinstance(step, Finish):
+            return self._claiming.refused_finish(step)
+        return self._supply.refused(step)
+
+    def _step(self, step: QueueStep, id: int, time_us: int) -> Enqueued | Finished | Settled:
+        """Carry out a valid step, which cannot fail."""
+        match step:
+            case Enqueue():
+                return self._supply.enqueue(step, id, time_us)
+            case Finish():
+                return self._claiming.finish(step, time_us)
+            case SettleSome():
+                return self._supply.settle_some(step, time_us)
+
+    def _together(self, asked: Together, id: int, time_us: int) -> AnyResult:
+        """All checks come before the transaction, which is the last thing that can fail."""
+        txn: object = asked.operation
+        while isinstance(txn, Holding | Deferring):
+            txn = txn.operation
+        if not isinstance(txn, Txn):
+            return invalid("steps on queues belong to a transaction")
+        both = (*asked.then, *asked.otherwise)
+        if sum(map(ids_needed, both)) > MOST_ITEMS:
+            return too_many()
+        steps = asked.then if succeeds(self._versions, txn) else asked.otherwise
+        refused = next(filter(None, map(self._refused, both)), None) or self._refuse_unheld(steps)
+        done = refused or self._transact(asked.operation, id, time_us)
+        if not isinstance(done, TxnDone):
+            return done
+        results = []
+        for step in steps:
+            results.append(self._step(step, id, time_us))
+            id += ids_needed(step)
+        return TogetherDone(done, tuple(results))
+
+    def _refuse_unheld(self, steps: Sequence[QueueStep]) -> Failed | None:
+        finishes = (step for step in steps if isinstance(step, Finish))
+        claims = tuple((step.lease, number) for step in finishes for number in step.numbers)
+        return self._claiming.refuse_unheld(claims)
+
+
+def items_bytes(result: AnyResult) -> int:
+    """The size of the values in the result of such an operation."""
+    match result:
+        case ClaimedMany(_, _, Item(_, _, value), beside):
+            return len(value) + sum([len(item.value) for item in beside])
+        case Claimed(_, _, Item(_, _, value)):
+            return len(value)
+        case TogetherDone(done):
+            return pairs_bytes(done)
+        case _:
+            return 0

@@ -1,0 +1,403 @@
+"""All queues of a group, and what happens to their items.
+
+    put --> delayed --> free --> taken --> done
+               ^         ^         |
+               +---------+---------+--> set aside --> discarded, or free again
+
+Rules of this file
+- The free item with the highest priority is taken next; among these, the one with the lowest place.
+  An item keeps its place while it is delayed, and when it returns.
+- An item leaves only when a program reports that it is done or discards it, or when it expires. An
+  item that is returned too often is set aside, because it may be the cause of the failures.
+- A delay ends in an applied entry. No entry grants an item that has expired by its time. An item
+  does not expire while it is taken or set aside.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+
+from raycons.machines.contract import State, Table
+from raycons.machines.kv.held import Held
+from raycons.machines.kv.queues.items import (
+    ASIDE,
+    ENDED,
+    LAST_PLACE,
+    PLACE_BYTES,
+    PLAIN,
+    SPECIAL,
+    End,
+    Item,
+    Sizes,
+    read_end,
+    read_item,
+    read_sizes,
+    stored_key,
+)
+from raycons.machines.kv.queues.known import KnownKeys
+from raycons.machines.kv.queues.messages import Stage
+from raycons.machines.kv.queues.order import Order, rank, ranked_key
+from raycons.machines.kv.queues.timers import Timers
+
+_CURRENT = Table.CURRENT
+
+# Part of the log's format.
+_MOST_TIMED = 512  # timers and expired items that one command handles
+_MOST_TIMED_BYTES = 4 << 20  # of the items that it reads for them
+_END_GRAIN_US = 1_000_000  # the ends of one second are deleted together
+
+
+class _Queue:
+    """One queue."""
+
+    __slots__ = ("name", "order", "plain", "sizes", "taken")
+
+    def __init__(self, state: State, name: bytes, sizes: Sizes) -> None:
+        self.name = name
+        self.sizes = sizes
+        self.plain = stored_key(PLAIN, name)
+        self.taken: dict[int, Item] = {}  # by place; never iterated
+        self.order = Order(state, name, self.taken, empty=not sizes.items)
+
+
+class Queues:
+    """All queues of a group. The caller grants the items that become free (`Claims.supplied`)."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self.timers = Timers(state)
+        self.settled: list[int] = []  # the places of items that this command ended or set aside
+        self._known = KnownKeys(state)
+        self._queues: dict[bytes, _Queue] = {}
+        self._resized: dict[bytes, _Queue] = {}  # by this command
+        self._timed = self._timed_bytes = 0  # by this command
+
+    def load(self) -> None:
+        """Reset after the state was replaced; the caller then calls `taken` for each taken item."""
+        self._queues = {}
+        self._known.load()
+        self.timers.load()
+
+    def taken(self, name: bytes, place: int) -> None:
+        """Mark an item that a claim holds."""
+        queue = self._queue(name)
+        item = self._read(queue, place)
+        assert item is not None
+        queue.taken[place] = item
+
+    def save(self) -> None:
+        """Store the sizes of queues, at the end of a command."""
+        self._timed = self._timed_bytes = 0
+        while self._resized:
+            name, queue = self._resized.popitem()
+            if queue.sizes.items or queue.sizes.aside or queue.sizes.delayed:
+                self._state.put(_CURRENT, queue.plain, queue.sizes.stored())
+            else:
+                self._state.delete(_CURRENT, queue.plain)
+                del self._queues[name]
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    def held(self, name: bytes, place: int) -> Item:
+        """An item that is taken."""
+        return self._queues[name].taken[place]
+
+    def find(self, name: bytes, place: int) -> tuple[Stage, Item] | None:
+        """An item that has not left its queue."""
+        queue = self._queue(name)
+        item = self._read(queue, place)
+        if item is not None:
+            return _stage(queue, place, item), item
+        stored = self._state.get(_CURRENT, stored_key(ASIDE, name, place))
+        return None if stored is None else (Stage.ASIDE, read_item(stored))
+
+    def end(self, name: bytes, place: int) -> End | None:
+        """How an item has left its queue, while that is kept."""
+        stored = self._state.get(_CURRENT, stored_key(ENDED, name, place))
+        return None if stored is None else read_end(stored)
+
+    def sizes(self, name: bytes) -> tuple[int, int, int, int]:
+        """The numbers of free, taken, set-aside and delayed items."""
+        queue = self._queue(name)
+        taken = len(queue.taken)
+        return queue.sizes.items - taken, taken, queue.sizes.aside, queue.sizes.delayed
+
+    def names(self, prefix: bytes) -> Iterator[bytes]:
+        """The names of all queues that have items, if they begin with `prefix`."""
+        start, end = PLAIN, ASIDE
+        while True:
+            first = next(iter(self._state.scan(_CURRENT, start, end)), None)
+            if first is None:
+                return
+            key, _ = first
+            name = key[3 : 3 + int.from_bytes(key[1:3])]
+            if name.startswith(prefix):
+                yield name
+            start = stored_key(PLAIN, name, LAST_PLACE) + b"\0"
+
+    def aside(self, name: bytes, after: int) -> Iterator[tuple[int, Stage, Item]]:
+        """The items that were set aside, in places above `after`."""
+        return ((place, Stage.ASIDE, item) for place, item in self._scan(ASIDE, name, after))
+
+    def contents(self, name: bytes, after: int) -> Iterator[tuple[int, Stage, Item]]:
+        """All items in places above `after`, by place."""
+        queue = self._queue(name)
+        present = (
+            ((place, _stage(queue, place, item), item) for place, item in found)
+            for found in (self._scan(PLAIN, name, after), self._scan(SPECIAL, name, after))
+        )
+        return heapq.merge(*present, self.aside(name, after))
+
+    # --- putting and taking -----------------------------------------------------------------------
+
+    def push(self, name: bytes, place: int, item: Item) -> None:
+        """Add an item; `place` is higher than all others."""
+        self._enter(self._queue(name), place, item)
+
+    def first_with(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
+        """As `KnownKeys.add`."""
+        return self._known.add(name, key, place, time_us)
+
+    def first_free(self, name: bytes, time_us: int) -> tuple[int, Item] | None:
+        """The item that `take` would return, with its place; deletes expired ones before it."""
+        return self._first_free(self._queue(name), time_us)
+
+    def take(self, name: bytes, time_us: int) -> int | None:
+        """Take the first free item; None if there is none."""
+        queue = self._queue(name)
+        first = self._first_free(queue, time_us)
+        if first is None:
+            return None
+        queue.order.remove_first()
+        place, item = first
+        queue.taken[place] = item
+        return place
+
+    def take_fresh(
+        self, name: bytes, most: int, room_bytes: int, time_us: int
+    ) -> list[tuple[int, Item]]:
+        """Take the first free items, until one was returned before, or they fill the room."""
+        queue = self._queue(name)
+        taken: list[tuple[int, Item]] = []
+        while len(taken) < most and room_bytes > 0:
+            first = self._first_free(queue, time_us)
+            if first is None or first[1].deliveries:
+                break
+            queue.order.remove_first()
+            place, item = first
+            queue.taken[place] = item
+            taken.append(first)
+            room_bytes -= len(item.value)
+        return taken
+
+    def _first_free(self, queue: _Queue, time_us: int) -> tuple[int, Item] | None:
+        while (place := queue.order.first()) is not None:
+            item = self._read(queue, place)
+            assert item is not None
+            if not 0 < item.expires_us <= time_us:
+                return place, item
+            if not self._may_time():
+                return None  # its timer is due, so an `Advance` follows
+            self._timed += 1
+            self._timed_bytes += len(item.value)
+            self._leave(queue, place, item)
+            self._ended(queue, place, item, Stage.EXPIRED, time_us)
+        return None
+
+    # --- the end of a claim -----------------------------------------------------------------------
+
+    def done(self, name: bytes, place: int, result: bytes | None, time_us: int) -> None:
+        """Delete an item whose work is done."""
+        queue = self._queues[name]
+        item = queue.taken[place]
+        self._leave(queue, place, item)
+        self._ended(queue, place, item, Stage.DONE, time_us, result)
+
+    def put_back(self, name: bytes, place: int) -> None:
+        """Undo `take`."""
+        queue = self._queues[name]
+        item = queue.taken[place]
+        self._leave(queue, place, item)
+        self._enter(queue, place, item)
+
+    def give_back(self, held: Held, error: str, time_us: int) -> None:
+        """Free the item of a claim, now or after a delay, or set it aside."""
+        queue, place = self._queues[held.name], held.item
+        item = queue.taken[place]
+        self._leave(queue, place, item)
+        item.deliveries += 1
+        item.error = error
+        if held.most_deliveries and item.deliveries >= held.most_deliveries:
+            self._state.put(_CURRENT, stored_key(ASIDE, queue.name, place), item.stored())
+            queue.sizes.aside += 1
+            self.settled.append(place)
+            return
+        delays_us = held.delays_us
+        delay_us = delays_us[min(item.deliveries, len(delays_us)) - 1] if delays_us else 0
+        item.due_us = time_us + delay_us if delay_us else 0
+        self._enter(queue, place, item)
+
+    def take_back(self, name: bytes, place: int) -> bool:
+        """Undo `give_back`, unless the item has left its queue; returns whether it did."""
+        item = self._remove(name, place, (Stage.FREE, Stage.DELAYED, Stage.ASIDE))
+        if item is None:
+            return False
+        item.deliveries = max(0, item.deliveries - 1)  # `retry` may have reset it
+        item.due_us = 0
+        queue = self._queues[name]
+        self._enter(queue, place, item)
+        queue.order.remove(rank(place, item.priority))
+        queue.taken[place] = item
+        return True
+
+    # --- items that nobody has --------------------------------------------------------------------
+
+    def retry(self, name: bytes, place: int) -> bool:
+        """Free an item that was set aside, and reset its deliveries; returns whether it was."""
+        item = self._remove(name, place, (Stage.ASIDE,))
+        if item is not None:
+            item.deliveries = 0
+            self._enter(self._queues[name], place, item)
+        return item is not None
+
+    def discard(self, name: bytes, place: int, time_us: int) -> bool:
+        """Delete an item, unless it is taken; returns whether it did."""
+        item = self._remove(name, place, (Stage.FREE, Stage.DELAYED, Stage.ASIDE))
+        if item is not None:
+            self._ended(self._queues[name], place, item, Stage.DISCARDED, time_us)
+        return item is not None
+
+    def advance(self, time_us: int) -> list[bytes]:
+        """Handle the first timers that are due; returns the name of the queue for each."""
+        names = []
+        for due_us, name, place in self.timers.due(time_us, _MOST_TIMED - self._timed):
+            if not self._may_time():
+                break
+            self._timed += 1
+            if self.timers.is_set(due_us, name, place):  # not if the item has just expired
+                self.timers.clear(due_us, name, place)
+                self._ring(self._queue(name), place, time_us)
+                names.append(name)
+        return names
+
+    def _ring(self, queue: _Queue, place: int, time_us: int) -> None:
+        item = self._read(queue, place)
+        if item is None:
+            self._state.delete(_CURRENT, stored_key(ENDED, queue.name, place))
+            return
+        self._timed_bytes += len(item.value)
+        if place in queue.taken:
+            return  # if it returns, it gets another timer
+        self._leave(queue, place, item)
+        if 0 < item.expires_us <= time_us:
+            self._ended(queue, place, item, Stage.EXPIRED, time_us)
+        else:
+            item.due_us = 0
+            self._enter(queue, place, item)
+
+    def _may_time(self) -> bool:
+        return self._timed < _MOST_TIMED and self._timed_bytes < _MOST_TIMED_BYTES
+
+    # --- the state --------------------------------------------------------------------------------
+
+    def _enter(self, queue: _Queue, place: int, item: Item) -> None:
+        """Store an item as free, or as delayed."""
+        name = queue.name
+        self._queues[name] = self._resized[name] = queue
+        self._state.put(_CURRENT, _key(queue, place, item), item.stored())
+        if item.expires_us:
+            self.timers.set(item.expires_us, name, place)
+        if item.due_us:
+            self.timers.set(item.due_us, name, place)
+            queue.sizes.delayed += 1
+            return
+        queue.sizes.items += 1
+        if item.priority:
+            place = rank(place, item.priority)
+            self._state.put(_CURRENT, ranked_key(name, place), b"")
+        queue.order.add(place)
+
+    def _leave(self, queue: _Queue, place: int, item: Item) -> None:
+        """Undo `_enter`; the item may be taken by now."""
+        name = queue.name
+        self._resized[name] = queue
+        self._state.delete(_CURRENT, _key(queue, place, item))
+        if item.expires_us:
+            self.timers.clear(item.expires_us, name, place)
+        if item.due_us:
+            self.timers.clear(item.due_us, name, place)
+            queue.sizes.delayed -= 1
+            return
+        queue.sizes.items -= 1
+        if item.priority:
+            self._state.delete(_CURRENT, ranked_key(name, rank(place, item.priority)))
+        if queue.taken.pop(place, None) is None:
+            queue.order.remove(rank(place, item.priority))
+
+    def _remove(self, name: bytes, place: int, stages: tuple[Stage, ...]) -> Item | None:
+        """Take an item out of the state, if it is in one of these stages."""
+        found = self.find(name, place)
+        if found is None or found[0] not in stages:
+            return None
+        queue, (stage, item) = self._queues[name], found
+        if stage is Stage.ASIDE:
+            self._state.delete(_CURRENT, stored_key(ASIDE, name, place))
+            queue.sizes.aside -= 1
+            self._resized[name] = queue
+        else:
+            self._leave(queue, place, item)
+        return item
+
+    def _ended(
+        self,
+        queue: _Queue,
+        place: int,
+        item: Item,
+        stage: Stage,
+        time_us: int,
+        result: bytes | None = None,
+    ) -> None:
+        """Note that an item has left its queue for good."""
+        self.settled.append(place)
+        if item.key:
+            self._known.ended(queue.name, item.key, time_us)
+        if item.keep_us:
+            end = End(stage, result, "" if stage is Stage.DONE else item.error)
+            self._state.put(_CURRENT, stored_key(ENDED, queue.name, place), end.stored())
+            until_us = time_us + item.keep_us
+            self.timers.set(until_us + -until_us % _END_GRAIN_US, queue.name, place)
+
+    def _queue(self, name: bytes) -> _Queue:
+        queue = self._queues.get(name)
+        if queue is None:
+            stored = self._state.get(_CURRENT, stored_key(PLAIN, name))
+            if stored is None:
+                return _Queue(self._state, name, Sizes())  # `_enter` keeps it
+            queue = self._queues[name] = _Queue(self._state, name, read_sizes(stored))
+        return queue
+
+    def _read(self, queue: _Queue, place: int) -> Item | None:
+        """An item that is free, taken or delayed."""
+        get = self._state.get
+        stored = get(_CURRENT, queue.plain + place.to_bytes(PLACE_BYTES)) or get(
+            _CURRENT, stored_key(SPECIAL, queue.name, place)
+        )
+        return None if stored is None else read_item(stored)
+
+    def _scan(self, kind: bytes, name: bytes, after: int) -> Iterator[tuple[int, Item]]:
+        start, end = stored_key(kind, name, after + 1), stored_key(kind, name, LAST_PLACE)
+        for key, stored in self._state.scan(_CURRENT, start, end):
+            yield int.from_bytes(key[-PLACE_BYTES:]), read_item(stored)
+
+
+def _key(queue: _Queue, place: int, item: Item) -> bytes:
+    if item.priority or item.due_us:
+        return stored_key(SPECIAL, queue.name, place)
+    return queue.plain + place.to_bytes(PLACE_BYTES)
+
+
+def _stage(queue: _Queue, place: int, item: Item) -> Stage:
+    if place in queue.taken:
+        return Stage.TAKEN
+    return Stage.DELAYED if item.due_us else Stage.FREE

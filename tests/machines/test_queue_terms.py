@@ -1,0 +1,384 @@
+"""What format 4 added to queues: priorities, delays, expiry, results, transactions, schedules."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.machines.kv.additions import PushOnce, Resume
+from raycons.machines.kv.claims import LOST, OVERDUE
+from raycons.machines.kv.commands import (
+    Compare,
+    Failed,
+    Failure,
+    Put,
+    Relation,
+    Target,
+    Txn,
+)
+from raycons.machines.kv.coordination import Claimed, End, Lengths, Release, Settled, Standing
+from raycons.machines.kv.formats import AnyResults, Replies
+from raycons.machines.kv.queues import known, order
+from raycons.machines.kv.queues.messages import (
+    ClaimedMany,
+    Contents,
+    Ending,
+    Enqueue,
+    Enqueued,
+    Finish,
+    Finished,
+    Schedules,
+    SetSchedule,
+    SettleSome,
+    Stage,
+    TakeMany,
+    Terms,
+    Tick,
+    Together,
+    TogetherDone,
+    Track,
+    Tracked,
+    Unschedule,
+)
+
+from .dict_state import rows
+from .test_leases import SECOND_US
+from .test_queues import JOBS, Queue
+
+HOUR_US = 3600 * SECOND_US
+
+
+class Work(Queue):
+    """A queue with one worker, whose lease does not run out."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.worker = self.lease(10**6 * HOUR_US)
+        self.number = 1  # of its next claim
+        self.held: tuple[int, ...] = ()  # the numbers of the claims that it made last
+
+    def do(self, operation: Any, version: int = 4) -> Any:
+        return super().do(operation, version)
+
+    def ask(self, question: Any) -> Any:
+        return super().ask(question)
+
+    def put(self, *values: bytes, key: bytes = b"", **terms: int) -> int:
+        done = self.do(Enqueue(JOBS, values, (key,) if key else (), Terms(**terms)))
+        assert isinstance(done, Enqueued)
+        return done.known[0][1] if done.known else done.first
+
+    def get_many(self, most: int = 1, **options: Any) -> list[bytes]:
+        taken = self.do(TakeMany(self.worker, self.number, JOBS, False, most=most, **options))
+        items = [taken.item, *getattr(taken, "beside", ())] if taken.item else []
+        self.held = tuple(range(self.number, self.number + len(items)))
+        self.number += most
+        return [item.value for item in items]
+
+    def finish(self, ending: Ending = Ending.DONE, *results: bytes, error: str = "") -> None:
+        assert self.do(Finish(self.worker, self.held, ending, results, error)) == Finished(())
+
+    def drain(self) -> list[bytes]:
+        values = []
+        while some := self.get_many(7):
+            values += some
+            self.finish()
+        return values
+
+    def stage(self, place: int) -> Stage:
+        return Stage(self.ask(Track(JOBS, place)).stage)
+
+    def leftovers(self) -> list[bytes]:
+        """The stored keys of queues, other than those of known keys."""
+        return [key for _, key, _ in rows(self.state) if key[0] in b"\x08\x09\x30\x31\x32\x33"]
+
+
+@pytest.fixture
+def work() -> Work:
+    return Work()
+
+
+# --- order ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_higher_priority_goes_first_and_each_keeps_its_order(
+    work: Work, restarts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(order, "_LOOK_AHEAD", 2)
+    monkeypatch.setattr(order, "_MOST_KEPT", 3)
+    priorities = [0, -1, 2**31 - 1, 0, 1, -(2**31 - 1), 1, -1, 0] * 2
+    for number, priority in enumerate(priorities):
+        work.put(b"%d" % number, priority=priority)
+    if restarts:
+        work.restart()
+    expected = sorted(range(len(priorities)), key=lambda number: -priorities[number])
+    assert work.drain() == [b"%d" % number for number in expected]
+    assert not work.leftovers()
+
+
+def test_an_item_that_returns_has_its_old_place_within_its_priority(work: Work) -> None:
+    work.put(b"a", b"b", priority=1)
+    assert work.get_many() == [b"a"]
+    work.put(b"urgent", priority=2)
+    work.push(b"plain")
+    work.finish(Ending.FAILED)
+    assert work.drain() == [b"urgent", b"a", b"b", b"plain"]
+
+
+# --- times ----------------------------------------------------------------------------------------
+
+
+def test_a_delay_ends_in_an_entry_which_serves_a_waiting_claim(work: Work) -> None:
+    place = work.put(b"later", after_us=30 * SECOND_US)
+    work.take(work.worker, 99)
+    work.restart()
+    assert work.ask(Lengths(b"")).queues[0].delayed == 1
+    work.machine.sustain(work.now_us, lambda _: False)
+    assert work.machine.next_due_us(work.now_us) == work.now_us + 30 * SECOND_US
+    assert not work.machine.hurries
+    work.pass_time(30 * SECOND_US - 1)
+    assert work.stage(place) is Stage.DELAYED
+    work.pass_time(1)
+    assert work.ask(Standing(work.worker, 99)).item.value == b"later"
+
+
+def test_the_leader_looks_again_at_once_after_a_short_delay_was_set(work: Work) -> None:
+    work.put(b"soon", after_us=SECOND_US // 10)
+    assert work.machine.hurries
+    work.pass_time(SECOND_US)
+    assert not work.machine.hurries
+
+
+def test_attempts_wait_for_their_delays_and_the_last_error_is_kept(work: Work) -> None:
+    place = work.put(b"mail")
+    for attempt, delay_s in enumerate([1, 10, 10, 0]):
+        assert work.get_many(most_deliveries=4, delays_us=(SECOND_US, 10 * SECOND_US))
+        work.restart()
+        work.finish(Ending.FAILED, error=f"attempt {attempt}")
+        if delay_s:
+            work.pass_time(delay_s * SECOND_US - 1)
+            assert not work.get_many()
+            work.pass_time(1)
+    (listed,) = work.ask(Contents(JOBS, only_aside=True)).items
+    assert (listed.place, listed.deliveries, listed.error) == (place, 4, "attempt 3")
+    assert work.ask(Track(JOBS, place)) == Tracked(Stage.ASIDE, None, "attempt 3")
+
+
+def test_the_error_says_so_if_a_worker_was_lost_or_too_slow(work: Work) -> None:
+    place = work.put(b"a")
+    work.take(dead := work.lease())
+    work.do(End(dead))
+    assert work.ask(Track(JOBS, place)).error == LOST
+    work.get_many(at_most_us=1)
+    work.pass_time(2)
+    assert work.ask(Track(JOBS, place)).error == OVERDUE
+
+
+def test_finished_work_counts_though_its_item_waits_for_the_next_attempt(work: Work) -> None:
+    work.put(b"a", priority=3)
+    cut_off = work.lease()
+    taken = work.do(TakeMany(cut_off, 1, JOBS, delays_us=(HOUR_US,)))
+    work.do(End(cut_off))
+    assert work.do(Resume(work.worker, 1, cut_off, taken.token)).item.deliveries == 0
+    work.do(Release(work.worker, 1, done=True))
+    assert not work.leftovers()
+
+
+def test_an_expired_item_is_not_granted_even_before_its_timer_is_handled(work: Work) -> None:
+    place = work.put(b"stale", expires_us=SECOND_US, keep_us=HOUR_US)
+    work.put(b"fresh")
+    work.now_us += SECOND_US
+    assert work.drain() == [b"fresh"]
+    assert work.stage(place) is Stage.EXPIRED
+
+
+def test_many_expired_items_leave_in_several_entries_and_hold_up_nobody(work: Work) -> None:
+    for _ in range(2):
+        work.put(*[b"stale"] * 1000, expires_us=SECOND_US)
+    work.put(b"fresh")
+    work.now_us += SECOND_US
+    assert work.take(work.worker, 99) is None
+    assert work.length()[0] > 1000
+    work.pass_time(0)
+    assert work.ask(Standing(work.worker, 99)).item.value == b"fresh"
+    assert work.length() == (0, 1, 0)
+
+
+def test_an_item_expires_while_it_is_delayed_but_not_while_it_is_taken(work: Work) -> None:
+    delayed = work.put(b"delayed", after_us=HOUR_US, expires_us=SECOND_US, keep_us=HOUR_US)
+    taken = work.put(b"taken", expires_us=SECOND_US, keep_us=HOUR_US)
+    work.get_many()
+    work.pass_time(2 * SECOND_US)
+    assert (work.stage(delayed), work.stage(taken)) == (Stage.EXPIRED, Stage.TAKEN)
+    work.finish(Ending.DECLINED)
+    work.pass_time(0)
+    assert work.stage(taken) is Stage.EXPIRED
+    work.pass_time(2 * HOUR_US)
+    assert not work.leftovers()
+
+
+def test_the_end_of_an_item_is_kept_though_two_of_its_timers_were_due_at_once(work: Work) -> None:
+    place = work.put(b"a", after_us=1, expires_us=2, keep_us=HOUR_US)
+    work.pass_time(5)
+    assert work.stage(place) is Stage.EXPIRED
+
+
+# --- keys and results -----------------------------------------------------------------------------
+
+
+def test_a_result_is_kept_for_its_time_and_a_repeated_put_finds_it(work: Work) -> None:
+    place = work.put(b"a", key=b"order 7", keep_us=HOUR_US)
+    question = msgspec.msgpack.encode((Track(JOBS, place, waits=True),))
+    assert work.machine.ask(1, question) is None
+    work.get_many()
+    assert not work.machine.woken()
+    work.finish(Ending.DONE, b"sent")
+    assert work.machine.woken() == [1]
+    answer = msgspec.msgpack.decode(work.machine.ask(1, question) or b"", type=Replies)
+    assert answer == (Tracked(Stage.DONE, b"sent"),)
+    work.restart()
+    work.pass_time(HOUR_US - 1)
+    assert work.put(b"again", key=b"order 7") == place
+    assert work.stage(place) is Stage.DONE
+    work.pass_time(SECOND_US + 1)
+    assert work.stage(place) is Stage.UNKNOWN
+    assert not work.leftovers()
+
+
+def test_both_formats_know_each_others_keys_until_a_week_after_the_end(work: Work) -> None:
+    work.do(PushOnce(JOBS, b"old", b"old"), version=3)
+    work.put(b"new", key=b"new", after_us=2 * known.KEPT_US)
+    assert work.put(b"twice", key=b"old") == 0
+    work.pass_time(2 * known.KEPT_US)
+    assert work.do(PushOnce(JOBS, b"twice", b"new")).place == 0
+    assert work.drain() == [b"old", b"new"]
+    work.pass_time(known.KEPT_US + 1)
+    work.put(b"anew", key=b"new")
+    assert work.drain() == [b"anew"]
+
+
+def test_chosen_items_are_retried_or_discarded_but_never_a_taken_one(work: Work) -> None:
+    first = work.put(b"a", b"b", b"c", b"d", keep_us=HOUR_US)
+    for _ in range(2):
+        work.get_many(most_deliveries=1)
+        work.finish(Ending.FAILED)
+    assert work.get_many() == [b"c"]
+    assert work.do(SettleSome(JOBS, (first + 1, first + 3), retry=True)) == Settled(1)
+    assert work.do(SettleSome(JOBS, (first, first + 2, first + 3), retry=False)) == Settled(2)
+    stages = [work.stage(first + step) for step in range(4)]
+    assert stages == [Stage.DISCARDED, Stage.FREE, Stage.TAKEN, Stage.DISCARDED]
+
+
+# --- many items -----------------------------------------------------------------------------------
+
+
+def test_a_repeated_request_for_many_items_gets_the_same_ones(work: Work) -> None:
+    work.put(b"a", b"b", b"c", b"d")
+    asked = TakeMany(work.worker, 1, JOBS, most=3)
+    taken = work.do(asked)
+    assert isinstance(taken, ClaimedMany)
+    work.restart()
+    assert work.do(asked) == taken
+    assert work.ask(Standing(work.worker, 3)) == Claimed(taken.token + 2, False, taken.beside[1])
+    assert work.do(Finish(work.worker, (1, 2, 3, 4), Ending.DONE, late=(1,))) == Finished((4,))
+    assert work.do(asked) == Claimed(0, False)
+    assert work.length() == (1, 0, 0)
+
+
+def test_one_command_handles_a_limited_number_of_items_each_in_its_own_place(work: Work) -> None:
+    body = msgspec.msgpack.encode([Enqueue(JOBS, (b"a",) * 1000)] * 5)
+    assert len(msgspec.msgpack.decode(work.apply(body), type=AnyResults)) == 4
+    work.put(b"a")
+    assert len(work.drain()) == 4001
+
+
+def test_the_items_of_one_answer_are_limited_in_size(work: Work) -> None:
+    for _ in range(6):
+        work.put(bytes(2**20))
+    assert len(work.get_many(6)) == 4
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Enqueue(b"", (b"a",)),
+        Enqueue(JOBS, (b"a",) * 1001),
+        Enqueue(JOBS, (b"a", b"b"), (b"key",)),
+        Enqueue(JOBS, (b"a",), (b"",)),
+        Enqueue(JOBS, (b"a",), (), Terms(priority=2**31)),
+        Enqueue(JOBS, (b"a",), (), Terms(after_us=-1)),
+        Enqueue(JOBS, (b"a",), (), Terms(keep_us=2**64 - 1)),
+        TakeMany(4096, 1, JOBS, most=0),
+        TakeMany(4096, 2**64 - 1, JOBS, most=2),
+        TakeMany(4096, 1, JOBS, delays_us=(2**64 - 1,)),
+        Finish(4096, (1, 1), Ending.DONE),
+        Finish(4096, (1, 2), Ending.DONE, (b"one",)),
+        SettleSome(JOBS, (-1,), False),
+        SettleSome(bytes(70_000), (1,), False),
+        SetSchedule(JOBS, bytes(2000), b"rule", 0, b"a"),
+        Together(Txn((), (Put(b"a", b"1"),), ()), (), (Enqueue(b"", (b"a",)),)),
+        Together(Txn((), (Put(b"", b"1"),), ()), (Enqueue(JOBS, (b"a",)),), ()),
+    ],
+)
+def test_an_invalid_operation_is_refused_and_changes_nothing(work: Work, operation: Any) -> None:
+    work.put(b"a", b"b")
+    before = rows(work.state)
+    assert isinstance(work.do(operation), Failed)
+    assert rows(work.state) == before
+
+
+# --- transactions ---------------------------------------------------------------------------------
+
+
+def test_items_and_keys_change_together_or_not_at_all(work: Work) -> None:
+    work.put(b"order")
+    work.get_many()
+    absent = Compare(b"paid", Target.VERSION, Relation.EQUAL, 0)
+    txn = Txn((absent,), (Put(b"paid", b"1"),), ())
+    done, ship = Finish(work.worker, work.held, Ending.DONE), Enqueue(JOBS, (b"ship",))
+    unheld = work.do(Together(txn, (ship, Finish(work.worker, (77,), Ending.DONE)), ()))
+    assert unheld.reason is Failure.NOT_HELD
+    assert (work.get(b"paid"), work.length()) == (None, (0, 1, 0))
+    both = Together(txn, (done, ship, ship), (Enqueue(JOBS, (b"paid twice",)),))
+    assert isinstance(work.do(both), TogetherDone)
+    assert (work.get(b"paid"), work.length()) == (b"1", (2, 0, 0))
+    assert not work.do(both).done.succeeded
+    assert work.drain() == [b"ship", b"ship", b"paid twice"]
+
+
+# --- schedules ------------------------------------------------------------------------------------
+
+
+def test_a_tick_enters_once_whoever_proposes_it(work: Work) -> None:
+    id = work.do(SetSchedule(JOBS, b"report", b"rule", 100, b"a")).id
+    assert work.do(Tick(JOBS, b"report", id, (100, 200, 200))).last_us == 200
+    work.restart()
+    for ticks_us in [(200, 300), (200,), (250,)]:
+        assert work.do(Tick(JOBS, b"report", id, ticks_us)).last_us == 300
+    taken = work.do(TakeMany(work.worker, 1, JOBS, most=5))
+    assert [item.tick_us for item in (taken.item, *taken.beside)] == [200, 300]
+
+
+def test_a_late_proposal_of_a_paused_proposer_does_not_enter(work: Work) -> None:
+    old = work.do(SetSchedule(JOBS, b"report", b"rule", 0, b"a")).id
+    new = work.do(SetSchedule(JOBS, b"report", b"another rule", 0, b"a")).id
+    work.do(Tick(JOBS, b"report", old, (100,)))
+    work.do(Tick(JOBS, b"report", new, (100,), until_us=work.now_us - 1))
+    assert work.do(Unschedule(JOBS, b"report")).ended
+    assert work.do(Tick(JOBS, b"report", new, (100,))).id == 0
+    assert work.length() == (0, 0, 0)
+
+
+def test_a_schedule_that_is_set_again_keeps_its_missed_ticks_unless_its_rule_changes(
+    work: Work,
+) -> None:
+    work.do(SetSchedule(JOBS, b"report", b"rule", 100, b"a"))
+    known_ids = tuple(each.id for each in work.ask(Schedules()).schedules)
+    assert work.machine.ask(1, msgspec.msgpack.encode((Schedules(known_ids),))) is None
+    assert work.do(SetSchedule(JOBS, b"report", b"rule", 500, b"b")).last_us == 100
+    assert work.machine.woken() == [1]
+    assert work.do(SetSchedule(JOBS, b"report", b"another", 500, b"b")).last_us == 500
+    assert work.do(SetSchedule(JOBS, b"report", b"a third", 50, b"b")).last_us == 500
