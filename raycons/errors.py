@@ -102,6 +102,14 @@ class QueueEmpty(NotApplied, queue.Empty):
     """The queue had no free item within the timeout."""
 
 
+class ItemFailed(RayconsError):
+    """An item of a queue was set aside or discarded, or has expired; it has no result."""
+
+
+class ResultGone(RayconsError):
+    """An item has left its queue, and the cluster no longer keeps its result, or never did."""
+
+
 class Deadlock(Refused, RuntimeError):
     """The method or step would wait for itself forever; the message names the circle."""
 

@@ -28,6 +28,7 @@ from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
 from raycons.machines.kv.coordination import Add, Attach, Deferring, Expiring, Holding, Push
 from raycons.machines.kv.etcd.messages import Set, Transact
 from raycons.machines.kv.formats import AnyOperations
+from raycons.machines.kv.queues.messages import Enqueue, Finish, SetSchedule, Tick, Together
 from raycons.machines.kv.weight import deleted_bytes
 from raycons.machines.sessions import Do, SessionCommand
 from raycons.member.protocol import Code, Cramped
@@ -129,6 +130,13 @@ def operation_adds(operation: Any) -> bool:
         steps = (*operation.then, *operation.otherwise)
         frees = any(map(_frees, steps))
         return any(operation_adds(step) and not (frees and _is_record(step)) for step in steps)
+    if type(operation) is Together:
+        steps = (operation.operation, *operation.then, *operation.otherwise)
+        return any(map(operation_adds, steps))
+    if type(operation) is Finish:  # workers must be able to empty a queue
+        return sum(map(len, filter(None, operation.results))) > RECORD_BYTES
+    if type(operation) in (Enqueue, SetSchedule, Tick):
+        return True
     if type(operation) is Transact:
         return any(map(operation_adds, (*operation.then, *operation.otherwise)))
     return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)
