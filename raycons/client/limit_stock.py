@@ -50,9 +50,10 @@ _MOST_CALLS = 4096  # that one draw asks for
 class Call:
     """A call that waits for permits."""
 
-    __slots__ = ("patient", "permits", "refusal", "since", "wake")
+    __slots__ = ("number", "patient", "permits", "refusal", "since", "wake")
 
     def __init__(self, permits: int, since: float, patient: bool, wake: Callable[[], None]) -> None:
+        self.number = 0  # among the calls of its stock
         self.permits = permits
         self.since = since
         self.patient = patient  # otherwise it waits for one answer of the cluster only
@@ -75,6 +76,7 @@ class Stock:
         self._repeats = False  # whether the last two calls were less than IDLE_S apart
         self._waiting: OrderedDict[Call, None] = OrderedDict()
         self._wanted = 0  # by the calls that wait
+        self._joined = 0  # calls, ever
         # The last draw:
         self._number = 0
         self._drawn_at = -math.inf
@@ -113,6 +115,7 @@ class Stock:
 
     def join(self, call: Call) -> None:
         """Let a call wait; `leave` must follow."""
+        self._joined = call.number = self._joined + 1
         self._waiting[call] = None
         self._wanted += call.permits
         self._changed = True
@@ -300,7 +303,10 @@ def _places(calls: list[Call], now: float) -> tuple[Place, ...]:
     starts = nlargest(
         MOST_PLACES - 1, range(1, len(calls)), key=lambda at: calls[at].since - calls[at - 1].since
     )
+    groups = (calls[first:end] for first, end in pairwise((0, *sorted(starts), len(calls))))
     return tuple(
-        Place(sum(call.permits for call in calls[first:end]), int((now - calls[first].since) * 1e6))
-        for first, end in pairwise((0, *sorted(starts), len(calls)))
+        Place(
+            sum(call.permits for call in group), int((now - group[0].since) * 1e6), group[0].number
+        )
+        for group in groups
     )

@@ -84,6 +84,14 @@ def test_a_renewal_never_shortens_a_loan() -> None:
     assert group.lent(6.1, 2, 10) == 10
 
 
+def test_a_call_keeps_its_rank_although_the_clock_of_its_process_is_slow() -> None:
+    group = Group()
+    group.lent(0, 1, 10, loan_us=1)
+    assert group.lent(0.1, 2, 10, places=(Place(10, 0, call=7),)) == 0
+    assert group.lent(0.15, 3, 10, places=(Place(10, 0, call=7),)) == 0
+    assert group.lent(1.1, 2, 10, places=(Place(10, 900_000, call=7),)) == 10
+
+
 def test_a_taker_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
     group, rules = Group(), (Rule(300, 100 * SECOND_US),)
     assert sum(group.lent(0.001 * taker, taker, 1, rules=rules) for taker in range(310)) == 300

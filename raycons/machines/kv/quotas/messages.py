@@ -31,6 +31,7 @@ class Place(_Wire, frozen=True):
 
     permits: int  # for all of them
     waited_us: int  # by the first; the longest wait is served first
+    call: int = 0  # identifies the first among the calls of its process
 
 
 class Draw(_Wire, tag=100, frozen=True):

@@ -33,9 +33,9 @@ _SOONEST_US = 1000  # between two draws of a taker that waits
 _LATEST_US = 1_000_000  # for the first in line: permits may return early, and others may leave
 _LATER_US = 10_000  # more for each place before its own, so that a long line draws no more often
 _RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
-_SAME_US = 50_000  # how much delay and drift change the time since which a call seems to wait
 
 Moment = tuple[int, int]  # a time, and the permits that were used then or before
+Waiting = tuple[int, int, int]  # since when calls wait, for how many permits, and `Place.call`
 
 
 class Window(msgspec.Struct, array_like=True):
@@ -77,19 +77,22 @@ class Taker(msgspec.Struct, array_like=True):
     used: int  # as of that draw
     lent: int = 0
     ends_us: int = 0  # of the loan
-    places: list[tuple[int, int]] = []  # since when calls wait, and for how many permits
+    places: list[Waiting] = []
     leaves_us: int = 0  # it loses its places unless it draws again by then
 
     def line_up(self, places: tuple[Place, ...], now_us: int) -> None:
-        """Replace the places. The first keeps the time that it had.
+        """Replace the places. A call keeps the time that it was given first.
 
-        Otherwise two calls that came at about the same time could swap their ranks with each draw,
-        and wait for each other.
+        Otherwise delay and drift could swap the ranks of two calls with each of their draws, so
+        that they wait for each other.
         """
-        first_us = now_us - places[0].waited_us if places else 0
-        known = [since_us for since_us, _ in self.places if abs(since_us - first_us) < _SAME_US]
-        shift_us = min((since_us - first_us for since_us in known), key=abs, default=0)
-        self.places = [(now_us - place.waited_us + shift_us, place.permits) for place in places]
+        known = {call: since_us for since_us, _, call in self.places}
+        self.places = []
+        for place in places:
+            since_us = known.get(place.call, now_us - place.waited_us)
+            if self.places:
+                since_us = max(since_us, self.places[-1][0])
+            self.places.append((since_us, place.permits, place.call))
 
 
 class Quota(msgspec.Struct, array_like=True):
@@ -140,7 +143,7 @@ class Quota(msgspec.Struct, array_like=True):
         ]
         free = min(self._free(window, now_us) for window in self.windows)
         due, left = _due(taker.places, others, free)
-        wanted = sum(permits for _, permits in others)
+        wanted = sum(permits for _, permits, _ in others)
         again_us = 0
         if due < asked.need:
             again_us = self._wait_us(taker.places[0][0], asked.need, others, now_us)
@@ -198,9 +201,9 @@ class Quota(msgspec.Struct, array_like=True):
     def _free(self, window: Window, now_us: int) -> int:
         return window.rule.limit - sum(permits for _, permits in self._counted(window, now_us))
 
-    def _wait_us(self, since_us: int, need: int, others: list[Moment], now_us: int) -> int:
+    def _wait_us(self, since_us: int, need: int, others: list[Waiting], now_us: int) -> int:
         """When a call that has waited since this time should ask again."""
-        before = [permits for other_us, permits in others if other_us < since_us]
+        before = [permits for other_us, permits, _ in others if other_us < since_us]
         lent = sum(taker.lent for taker in self.takers.values() if taker.ends_us >= now_us)
         wait_us = _SOONEST_US
         for window in self.windows:
@@ -230,31 +233,31 @@ class Quota(msgspec.Struct, array_like=True):
         self._record(taker.ends_us, taker.lent)
 
 
-def _due(own: list[Moment], others: list[Moment], free: int) -> tuple[int, int]:
+def _due(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int]:
     """The free permits that fall to a taker's places, and those that later places would get.
 
-    >>> _due([(10, 1), (30, 5)], [(20, 2), (40, 9)], 6)
+    >>> _due([(10, 1, 0), (30, 5, 1)], [(20, 2, 0), (40, 9, 0)], 6)
     (4, 0)
-    >>> _due([(10, 1)], [(5, 2), (40, 9)], 6)
+    >>> _due([(10, 1, 0)], [(5, 2, 0), (40, 9, 0)], 6)
     (1, 3)
     """
     due = left = 0
-    for since_us, permits in own:
-        room = free - due - sum(count for other_us, count in others if other_us < since_us)
+    for since_us, permits, _ in own:
+        room = free - due - sum(count for other_us, count, _ in others if other_us < since_us)
         due += max(0, min(permits, room))
         left = max(0, room - permits)
     return due, left
 
 
-def _without(places: list[Moment], served: int) -> list[Moment]:
+def _without(places: list[Waiting], served: int) -> list[Waiting]:
     """The places that still wait after the first ones got this many permits.
 
-    >>> _without([(10, 1), (30, 5)], 4)
-    [(30, 2)]
+    >>> _without([(10, 1, 0), (30, 5, 1)], 4)
+    [(30, 2, 1)]
     """
     waiting = []
-    for since_us, permits in places:
+    for since_us, permits, call in places:
         if permits > served:
-            waiting.append((since_us, permits - served))
+            waiting.append((since_us, permits - served, call))
         served = max(0, served - permits)
     return waiting

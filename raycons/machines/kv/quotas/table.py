@@ -8,6 +8,10 @@ The clock may be slow, but never fast. It advances with replicated time between 
 same leader, and stands still from the last entry of one leader to the first of the next. Replicated
 time itself can leap there: Multi-Paxos may choose an old proposal of a leader whose time was ahead.
 While there are quotas, the leader writes an entry every few seconds, so a failover loses no more.
+
+One leap is not seen: if Multi-Paxos chooses such a proposal between two uncommitted entries of one
+later leader, the second takes its time. That needs three leaders, and is as long as what the
+failover before it had lost.
 """
 
 from __future__ import annotations
@@ -187,7 +191,8 @@ def _refused(asked: Draw) -> Failed | None:
     if not 0 < asked.loan_us <= LONGEST_LOAN_US:
         return invalid(f"a loan lasts 1 to {LONGEST_LOAN_US} microseconds")
     numbers = [asked.taker, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
-    numbers += [number for place in places for number in (place.permits - 1, place.waited_us)]
+    for place in places:
+        numbers += place.permits - 1, place.waited_us, place.call
     if not all(0 <= number < 2**62 for number in numbers):
         return invalid("the numbers of a draw are not negative, and fit 62 bits")
     wanted = sum(place.permits for place in places)
