@@ -22,6 +22,7 @@ MODULES = {
     "raycons": None,  # with its submodules `errors` and `trace`
     "raycons.aio": None,
     "raycons.config": ("MemberSettings", "RaftSettings", "Roles"),
+    "raycons.etcd.settings": ("EtcdSettings",),
     "raycons.client.blocking": ("Kv", "Txn"),
     "raycons.client.kv": ("AsyncKv", "AsyncTxn"),
     "raycons.client.entries": None,

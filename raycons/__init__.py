@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from raycons.consensus.quorum import Flexible, Grid, Majority, QuorumSystem, Weighted
     from raycons.databases.interface import transact, transaction
     from raycons.decree.blocking import Synod, synod
+    from raycons.etcd.settings import EtcdSettings
     from raycons.programs.actors import DurableActor, durable
     from raycons.programs.listing import restart_actor
     from raycons.programs.maps import Map
@@ -64,6 +65,7 @@ __all__ = [
     "ClusterLost",
     "ClusterNotFound",
     "DurableActor",
+    "EtcdSettings",
     "Flexible",
     "Grid",
     "Majority",
@@ -104,6 +106,7 @@ __all__ = [
 _LATE = {
     "Batch": "raycons.cluster.blocking_batches",
     "ClientSettings": "raycons.client.settings",
+    "EtcdSettings": "raycons.etcd.settings",
     "Unreadable": "raycons.client.foreign",
     **dict.fromkeys(("MemberSettings", "RaftSettings", "Roles"), "raycons.config"),
     **dict.fromkeys(

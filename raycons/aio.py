@@ -28,6 +28,7 @@ from raycons.cluster.arguments import (
     chosen_to_restore,
     root_of,
     settings_of_start,
+    wish_for_etcd,
 )
 from raycons.cluster.backup import Progress
 from raycons.cluster.handle import AsyncCluster
@@ -45,6 +46,7 @@ from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import AsyncSynod
 from raycons.decree.lifecycle import start_synod
 from raycons.errors import Conflict
+from raycons.etcd.settings import EtcdSettings
 from raycons.forks import refuse_fork
 
 if TYPE_CHECKING:
@@ -82,6 +84,7 @@ async def start(
     repair_grace: float | None = None,
     raft: RaftSettings | None = None,
     member: MemberSettings | None = None,
+    etcd: int | EtcdSettings | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
     timeout: float = 60.0,
@@ -104,13 +107,14 @@ async def start(
         raft=raft,
         member=member,
     )
+    wish = wish_for_etcd(etcd, settings)
     check_start(timeout, client)
     check_machines(machines)
     check_name(name)
     loop = asyncio.get_running_loop()
     await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
     return await lifecycle.start_cluster(
-        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines
+        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
     )
 
 

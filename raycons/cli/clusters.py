@@ -17,6 +17,7 @@ from rich.live import Live
 from rich.table import Table
 
 from raycons.cli import abandoning, localray
+from raycons.cli.etcd import gateway_options
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
 from raycons.cli.quorums import FORMS, quorums_of
 from raycons.cli.session import (
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
     from raycons.cluster.listing import ClusterSummary
     from raycons.cluster.status import ClusterStatus
+    from raycons.etcd.settings import EtcdSettings
 
 WATCH_S = 1.0
 
@@ -91,6 +93,13 @@ class Stopped(msgspec.Struct, frozen=True):
 @click.option(
     "--fault-injection", is_flag=True, default=None, help="Allow injected faults, for tests."
 )
+@gateway_options(
+    "--etcd",
+    "--etcd-",
+    help="Answer etcd's protocol on every host with a member; without HOST on 127.0.0.1. Replaces "
+    "all earlier options for it, also in a running cluster.",
+)
+@click.option("--no-etcd", is_flag=True, help="Do not answer etcd's protocol any more.")
 @click.option(
     "--machines",
     default=1,
@@ -117,6 +126,8 @@ def up(
     port_range: tuple[int, int] | None,
     repair_grace: float | None,
     fault_injection: bool | None,
+    etcd: EtcdSettings | None,
+    no_etcd: bool,
     machines: int,
     timeout: float,
     form: Format,
@@ -132,6 +143,8 @@ def up(
     from raycons.cluster.arguments import check_start
     from raycons.cluster.machines import check_machines
 
+    if etcd is not None and no_etcd:
+        raise click.UsageError("--etcd and --no-etcd contradict each other")
     prepare()
     asked: dict[str, Any] = {
         "replicas": replicas,
@@ -146,7 +159,8 @@ def up(
         "repair_grace": repair_grace,
         "fault_injection": fault_injection,
     }
-    _check(name, asked)
+    _check(name, asked, etcd)
+    asked["etcd"] = False if no_etcd else etcd
     check_start(timeout, None)
     check_machines(machines)
     with ray_for(name), raycons.start(name, **asked, machines=machines, timeout=timeout) as cluster:
@@ -180,15 +194,16 @@ def ray_for(name: str) -> Iterator[None]:
         raise
 
 
-def _check(name: str, asked: dict[str, Any]) -> None:
+def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
     """Reject invalid arguments before a Ray is started. Raises BadArgument."""
-    from raycons.cluster.arguments import settings_of_start
+    from raycons.cluster.arguments import settings_of_start, wish_for_etcd
     from raycons.cluster.naming import check_name
 
     check_name(name)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the start itself will repeat the warnings
-        settings_of_start(**asked, raft=None, member=None)
+        settings, _ = settings_of_start(**asked, raft=None, member=None)
+    wish_for_etcd(etcd, settings)
 
 
 @click.command()
@@ -379,7 +394,8 @@ def status_table(status: ClusterStatus) -> Group:
             Text(one.address),
         )
     reasons = [Text(f"replica {one.id}: {one.reason}") for one in status.replicas if one.reason]
-    return Group(head, table, *reasons, *map(Text, status.notes))
+    etcd = [Text(f"etcd's protocol: {','.join(status.etcd)}")] if status.etcd else []
+    return Group(head, table, *etcd, *reasons, *map(Text, status.notes))
 
 
 def _term(status: ClusterStatus) -> str:

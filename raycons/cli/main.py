@@ -45,6 +45,7 @@ COMMANDS = {
     "actors": ("raycons.cli.actors", "actors"),
     "transactions": ("raycons.cli.transactions", "transactions"),
     "members": ("raycons.cli.members", "members"),
+    "etcd": ("raycons.cli.etcd", "command"),
     "runtime-env": ("raycons.cli.runtime_env", "command"),
     "bench": ("raycons.cli.bench", "bench"),
     "report": ("raycons.cli.report", "command"),
@@ -207,6 +208,8 @@ _ADVICE = (
     (r"call ray\.init\(address=\.\.\.\), or raycons\.start\(\.\.\.\)", "run `raycons up`"),
     (r"raycons\.start\('([^']*)'\)", r"`raycons up --name \1`"),
     (r"\bstart\(path=\.\.\.\)", "`raycons up --path ...`"),
+    (r"\betcd=False", "--no-etcd"),
+    (r"\betcd=PORT", "--etcd PORT"),
     (r"\b(machines|path|timeout)=(?=['\d-])", r"--\1 "),
     (r"\b(machines|path|timeout)=", r"--\1"),
 )

@@ -5,7 +5,10 @@ from __future__ import annotations
 import os
 from typing import Any
 
+import msgspec
+
 from raycons.client.settings import ClientSettings
+from raycons.cluster.gateways import Wish, without_log
 from raycons.cluster.naming import check_name
 from raycons.cluster.settings import (
     ClusterSettings,
@@ -17,10 +20,11 @@ from raycons.cluster.settings import (
     check_seconds,
     check_settings,
 )
-from raycons.config import MemberSettings, RaftSettings, Roles
+from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
+from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 from raycons.store.host import expanded
 
 # Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
@@ -103,6 +107,28 @@ def root_of(path: str | os.PathLike[str] | None) -> str | None:
         return os.path.abspath(expanded(os.fspath(path)))
     except TypeError:
         raise BadArgument(f"path={path!r}: expected a str or a pathlib.Path") from None
+
+
+def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
+    """What the argument `etcd` of `start` means, with absolute paths. Raises BadArgument."""
+    if etcd is None or etcd is False:
+        return etcd
+    if isinstance(etcd, int):
+        etcd = EtcdSettings() if etcd is True else EtcdSettings(port=int(etcd))
+    if not isinstance(etcd, EtcdSettings):
+        raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
+    if settings.protocol not in WITH_A_LOG:
+        raise BadArgument(without_log(settings.protocol))
+    files = {
+        name: root_of(getattr(etcd, name))
+        for name in ("users", "certificate", "key", "client_authority")
+        if getattr(etcd, name)
+    }
+    checked = check_etcd_settings(msgspec.structs.replace(etcd, **files))
+    if not checked.port:
+        raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
+    # As members return it, so that equal settings compare equal: with a tuple in place of a list.
+    return msgspec.convert(msgspec.to_builtins(checked), EtcdSettings)
 
 
 def check_start(timeout: float, client: ClientSettings | None) -> None:

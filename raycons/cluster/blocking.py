@@ -27,6 +27,7 @@ from raycons.cluster.arguments import (
     chosen_to_restore,
     root_of,
     settings_of_start,
+    wish_for_etcd,
 )
 from raycons.cluster.backup import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.cluster.blocking_coordination import Coordination
@@ -45,6 +46,7 @@ from raycons.cluster.status import ClusterStatus
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed
+from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
 from raycons.transport.contract import PeerId
 
@@ -188,6 +190,7 @@ def start(
     repair_grace: float | None = None,
     raft: RaftSettings | None = None,
     member: MemberSettings | None = None,
+    etcd: int | EtcdSettings | None = None,
     client: ClientSettings | None = None,
     machines: int = 1,
     timeout: float = 60.0,
@@ -225,6 +228,9 @@ def start(
         repair_grace: seconds that a member may be away before it is replaced; default: 30.
         raft: timing and limits of the protocol.
         member: limits of the members; part of the data's format, like `replicas` and `storage`.
+        etcd: every host with a member answers etcd's protocol: on this port of its loopback
+            address, or as these settings say. False: none does. This also changes a running
+            cluster, and replaces all earlier settings for the protocol.
         client: limits and timing of this handle.
         machines: how many hosts Ray must have before a new cluster is created. If there are fewer
             than `replicas`, some members share a host, and move when others join Ray.
@@ -236,7 +242,9 @@ def start(
         MembersMissing: the cluster exists, but too few of its members started in time. Nothing was
             created. Its subclass ClusterHeld: the cluster runs in another Ray.
         InsideRayWorker: called in a task or actor.
-        ClusterError: Ray or the hosts refuse.
+        Unsupported: `etcd` for a cluster with CASPaxos, or with members of an earlier release.
+        ClusterError: Ray or the hosts refuse; or the cluster runs, but a host cannot answer etcd's
+            protocol.
     """
     refuse_fork("raycons.start")
     refuse_worker("raycons.start")
@@ -255,12 +263,13 @@ def start(
         raft=raft,
         member=member,
     )
+    wish = wish_for_etcd(etcd, settings)
     check_start(timeout, client)
     check_machines(machines)
     check_name(name)
     join_or_start_ray(name, settings.path)
     opening = lifecycle.start_cluster(
-        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines
+        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
     )
     return Cluster(background().run(opening))
 

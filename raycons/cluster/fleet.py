@@ -212,6 +212,17 @@ class Fleet:
         for handle in self._handles.values():
             handle.locate.remote(addresses)
 
+    async def keep_gateways(self, id: PeerId, order: str) -> bool:
+        """Let a member keep the settings of the etcd gateways; returns whether it confirmed it."""
+        if (member := self._handles.get(id)) is None:
+            return False
+        try:
+            await self._call(member.keep_gateways.remote(order), CLOSE_S, f"replica {id} failed")
+        except ClusterError as error:
+            log.warning("event=gateways-not-kept cluster=%s error=%s", self.charter.name, error)
+            return False
+        return True
+
     async def statuses(self, within_s: float = STATUS_S) -> dict[PeerId, dict[str, Any]]:
         """The status of each member; a silent one is unreachable or gone."""
         ids = self.ids

@@ -2,7 +2,7 @@
 
 start     ask the supervisor, which creates, resumes, or finds the cluster
 connect   find a member by name; it provides the addresses and the secret for a client
-stop      end the supervisor, then the members; with destroy=True delete their stores
+stop      end the supervisor, the gateways, then the members; with destroy=True delete their stores
 """
 
 from __future__ import annotations
@@ -19,6 +19,8 @@ from raycons.client.settings import ClientSettings
 from raycons.cluster import holders
 from raycons.cluster.deadline import MARGIN_S, within
 from raycons.cluster.fleet import CALLS, PAUSE_S, Charter, Fleet, adopt, end_members
+from raycons.cluster.gateway_actor import end_gateways
+from raycons.cluster.gateways import Wish, too_old
 from raycons.cluster.handle import AsyncCluster, open_handles
 from raycons.cluster.hosts import (
     bring_raycons,
@@ -43,6 +45,7 @@ from raycons.errors import (
     ClusterNotFound,
     MembersMissing,
     RayconsError,
+    Unsupported,
 )
 from raycons.member.lookup import actor_named, ask, refusal
 from raycons.member.naming import NAMESPACE, supervisor_name
@@ -66,6 +69,7 @@ async def start_cluster(
     asked: Collection[str] = COMPARED,
     client: ClientSettings | None = None,
     machines: int = 1,
+    etcd: Wish = None,
 ) -> AsyncCluster:
     """Create the cluster `name`, resume it from its stores, or find it running.
 
@@ -76,7 +80,7 @@ async def start_cluster(
     import ray
 
     try:
-        starting = _start_here(name, settings, timeout_s, asked, client, machines)
+        starting = _start_here(name, settings, timeout_s, asked, client, machines, etcd)
         return await or_end_ray(starting)
     except ClusterHeld as held:
         if ray.is_initialized():
@@ -86,7 +90,7 @@ async def start_cluster(
             await asyncio.to_thread(join_ray, name, settings.path)
         except ClusterNotFound:
             raise held from None
-    return await _start_here(name, settings, timeout_s, asked, client, machines)
+    return await _start_here(name, settings, timeout_s, asked, client, machines, etcd)
 
 
 async def or_end_ray(starting: Coroutine[Any, Any, T]) -> T:
@@ -105,15 +109,16 @@ async def _start_here(
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
+    etcd: Wish,
 ) -> AsyncCluster:
     """Start the cluster in the Ray of this process, whose workers may lack raycons."""
     try:
-        return await _start_and_open(name, settings, timeout_s, asked, client, machines)
+        return await _start_and_open(name, settings, timeout_s, asked, client, machines, etcd)
     except ClusterError as error:
         if not lacks_raycons(error):
             raise
     await bring_raycons()
-    return await _start_and_open(name, settings, timeout_s, asked, client, machines)
+    return await _start_and_open(name, settings, timeout_s, asked, client, machines, etcd)
 
 
 async def _start_and_open(
@@ -123,6 +128,7 @@ async def _start_and_open(
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
+    etcd: Wish,
 ) -> AsyncCluster:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
@@ -132,6 +138,7 @@ async def _start_and_open(
             await wait_for_machines(name, settings, machines, timeout_s)
         supervisor = await ask(_supervisor, check_name(name))
         charter = await _start(supervisor, settings, deadline - loop.time(), asked)
+        await _serve_etcd(name, supervisor, etcd, deadline - loop.time())
         await _pass_on_cautions(supervisor)
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
             await _warn_of_another_home(name, supervisor)
@@ -211,6 +218,23 @@ async def _start(
     return charter
 
 
+async def _serve_etcd(name: str, supervisor: Any, wish: Wish, timeout_s: float) -> None:
+    """Wait until the gateways for etcd's protocol are as wished; see `Gateways.serve`."""
+    import ray
+
+    try:
+        await supervisor.serve_etcd.remote(wish, timeout_s)
+    except AttributeError:
+        if wish:
+            raise Unsupported(too_old(name, "its supervisor runs")) from None
+    except ray.exceptions.RayTaskError as error:
+        raise unwrap(error) from None
+    except ray.exceptions.RayError as error:
+        if wish is not None:
+            what = "the supervisor ended while it changed the gateways; start the cluster again"
+            raise ClusterError(f"{what}: {error}") from error
+
+
 async def _pass_on_cautions(supervisor: Any) -> None:
     """Issue the warnings that the supervisor collected at the start, such as slow disks."""
     import ray
@@ -288,6 +312,7 @@ async def _stop(name: str, *, destroy: bool, path: str | None) -> None:
         await handle.close()
     ran = await _end_supervisor(name)
     await ask(end_programs, name)
+    await end_gateways(name)
     fleet = await _answering(name)
     if fleet is not None:
         ran = True

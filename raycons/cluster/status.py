@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from raycons.cluster.gateway_orders import gateway_urls
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.member.report import RoleChange
@@ -81,6 +82,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     replicas: tuple[ReplicaStatus, ...]
     notes: tuple[str, ...] = ()  # repairs of the supervisor that are in progress or wait
     asked: int = 0  # the member that this handle's operations go to; 0: none at the moment
+    etcd: tuple[str, ...] = ()  # the URLs for etcd's protocol; `notes` name those that fail
 
     @property
     def server(self) -> int:
@@ -145,6 +147,7 @@ def summarize(
         replicas=tuple(_replica(id, configuration, answers.get(id), commit) for id in ids),
         notes=notes,
         asked=asked,
+        etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
     )
 
 

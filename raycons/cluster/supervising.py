@@ -15,6 +15,7 @@ from typing import Any
 from raycons.cluster.creation import resume_members
 from raycons.cluster.disks import slow_disks
 from raycons.cluster.fleet import Charter, Fleet, adopt
+from raycons.cluster.gateways import Gateways
 from raycons.cluster.hosts import ray_nodes
 from raycons.cluster.machines import notes_on_head
 from raycons.cluster.opening import SETTLE_S, wait_for_leader
@@ -65,6 +66,7 @@ class Supervising(Upkeep):
         self._calm = False  # at the last check, there was nothing to do
         self._looked_at = float("-inf")
         self._revived = False  # whether programs were started again with this cluster
+        self.gateways = Gateways(name, lambda: self._fleet)
         self._task = asyncio.get_running_loop().create_task(self._supervise())
 
     # --- start ------------------------------------------------------------------------------------
@@ -83,6 +85,7 @@ class Supervising(Upkeep):
         deadline = boottime() + timeout_s
         fleet = await self._opened(settings, deadline, asked)
         statuses = await wait_for_leader(fleet, deadline)
+        self.gateways.learn(fleet, statuses)
         slow = slow_disks(self._name, fleet.charter.settings, statuses)
         self._notes = slow + await notes_on_head()
         return fleet.charter
@@ -338,10 +341,12 @@ class Supervising(Upkeep):
         async with self._changing:
             self._stopping = True
             await self._forget_fleet()
+            await self.gateways.halt()
 
     def notes(self) -> tuple[str, ...]:
         """The repairs that are in progress or wait, for the status."""
-        return self._notes + (self._fleet.cautions if self._fleet is not None else ())
+        cautions = self._fleet.cautions if self._fleet is not None else ()
+        return self._notes + self.gateways.notes + cautions
 
 
 def _check_together(name: str, configuration: Configuration) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from raycons.cluster.fleet import Charter
+from raycons.cluster.gateways import Wish
 from raycons.cluster.seed import Seed
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.store.host import default_root
@@ -36,6 +37,10 @@ class Supervisor:
     async def restore(self, settings: ClusterSettings, timeout_s: float, seed: Seed) -> Charter:
         """Create the cluster from a backup."""
         return await self._supervising.restore(settings, timeout_s, seed)
+
+    async def serve_etcd(self, wish: Wish, timeout_s: float) -> None:
+        """Start, change or end the gateways for etcd's protocol."""
+        await self._supervising.gateways.serve(wish, timeout_s)
 
     async def add_member(self, timeout_s: float) -> PeerId:
         """Add a voter."""

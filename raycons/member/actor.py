@@ -52,6 +52,10 @@ class Member:
         """Learn the addresses of the peers."""
         self._hosting.locate(addresses)
 
+    async def keep_gateways(self, order: str) -> None:
+        """Keep the settings of the cluster's etcd gateways, and report them in the status."""
+        await self._hosting.local.keep_gateways(order)
+
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a peer, in clusters with transport="actor"."""
         return await self._hosting.wiring.peers.deliver(greeting, frames)

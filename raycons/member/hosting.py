@@ -348,6 +348,13 @@ class Hosting:
         return _node_id()
 
     @property
+    def node_address(self) -> str:
+        """The address of the Ray node."""
+        import ray
+
+        return str(ray.util.get_node_ip_address())  # type: ignore[no-untyped-call]
+
+    @property
     def address(self) -> Address | None:
         """Where the member listens; None before it has served."""
         return self._wiring.transport.address if self._wiring is not None else None

@@ -57,6 +57,7 @@ class LocalStore:
         self.nonce = 0
         self.opening = Opening(0, 0)
         self.host = ""
+        self.gateways = ""  # see `raycons.cluster.gateway_orders`; members only keep it
         self._notice: int | None = None  # the open file, for a store in memory
 
     async def open(self) -> Absence | None:
@@ -87,6 +88,7 @@ class LocalStore:
         self.nonce = identity.nonce
         held.keep_settings(self._spec.settings)
         held.keep_secret(self._spec.secret)
+        self.gateways = held.gateways()
         await self._open_database(held)
         return None
 
@@ -128,6 +130,15 @@ class LocalStore:
 
     async def _count_opening(self, store: Store) -> None:
         self.opening = await _on_thread(lambda: opened(store))
+
+    async def keep_gateways(self, order: str) -> None:
+        """Keep the settings of the cluster's etcd gateways; raises StoreError."""
+        held = self.directory
+        if self.store is None:
+            raise StoreError(f"replica {self._spec.id} has no open store")
+        if held is not None:
+            await _on_thread(lambda: held.keep_gateways(order))
+        self.gateways = order
 
     def keep_address(self, address: Address) -> None:
         """Record where the member listens, for programs on this host."""

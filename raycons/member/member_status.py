@@ -57,6 +57,7 @@ def process_status(hosting: Hosting) -> dict[str, Any]:
         "host": local.host,
         "hostname": platform.node(),
         "node": hosting.node,
+        "node_address": hosting.node_address,
         "pid": os.getpid(),
         "niceness": os.nice(0),
         "opened_in_s": hosting.opened_in_s,
@@ -64,5 +65,6 @@ def process_status(hosting: Hosting) -> dict[str, Any]:
         "processor_s": footprint.processor_s(),
         "version": __version__,
         "address": str(address) if address is not None else "",
+        "gateways": local.gateways,
         "store_bytes": local.store.size_bytes() if local.store is not None else 0,
     }

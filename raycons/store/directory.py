@@ -5,6 +5,7 @@
         identity.json                       the store's identity; written when it is created
         settings.json                       the cluster's settings, for resuming it
         secret, address                     of the last start, for clients that cannot ask Ray
+        gateways.json                       whether the cluster answers etcd's protocol, and how
         lock                                held by the process that serves the store
         db/                                 the RocksDB, and in wal/ its write-ahead log;
                                             `reserve` is space for a full disk
@@ -69,7 +70,7 @@ __all__ = [
 # members, so `transport.contract.PROTOCOL_VERSION` rises whenever this does.
 FORMAT = 3
 IDENTITY, SETTINGS = "identity.json", "settings.json"
-SECRET, ADDRESS = "secret", "address"
+SECRET, ADDRESS, GATEWAYS = "secret", "address", "gateways.json"
 LOCK, DATABASE = "lock", "db"
 NONCE_KEY = OWN + b"nonce"
 
@@ -250,6 +251,20 @@ class MemberDirectory:
         Programs on this host find the member there while Ray's head is away.
         """
         self._keep(ADDRESS, address)
+
+    def gateways(self) -> str:
+        """What `keep_gateways` has written; "" if nothing, or if it is unreadable."""
+        try:
+            return (self.path / GATEWAYS).read_text("utf-8")
+        except (OSError, UnicodeError):
+            return ""
+
+    def keep_gateways(self, order: str) -> None:
+        """Keep the settings of the cluster's etcd gateways, in JSON, durably."""
+        try:
+            replace_file(self.path / GATEWAYS, order.encode())
+        except OSError as error:
+            raise store_error(error, self.path) from error
 
     def _keep(self, name: str, content: bytes) -> None:
         file = self.path / name

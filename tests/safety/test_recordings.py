@@ -127,6 +127,7 @@ UNRECORDED = {
     ),
     "databases/test_transaction.py": "transactions over several stores, which no history holds",
     "etcd/test_services.py": "clients of etcd write the same key, which no recorder sees",
+    "cluster/test_gateways.py": "the same",
     "safety/test_power_loss.py": "its history would be lost with the power",
     "safety/test_full_disk.py": "it deletes and compacts, which no history holds",
     "bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (

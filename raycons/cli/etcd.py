@@ -1,0 +1,136 @@
+"""`raycons etcd`, and the options of gateways, which `raycons up` has too."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import signal
+import time
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+import click
+
+from raycons.cli.output import Format, emit, format_option
+from raycons.cli.session import connected, running_option
+from raycons.etcd.settings import EtcdSettings, check_etcd_settings
+
+_USUAL = EtcdSettings()
+
+# The flag of each field of `EtcdSettings` besides the address, and its arguments for click.
+_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
+    "users": ("users", {"metavar": "FILE", "help": "Admit only these: one name:password a line."}),
+    "certificate": ("certificate", {"metavar": "FILE", "help": "Use TLS, with this certificate."}),
+    "key": ("key", {"metavar": "FILE", "help": "The key of the certificate."}),
+    "client_authority": (
+        "client-authority",
+        {"metavar": "FILE", "help": "Admit only clients with a certificate that it has signed."},
+    ),
+    "advertise": (
+        "advertise",
+        {"metavar": "URL", "multiple": True, "help": "A URL for the list of members; repeatable."},
+    ),
+    "max_txn_ops": (
+        "max-txn-ops",
+        {"type": int, "help": f"The most operations in a txn.  [default: {_USUAL.max_txn_ops}]"},
+    ),
+    "progress_s": (
+        "progress-interval",
+        {
+            "type": float,
+            "help": f"Seconds between progress notices.  [default: {_USUAL.progress_s:g}]",
+        },
+    ),
+}
+
+
+def _address(context: click.Context, option: click.Parameter, value: str | None) -> dict[str, Any]:
+    """[HOST:]PORT as fields of `EtcdSettings`."""
+    if value is None:
+        return {}
+    host, _, port = value.rpartition(":")
+    is_ambiguous = ":" in host and not (host.startswith("[") and host.endswith("]"))
+    if not port.isdecimal() or is_ambiguous or value.startswith(":"):
+        raise click.BadParameter(f"{value!r}: expected 2379, 0.0.0.0:2379 or [::1]:2379")
+    return {"host": host.strip("[]") or _USUAL.host, "port": int(port)}
+
+
+def gateway_options(
+    flag: str, prefix: str, **of_flag: Any
+) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """The options of a gateway: `flag` for its address, and the others behind `prefix`.
+
+    The command gets them as one argument, `etcd`: its settings, or None without an address.
+    """
+    options = [
+        click.option(flag, "address", metavar="[HOST:]PORT", callback=_address, **of_flag),
+        *(click.option(prefix + name, field, **more) for field, (name, more) in _OPTIONS.items()),
+        click.option(
+            "--insecure",
+            is_flag=True,
+            default=None,
+            help="Answer etcd's protocol for other hosts although there is neither TLS nor users.",
+        ),
+    ]
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        @functools.wraps(command)
+        def with_settings(address: dict[str, Any], **arguments: Any) -> None:
+            given = {field: arguments.pop(field) for field in (*_OPTIONS, "insecure")}
+            chosen = {field: value for field, value in given.items() if value not in (None, ())}
+            if chosen and not address:
+                raise click.UsageError(f"--insecure and the options {prefix}... need {flag} PORT")
+            command(**arguments, etcd=EtcdSettings(**address, **chosen) if address else None)
+
+        decorated: Callable[..., None] = with_settings
+        for option in reversed(options):
+            decorated = option(decorated)
+        return decorated
+
+    return decorate
+
+
+@click.command("etcd")
+@running_option
+@gateway_options(
+    "--listen",
+    "--",
+    default=f"{_USUAL.host}:{_USUAL.port}",
+    show_default=True,
+    help="The address; port 0 is any free one.",
+)
+@format_option
+def command(name: str | None, etcd: EtcdSettings, form: Format) -> None:
+    """Answer etcd's protocol from this host, until interrupted.
+
+    It goes on while the cluster is stopped and started again. For gateways that run with the
+    cluster, on all of its hosts, see `raycons up --etcd`.
+    """
+    check_etcd_settings(etcd)
+    with contextlib.suppress(KeyboardInterrupt):  # the usual end
+        _interrupt_at_sigterm()
+        _serve(name, etcd, form)
+
+
+def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
+    from raycons.client.background import background
+    from raycons.cluster.gateway_process import LOOK_S, Lookout, charter_now, listen
+
+    with connected(name) as cluster:
+        charter = background().run(charter_now(cluster.name))
+    _interrupt_at_sigterm()
+    listening = background().run(listen(charter, settings, beside_members=False))
+    try:
+        lookout, url = Lookout(charter, listening.client), listening.gateway.url
+        emit({"name": charter.name, "url": url}, form, lambda: url)
+        while True:
+            time.sleep(LOOK_S)
+            lookout.look()
+            _interrupt_at_sigterm()
+    finally:
+        background().run(listening.close())
+
+
+def _interrupt_at_sigterm() -> None:
+    """Ray installs a handler of its own whenever this process joins one."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
