@@ -12,18 +12,21 @@ from pathlib import Path
 import click
 import pytest
 
+import raycons
 from raycons.chaos import kinds
 from raycons.chaos.transactions import run as transactions
 from raycons.cli.main import cli
+from raycons.cluster.blocking import Cluster
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import formats
 from raycons.simulation.mutants import all_mutants
 from raycons.transport.contract import SPOKEN
 from raycons.verify.models import BUILT_IN
 
-from .pages import ROOT, compare, names, prose, quoted, read, rows, section
+from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
 
 PROJECT = tomllib.loads(read("pyproject.toml"))
+MODULES = [path.as_posix() for path in (ROOT / "raycons").rglob("*.py")]
 COMMAND_LINE = "docs/command-line.md"
 VERIFICATION = "docs/verification.md"
 
@@ -33,6 +36,31 @@ def test_a_list_that_differs_names_its_page_and_the_difference() -> None:
     compare("page.md", listed, ["a", "b"])
     with pytest.raises(AssertionError, match=r"mend page.md: add \['c'\]; remove \['a'\]"):
         compare("page.md", listed, ["b", "c"])
+
+
+# --- the front door -------------------------------------------------------------------------------
+
+
+def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
+    features = rows(read("README.md"), "feature")
+    assert features
+    for _, calls, code in features:
+        assert re.search(r"\]\(raycons/\S+\.py\)", code), f"README.md has no file for {calls}"
+        for owner, name in re.findall(r"\b(cluster|raycons)\.(\w+)", calls):
+            assert hasattr(Cluster if owner == "cluster" else raycons, name), "mend README.md"
+        for name in re.findall(r"`raycons (\w+)", calls):
+            assert name in subcommands(cli), "mend README.md"
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_python_files_that_a_page_names_exist(page: str) -> None:
+    """A path may begin at any folder of the package, as `client/core.py` does."""
+    missing = [
+        path
+        for path in re.findall(r"`(\w+/[\w/]+\.py)`", read(page))
+        if not (ROOT / path).exists() and not any(file.endswith(f"/{path}") for file in MODULES)
+    ]
+    assert not missing, f"mend {page}"
 
 
 # --- the command line -----------------------------------------------------------------------------
