@@ -434,6 +434,14 @@ def test_the_bench_of_queues_counts_each_item(console: Console) -> None:
     assert report["items_per_second"]["median"] > 0
 
 
+@pytest.mark.long
+def test_the_bench_of_limiters_finds_no_window_above_the_limit(console: Console) -> None:
+    few = ("--name", "default", "--processes", "2", "--limit", "100", "--seconds", "3")
+    report = console.json("bench", "limiter", *few, "--rounds", "1")
+    assert 0 < report["most_in_a_window"] <= 100
+    assert 0 < report["permits_per_second"]["median"] <= 101
+
+
 @pytest.mark.parametrize("kind", ["waiters", "leases", "watches"])
 def test_the_bench_of_crowds_compares_writes_with_and_without(console: Console, kind: str) -> None:
     asked = ("--name", "default", "--members", "20", "--processes", "2", "--clients", "4")
