@@ -21,7 +21,7 @@ from raycons.machines.kv.etcd.messages import Event, Pair, Show
 RESPONSE_BYTES = 1024 * 1024
 FRAGMENT_BYTES = 2 * 1024 * 1024  # as in etcd
 _NOTICE_BYTES = 400  # the memory of a notice, without its keys and values
-_READ_TOGETHER = 128
+READ_TOGETHER = 128  # previous values
 
 _WatchResponse = message("WatchResponse")
 _DELETE = 1
@@ -52,7 +52,9 @@ class Notice:
     @property
     def size_bytes(self) -> int:
         """About the most memory that it takes, with its encodings."""
-        return _NOTICE_BYTES + 5 * (len(self.event.key) + len(self.event.value or b""))
+        before = b"" if self.previous is None else self.previous.value or b""
+        own_bytes = len(self.event.key) + len(self.event.value or b"")
+        return _NOTICE_BYTES + 3 * own_bytes + 2 * len(before)
 
     @property
     def pair(self) -> Pair:
@@ -88,8 +90,8 @@ def notices_of(events: Iterable[Event]) -> list[Notice]:
 
 async def read_previous(store: Store, notices: Sequence[Notice]) -> None:
     """Find what these changes replaced. As in etcd, it stays unknown if it is compacted."""
-    for first in range(0, len(notices), _READ_TOGETHER):
-        together = notices[first : first + _READ_TOGETHER]
+    for first in range(0, len(notices), READ_TOGETHER):
+        together = notices[first : first + READ_TOGETHER]
         await asyncio.gather(*(_read_previous(store, notice) for notice in together))
 
 

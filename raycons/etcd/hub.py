@@ -22,14 +22,24 @@ from operator import attrgetter
 from typing import Protocol
 
 from raycons.etcd.calls import Tasks
-from raycons.etcd.events import Delivery, Notice, Style, deliveries, notices_of, read_previous
+from raycons.etcd.events import (
+    READ_TOGETHER,
+    Delivery,
+    Notice,
+    Style,
+    deliveries,
+    notices_of,
+    read_previous,
+)
 from raycons.etcd.spans import BySpan, Hull, hull_of
-from raycons.etcd.store import CompactedError, Store
+from raycons.etcd.store import CompactedError, Store, new_asker
 from raycons.machines.kv.annals import Span, includes
 
 RECENT_BYTES = 32 * 1024 * 1024
 _ASKING = 8  # lagging watchers that ask the leader at a time
-_LATE_TOGETHER = 2048  # recent changes that a lagging watcher looks at in one turn
+_LATE_TOGETHER = 2048  # changes that a lagging watcher looks at in one turn
+_PATIENCE_S = 2.0  # for a client to read one answer from the history; then the rest is dropped
+_HURRY_AGAIN_S = 0.5
 
 _REVISION = attrgetter("revision")
 
@@ -88,8 +98,8 @@ class Hub:
         self._recent_bytes = 0
         self._recent_after = 0  # `_recent` has all changes of the hull after this revision
         self._asking = asyncio.Semaphore(_ASKING)
-        self._hurried = False  # whether the next question must not wait
-        self._waiting: asyncio.Future[object] | None = None  # the question that waits for news
+        self._hurried = False  # whether somebody waits for the end of this round
+        self._asker = 0  # of the question that waits for news
         self._round_ended = asyncio.Event()
 
     # --- watchers ---------------------------------------------------------------------------------
@@ -156,33 +166,47 @@ class Hub:
             watcher.outlet.caught_up()
 
     async def _from_leader(self, watcher: Watcher) -> None:
-        # An answer from the history is expensive, so all of it is sent, but one at a time.
         async with watcher.outlet.turn:
             await watcher.outlet.room()
             async with self._asking:
                 events, reached, more = await self._store.events(
                     watcher.span, watcher.after, waits=False
                 )
-                for delivery in await self._prepared(watcher, notices_of(events)):
-                    watcher.outlet.deliver(watcher, delivery)
-        watcher.after = max(watcher.after, reached)
+                # An answer from the history is expensive, so it is kept for a while.
+                notices = notices_of(events)
+                try:
+                    await self._send_late(watcher, notices, reached)
+                    async with asyncio.timeout(_PATIENCE_S):
+                        while watcher.after < reached:
+                            await watcher.outlet.room()
+                            del notices[: bisect_right(notices, watcher.after, key=_REVISION)]
+                            await self._send_late(watcher, notices, reached)
+                except TimeoutError:
+                    return
         if not more:
             self._ensure_following(watcher, reached)
 
     async def _from_recent(self, watcher: Watcher) -> None:
-        recent, reached = self._recent, self.revision
-        first = bisect_right(recent, watcher.after, key=_REVISION)
-        if first + _LATE_TOGETHER < len(recent):
-            reached = recent[first + _LATE_TOGETHER].revision
-        later = recent[first : bisect_right(recent, reached, key=_REVISION)]
-        own = [notice for notice in later if includes(watcher.span, notice.event.key)]
-        if self._send(watcher, await self._prepared(watcher, own)):
-            watcher.after = max(watcher.after, reached)
+        if await self._send_late(watcher, self._recent, self.revision):
+            self._recent_bytes = sum(notice.size_bytes for notice in self._recent)
+            self._remember([])
 
-    async def _prepared(self, watcher: Watcher, notices: list[Notice]) -> list[Delivery]:
-        if watcher.style.previous:
-            await read_previous(self._store, [each for each in notices if each.lacks_previous])
-        return deliveries(notices, watcher.style)
+    async def _send_late(self, watcher: Watcher, notices: list[Notice], reached: int) -> bool:
+        """Send the next of these, which are all changes up to revision `reached`.
+
+        Returns whether it had to read previous values.
+        """
+        first = bisect_right(notices, watcher.after, key=_REVISION)
+        most = READ_TOGETHER if watcher.style.previous else _LATE_TOGETHER
+        if first + most < len(notices):
+            reached = notices[first + most].revision
+        later = notices[first : bisect_right(notices, reached, key=_REVISION)]
+        own = [notice for notice in later if includes(watcher.span, notice.event.key)]
+        lacking = [each for each in own if each.lacks_previous] if watcher.style.previous else []
+        await read_previous(self._store, lacking)
+        if self._send(watcher, deliveries(own, watcher.style)):
+            watcher.after = max(watcher.after, reached)
+        return bool(lacking)
 
     def _send(self, watcher: Watcher, responses: Sequence[Delivery]) -> bool:
         """Send as many whole revisions as the client has room for; returns whether all."""
@@ -213,12 +237,20 @@ class Hub:
 
     async def _next_round(self) -> None:
         """Wait until the hub has a new answer of the leader."""
-        self._hurried = True
-        if self._waiting is not None:
-            self._waiting.cancel()
-        await self._round_ended.wait()
+        ended = self._round_ended
+        if not self._hurried:
+            self._hurried = True
+            self._hurry(ended)
+        await ended.wait()
+
+    def _hurry(self, ended: asyncio.Event) -> None:
+        if not ended.is_set():
+            if self._asker:
+                self._store.hurry(self._asker)
+            asyncio.get_running_loop().call_later(_HURRY_AGAIN_S, self._hurry, ended)
 
     def _end_round(self) -> None:
+        self._hurried = False
         self._round_ended.set()
         self._round_ended = asyncio.Event()
 
@@ -239,19 +271,12 @@ class Hub:
             self._stop()
 
     async def _next_changes(self) -> tuple[list[Notice], int]:
-        while True:
-            waits, self._hurried = not self._hurried, False
-            asking = asyncio.ensure_future(
-                self._store.events(self._hull, self.revision, waits=waits, follows=True)
-            )
-            self._waiting = asking if waits else None  # type: ignore[assignment]
-            try:
-                await asyncio.wait((asking,))
-            finally:
-                asking.cancel()
-            if not asking.cancelled():
-                events, reached, _ = asking.result()
-                return notices_of(events), max(reached, self.revision)
+        self._asker = new_asker()
+        events, reached, _ = await self._store.events(
+            self._hull, self.revision, waits=not self._hurried, follows=True, asker=self._asker
+        )
+        self._asker = 0
+        return notices_of(events), max(reached, self.revision)
 
     async def _distribute(self, notices: list[Notice], reached: int) -> None:
         by_span = self._by_span(notices)

@@ -1,7 +1,8 @@
 """The service Lease.
 
 A client may grant an id again after its lease has ended. A connection remembers which lease an id
-stood for, so that a former holder learns of the end, and does not keep the new lease alive.
+stood for, so that a former holder learns of the end, and does not keep the new lease alive. That
+holds until the connection grants the id itself, or closes the stream that reported the end.
 """
 
 from __future__ import annotations
@@ -85,13 +86,21 @@ class Leases:
     async def keep_alive(self, call: Call, requests: Requests) -> None:
         """LeaseKeepAlive; a time to live of 0 says that the lease has ended."""
         known = _known(call)
-        while names := [request.ID for request in await requests.take()]:
-            renewals = [RenewNamed(name, known.get(name, 0)) for name in names]
-            results = await asyncio.gather(*map(self._store.submit, renewals))
-            for asked, renewed in zip(renewals, results, strict=True):
-                if known.get(asked.name, 0) == asked.lease:  # unless it was granted meanwhile
-                    known.note(asked.name, renewed.lease)
-                call.send(self._response(asked.name, renewed))
+        ended = _Known()  # names that stay those of their former leases as long as this call
+        try:
+            while names := [request.ID for request in await requests.take()]:
+                renewals = [RenewNamed(name, known.get(name, 0)) for name in names]
+                results = await asyncio.gather(*map(self._store.submit, renewals))
+                for asked, renewed in zip(renewals, results, strict=True):
+                    if not renewed.lease:
+                        ended.note(asked.name, asked.lease)
+                    elif known.get(asked.name, 0) == asked.lease:  # or it was granted meanwhile
+                        known.note(asked.name, renewed.lease)
+                    call.send(self._response(asked.name, renewed))
+        finally:
+            for name, lease in ended.items():
+                if known.get(name) == lease:
+                    del known[name]
 
     async def time_to_live(self, call: Call, request: Message) -> bytes:
         """LeaseTimeToLive."""

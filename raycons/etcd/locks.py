@@ -18,6 +18,7 @@ from raycons.etcd.identity import Identity
 from raycons.etcd.ranges import fill_pair
 from raycons.etcd.schema import Message, message
 from raycons.etcd.server.contract import Call, Status, StatusError
+from raycons.etcd.steps import writable
 from raycons.etcd.store import CompactedError, Store
 from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Relation
@@ -34,6 +35,7 @@ from raycons.machines.kv.etcd.messages import (
 from raycons.machines.kv.keys import after_prefix
 
 _SESSION_S = 60  # the time to live of the lease for a request without one, as in etcd
+_OUTAGE_S = 24 * 3600.0  # how long it tries to withdraw a key
 _CREATED = attrgetter("create_revision")
 
 _LockResponse = message("LockResponse")
@@ -56,9 +58,7 @@ class Locks:
 
     async def unlock(self, call: Call, request: Message) -> bytes:
         """Unlock."""
-        if not request.key:
-            raise StatusError(statuses.EMPTY_KEY)
-        done = await self._store.submit(Transact((), (Remove(request.key),)))
+        done = await self._store.submit(Transact((), (Remove(writable(request.key)),)))
         return self._header(done.revision)
 
     async def campaign(self, call: Call, request: Message) -> bytes:
@@ -128,13 +128,17 @@ class Locks:
         """Contend, and wait until no earlier key is left; returns the own one, and a revision."""
         if not lease:
             lease, _ = await leases.grant(self._store, _SESSION_S)
-        key = b"%s/%x" % (name, lease)
-        # In a task of its own, so that its outcome is known even if the caller leaves.
+        key = writable(b"%s/%x" % (name, lease))
+        # In a task of its own, so that its outcome gets known even if the caller leaves.
         entering = self._tasks.start(self._enter(key, lease, value))
         try:
-            created, _ = await asyncio.shield(entering)
+            await asyncio.wait((entering,), timeout=self._store.client.settings.timeout_s)
+            if not entering.done():
+                raise StatusError(statuses.TIMED_OUT)
+            created = entering.result().create_revision
             while True:
-                found = await self._store.show(Show(*_contenders(name), keys_only=True))
+                with statuses.after_effect():
+                    found = await self._store.show(Show(*_contenders(name), keys_only=True))
                 own = next((pair for pair in found.pairs if pair.key == key), None)
                 if own is None or own.create_revision != created:
                     raise StatusError(lost)
@@ -145,30 +149,34 @@ class Locks:
                     last = max(earlier, key=_CREATED)
                     await self._store.events((last.key, None), found.revision, waits=True)
         except BaseException:
-            self._tasks.start(self._withdraw(key, entering))
+            self._tasks.start(self._withdraw(name, entering))
             raise
 
-    async def _enter(self, key: bytes, lease: int, value: bytes) -> tuple[int, bool]:
-        """Put the key; returns the revision that created it, and whether this call did."""
-        put = Set(key, value, lease)
-        same = Condition(key, None, Subject.VALUE, Relation.EQUAL, value)
-        done = await self._store.submit(
-            Transact((), (Transact((same,), (), (put,)), Show(key, keys_only=True)))
-        )
-        (own,) = done.results[-1].pairs
-        return own.create_revision, own.version == 1 and not done.succeeded[1]
+    async def _enter(self, key: bytes, lease: int, value: bytes) -> Pair:
+        """Put the key, also if it exists: an earlier call must then no longer withdraw it."""
+        steps = Set(key, value, lease), Show(key, keys_only=True)
+        done = await self._store.submit(Transact((), steps), _OUTAGE_S)
+        own: Pair = done.results[-1].pairs[0]
+        return own
 
-    async def _withdraw(self, key: bytes, entering: asyncio.Task[tuple[int, bool]]) -> None:
-        """Delete the key of a call that has failed. If that fails, it ends with its lease."""
-        with contextlib.suppress(RayconsError, StatusError):
-            created, is_new = await entering
-            if is_new:
-                await self._if_created(key, created, Remove(key))
+    async def _withdraw(self, name: bytes, entering: asyncio.Task[Pair]) -> None:
+        """Delete the key of a call that has failed, unless another call may have won with it."""
+        with contextlib.suppress(RayconsError, StatusError):  # it ends with its lease
+            own = await entering
+            removal: Remove | Transact = Remove(own.key)
+            if own.version > 1:  # an earlier call has made it: only if it still waits
+                is_first = Condition(
+                    *_contenders(name),
+                    Subject.CREATE_REVISION,
+                    Relation.GREATER,
+                    own.create_revision - 1,
+                )
+                removal = Transact((is_first,), (), (removal,))
+            same = Condition(own.key, None, Subject.MOD_REVISION, Relation.EQUAL, own.mod_revision)
+            await self._store.submit(Transact((same,), (removal,)), _OUTAGE_S)
 
     async def _if_created(self, key: bytes, revision: int, step: Set | Remove) -> Transacted:
-        if not key:
-            raise StatusError(statuses.EMPTY_KEY)
-        same = Condition(key, None, Subject.CREATE_REVISION, Relation.EQUAL, revision)
+        same = Condition(writable(key), None, Subject.CREATE_REVISION, Relation.EQUAL, revision)
         done: Transacted = await self._store.submit(Transact((same,), (step,)))
         return done
 

@@ -123,7 +123,8 @@ class Maintenance:
         if request.targetID not in voters:
             raise StatusError(statuses.BAD_TRANSFEREE)
         await self._client.manage(Transfer(request.targetID))
-        return self._identity.header(await self._store.revision())
+        with statuses.after_effect():
+            return self._identity.header(await self._store.revision())
 
     async def _compacted(self) -> int:
         """The revision of the last compaction, as a watch would be told; -1: there was none."""

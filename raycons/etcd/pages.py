@@ -13,6 +13,7 @@ from raycons.etcd.identity import CLUSTER_VERSION, VERSION, Identity
 from raycons.etcd.maintenance import Maintenance
 from raycons.etcd.server.contract import Page
 from raycons.etcd.store import NOW, Store
+from raycons.member.footprint import resident_bytes
 from raycons.version import __version__
 
 _HEALTH_S = 2.0
@@ -81,6 +82,7 @@ class Pages:
             f'etcd_server_version{{server_version="{VERSION}"}}': 1,
             "etcd_server_has_leader": 0,
             "etcd_server_is_leader": int(leader == self._identity.member),
+            "process_resident_memory_bytes": resident_bytes(),
             "etcd_debugging_mvcc_watcher_total": self._hub.watchers,
         }
         if self._store.client.reachable:

@@ -44,7 +44,7 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.scheme}://{f'[{name}]' if ':' in name else name}:{port}"
 
 
-MOST_TXN_OPS = 4000  # the state machine takes a few more steps
+MOST_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
 
 
 def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:

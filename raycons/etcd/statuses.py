@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
+
 from raycons import errors
 from raycons.etcd.server.contract import Code, Status, StatusError
 from raycons.machines.kv.commands import Failed, Failure
@@ -60,6 +63,11 @@ def own(code: Code, text: str) -> Status:
     return Status(code, f"raycons: {text}")
 
 
+INTERNAL_KEY = own(
+    Code.PERMISSION_DENIED, "keys that begin with raycons/ belong to raycons; nothing was done"
+)
+
+
 def of_failure(failed: Failed) -> Status:
     """The status for an operation that the state machine refused."""
     return _FAILURES.get(failed.reason) or own(Code.INVALID_ARGUMENT, failed.message)
@@ -82,3 +90,12 @@ def of_error(error: errors.RayconsError | StatusError) -> Status:
             return own(Code.INVALID_ARGUMENT, str(error))
         case _:
             return TIMED_OUT
+
+
+@contextlib.contextmanager
+def after_effect() -> Iterator[None]:
+    """The call has changed something, so an error in the block must not say that it has not."""
+    try:
+        yield
+    except errors.NotApplied as error:
+        raise StatusError(TIMED_OUT) from error

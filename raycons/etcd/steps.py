@@ -8,6 +8,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Sequence
 
+from raycons.client.names import INTERNAL
 from raycons.client.settings import ClientSettings
 from raycons.etcd import statuses
 from raycons.etcd.ranges import query_for, span_of
@@ -23,16 +24,24 @@ from raycons.machines.kv.etcd.messages import (
     Subject,
     Transact,
 )
+from raycons.machines.kv.keys import after_prefix
 
 _RELATIONS = (Relation.EQUAL, Relation.GREATER, Relation.LESS, Relation.NOT_EQUAL)
 _OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by `Subject`
 
 
-def set_for(request: Message, limits: ClientSettings) -> Set:
-    """The step of a put."""
-    key, value, lease = request.key, request.value, request.lease
+def writable(key: bytes) -> bytes:
+    """A key that clients may change; those of raycons itself hold programs that it runs."""
     if not key:
         raise StatusError(statuses.EMPTY_KEY)
+    if key.startswith(INTERNAL):
+        raise StatusError(statuses.INTERNAL_KEY)
+    return key
+
+
+def set_for(request: Message, limits: ClientSettings) -> Set:
+    """The step of a put."""
+    key, value, lease = writable(request.key), request.value, request.lease
     if request.ignore_value and value:
         raise StatusError(statuses.VALUE_PROVIDED)
     if request.ignore_lease and lease:
@@ -42,9 +51,18 @@ def set_for(request: Message, limits: ClientSettings) -> Set:
     return Set(key, value, lease, request.prev_kv, request.ignore_value, request.ignore_lease)
 
 
-def remove_for(request: Message) -> Remove:
-    """The step of a deletion."""
-    return Remove(*span_of(request), request.prev_kv)
+def removals_for(request: Message) -> list[Remove]:
+    """The steps of a deletion: two if it passes over the keys of raycons itself."""
+    key, end = span_of(request)
+    after = after_prefix(INTERNAL)
+    spans = [(key, end)]
+    if key.startswith(INTERNAL):
+        if end is None or b"" < end <= after:
+            raise StatusError(statuses.INTERNAL_KEY)
+        spans = [(after, end)]
+    elif key < INTERNAL and end is not None and not b"" < end <= INTERNAL:
+        spans = [(key, INTERNAL), (after, end)]
+    return [Remove(*span, request.prev_kv) for span in spans]
 
 
 def transaction_for(request: Message, limits: ClientSettings, most_ops: int) -> Transact:
@@ -60,21 +78,25 @@ def _transaction(request: Message, limits: ClientSettings, most_ops: int, levels
     if ops > most_ops or not levels:
         raise StatusError(statuses.TOO_MANY_OPS)
 
-    def step(op: Message) -> Step:
+    def steps(op: Message) -> Sequence[Step]:
         match op.WhichOneof("which"):
             case "request_put":
-                return set_for(op.request_put, limits)
+                return [set_for(op.request_put, limits)]
             case "request_range":
-                return query_for(op.request_range)
+                return [query_for(op.request_range)]
             case "request_delete_range":
-                return remove_for(op.request_delete_range)
+                return removals_for(op.request_delete_range)
             case "request_txn":
-                return _transaction(op.request_txn, limits, most_ops - ops, levels - 1)
+                return [_transaction(op.request_txn, limits, most_ops - ops, levels - 1)]
             case _:
                 raise StatusError(statuses.KEY_NOT_FOUND)  # as etcd does
 
     conditions = tuple(map(_condition, request.compare))
-    return Transact(conditions, (*map(step, request.success),), (*map(step, request.failure),))
+    then, otherwise = (
+        tuple(step for op in branch for step in steps(op))
+        for branch in (request.success, request.failure)
+    )
+    return Transact(conditions, then, otherwise)
 
 
 def _condition(compare: Message) -> Condition:

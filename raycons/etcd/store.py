@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 from collections.abc import Callable
 from typing import Any
 
@@ -20,7 +21,7 @@ from raycons.etcd import statuses
 from raycons.etcd.server.contract import Code, StatusError
 from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Erasing, Failed, Failure, Range, Sweep
-from raycons.machines.kv.etcd.messages import Event, Events, Show, Shown, ShownPart
+from raycons.machines.kv.etcd.messages import Event, Events, Hurry, Show, Shown, ShownPart
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.ranges import pairs_bytes
 from raycons.member.clock import boottime
@@ -33,6 +34,7 @@ _LONG_BYTES = 4 * 1024 * 1024
 _SESSION_S = 1.0  # after this time, any member may answer a serializable read
 _ATTEMPTS = 3  # to read the present state in parts, while it is being compacted
 _SWEPT_AT_ONCE = 2048
+_HURRY_S = 1.0
 _COUNTING_S = 600.0  # for the keys of a long deletion
 
 NOW = Show(b"\0", count_only=True)  # asks for nothing but the revision
@@ -46,6 +48,11 @@ class CompactedError(Exception):
         self.revision = revision
 
 
+def new_asker() -> int:
+    """A number for `Store.events` that no other gateway has."""
+    return 1 + secrets.randbits(62)
+
+
 class Store:
     """Operations, ranges and changes. They raise StatusError and the errors of the client."""
 
@@ -53,13 +60,23 @@ class Store:
         self.client = client
         self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
 
-    async def submit(self, operation: AnyOperation) -> Any:
+    async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """The result of an operation."""
-        return _accepted(await self._outcome(self.client.begin(operation)))
+        return _accepted(await self._outcome(self.client.begin(operation, timeout_s)))
 
     async def revision(self, timeout_s: float | None = None) -> int:
         """A revision that includes everything that was acknowledged before."""
         return (await self._part(NOW, ReadLevel.LINEARIZABLE, timeout_s)).revision
+
+    async def revision_at_last(self) -> int:
+        """As `revision`, however long the cluster has no leader."""
+        while True:
+            try:
+                return await self.revision()
+            except errors.NotApplied:
+                if self.client.closed:
+                    raise
+                await asyncio.sleep(RETRY_S)
 
     async def deleted(self, erasure: int) -> int:
         """How many keys a long deletion has deleted."""
@@ -158,17 +175,21 @@ class Store:
     # --- changes ----------------------------------------------------------------------------------
 
     async def events(
-        self, span: Span, after: int, *, waits: bool, follows: bool = False
+        self, span: Span, after: int, *, waits: bool, follows: bool = False, asker: int = 0
     ) -> tuple[list[Event], int, bool]:
         """The next changes, the revision up to which they are all, and whether there are more.
 
         It asks until a leader answers; see `Events` for the flags. Raises CompactedError.
         """
-        feed = Feed(*span, after)
+        feed, asker = Feed(*span, after), asker or new_asker()
         while True:
-            question = Events(**asdict(feed.question), waits=waits, follows=follows)
+            question = Events(**asdict(feed.question), waits=waits, follows=follows, asker=asker)
             try:
                 reply = await self._outcome(self.client.begin_question(question, QUESTION_S))
+            except asyncio.CancelledError:
+                if waits:
+                    self.hurry(asker)  # or the leader keeps the question
+                raise
             except (errors.NotApplied, errors.OutcomeUnknown):
                 if self.client.closed:
                     raise
@@ -184,6 +205,12 @@ class Store:
                 if any(event.place for event in events):
                     events.sort(key=lambda event: (event.revision, event.place))
                 return events, reply.revision, reply.more
+
+    def hurry(self, asker: int) -> None:
+        """Let the leader answer the `events` of this asker now; this may get lost."""
+        with contextlib.suppress(errors.RayconsError):
+            done = self.client.begin_question(Hurry(asker), _HURRY_S).done
+            done.add_done_callback(asyncio.Future.exception)
 
     async def _outcome(self, pending: Pending) -> Any:
         try:

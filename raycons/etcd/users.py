@@ -42,6 +42,14 @@ def read_users(path: str) -> dict[str, str]:
     return users
 
 
+class _Guesses:
+    """The attempts of one connection."""
+
+    def __init__(self) -> None:
+        self.turn = asyncio.Lock()
+        self.was_wrong = False
+
+
 class Users:
     """Admits calls; all of them if there are no `passwords`."""
 
@@ -76,9 +84,12 @@ class Users:
         if not self.enabled:
             raise StatusError(statuses.AUTH_NOT_ENABLED)
         token = self._token(request.name, request.password)
-        async with call.peer.notes.setdefault(asyncio.Lock, asyncio.Lock()):
-            if not _same(token, self._tokens.get(request.name, "")):
+        guesses = call.peer.notes.setdefault(_Guesses, _Guesses())
+        async with guesses.turn:
+            if guesses.was_wrong:
                 await asyncio.sleep(_WRONG_S)
+            guesses.was_wrong = not _same(token, self._tokens.get(request.name, ""))
+            if guesses.was_wrong:
                 raise StatusError(statuses.AUTH_FAILED)
         return self._response(_Token(token=token))
 

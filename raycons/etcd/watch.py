@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from raycons.errors import RayconsError
 from raycons.etcd import statuses
 from raycons.etcd.calls import Requests, abort
 from raycons.etcd.events import Delivery, Style
@@ -46,19 +45,18 @@ class WatchStream:
 
     async def serve(self, requests: Requests) -> None:
         """Answer requests; the watches go on after the last one, until the call is cancelled."""
-        notices = asyncio.create_task(self._notify())
-        answers = asyncio.create_task(self._answer_progress())
+        progress = asyncio.gather(self._notify(), self._answer_progress())
         try:
             while taken := await requests.take():
                 # One read for all: a watch begins after everything that was acknowledged before.
                 creates = any(request.HasField("create_request") for request in taken)
-                now = await self._store.revision() if creates else 0
+                now = await self._store.revision_at_last() if creates else 0
                 for request in taken:
                     self._handle(request, now)
-            await notices
+            await progress
         finally:
-            notices.cancel()
-            answers.cancel()
+            progress.cancel()
+            progress.add_done_callback(lambda done: done.cancelled() or done.exception())
             for watcher in [*self._ids]:
                 self._remove(watcher)
 
@@ -145,20 +143,14 @@ class WatchStream:
             await self._progress_due.wait()
             self._progress_due.clear()
             now = await self._bring_up_to_date()
-            if not now:
-                self._progress_due.set()
-                await asyncio.sleep(1.0)
-            elif self._progress_requested and all(map(self._has_all, self._ids)):
+            if self._progress_requested and all(map(self._has_all, self._ids)):
                 self._progress_requested = self._progress_due.is_set()
                 self._send(self._hub.revision if self._ids else now, watch_id=_NO_WATCH)
 
     async def _bring_up_to_date(self) -> int:
-        """Wait until current watchers have all that was acknowledged; 0 if no leader answers."""
+        """Wait until current watchers have all that was acknowledged; returns that revision."""
         await self._call.drained()
-        try:
-            now = await self._store.revision()
-        except RayconsError:
-            return 0
+        now = await self._store.revision_at_last()
         await self._hub.reach(now)
         return now
 

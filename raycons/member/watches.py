@@ -72,6 +72,7 @@ class Watches:
         answer = self._machine.ask(ticket, read.payload)
         if answer is not None:
             self._ports.respond(client, Answer(read.request, answer))
+            self._serve_woken()  # a question may ask for the answer to another one
         elif len(self._asked) >= MAX_WAITING:
             self._machine.withdraw(ticket)
             text = f"its limit is {MAX_WAITING} waiting questions"
@@ -129,15 +130,18 @@ class Watches:
         for question, (grace_us, command) in self._lost.items():
             self._deaths[question] = _Death(now + grace_us / 1e6, command)
         self._lost.clear()
-        for ticket in self._machine.woken():
-            answer = self._machine.ask(ticket, self._asked[ticket].read.payload)
-            if answer is not None:
-                self._answer(ticket, answer)
+        self._serve_woken()
         while self._ends and self._ends[0][0] <= now:
             _, ticket = self._ends.popleft()
             if ticket in self._asked:
                 self._machine.withdraw(ticket)
                 self._answer(ticket, self._machine.query(self._asked[ticket].read.payload))
+
+    def _serve_woken(self) -> None:
+        for ticket in self._machine.woken():
+            answer = self._machine.ask(ticket, self._asked[ticket].read.payload)
+            if answer is not None:
+                self._answer(ticket, answer)
 
     def _answer(self, ticket: Ticket, answer: bytes) -> None:
         client, read = self._asked.pop(ticket)

@@ -47,6 +47,18 @@ class Site:
         self.gateways.append(self.run(opened()))
         return self.gateways[-1]
 
+    def reopen(self, *ids: int) -> None:
+        """Start members again, and tell the gateways' clients where they listen, as Ray would."""
+
+        async def reopen() -> None:
+            for id in ids:
+                await self.town.reopen(id)
+            for client in self.town._clients:
+                client._begin_turn()
+                client._core.update_addresses(self.town.addresses(), client._now)
+
+        self.run(reopen())
+
     def replace_leader(self) -> None:
         """Stop the leader, wait for the next one, and start the member again."""
 

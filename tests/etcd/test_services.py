@@ -68,6 +68,19 @@ def test_long_ranges_are_answered_whole_also_in_transactions(shared: Site, etcd:
     assert etcd.kv.DeleteRange(pb.DeleteRangeRequest(**span)).deleted == 3000
 
 
+def test_the_keys_of_raycons_itself_are_read_but_not_changed(fresh: Site, connect: Any) -> None:
+    etcd = connect(fresh.gateway().port)
+    for prefix in (b"a", b"raycons/once/", b"z"):
+        fill(fresh, prefix, 1)
+    with refused(StatusCode.PERMISSION_DENIED, "belong to raycons"):
+        etcd.put(b"raycons/once/x")
+    with refused(StatusCode.PERMISSION_DENIED, "belong to raycons"):
+        etcd.kv.DeleteRange(pb.DeleteRangeRequest(key=b"raycons/", range_end=b"raycons0"))
+    done = etcd.kv.DeleteRange(pb.DeleteRangeRequest(key=b"\0", range_end=b"\0", prev_kv=True))
+    assert (done.deleted, [each.key[:1] for each in done.prev_kvs]) == (2, [b"a", b"z"])
+    assert [each.key for each in etcd.get(b"\0", range_end=b"\0").kvs] == [b"raycons/once/00000"]
+
+
 def test_requests_above_the_limits_are_refused_with_the_texts_of_etcd(etcd: Etcd) -> None:
     with refused(StatusCode.INVALID_ARGUMENT, "etcdserver: request is too large"):
         etcd.put(b"large", bytes(1_100_000))
@@ -118,7 +131,8 @@ def test_a_former_holder_does_not_keep_the_next_lease_of_its_id_alive(
     assert later.ask(renewal).TTL == 600
     other.lease.LeaseRevoke(pb.LeaseRevokeRequest(ID=57))
     other.grant(ttl=300, id=57)
-    assert (former.ask(renewal).TTL, later.ask(renewal).TTL) == (0, 300)
+    assert [former.ask(renewal).TTL for _ in range(2)] == [0, 0]
+    assert later.ask(renewal).TTL == 300
 
 
 def test_times_to_live_have_the_bounds_of_etcd(etcd: Etcd) -> None:
@@ -147,6 +161,37 @@ def test_a_lock_passes_in_order_over_waiters_that_left_or_lost_their_lease(etcd:
     assert last.result().header.revision >= unlocked.header.revision
     with refused(StatusCode.UNKNOWN, "mutex: session is expired"):
         loses.result()
+
+
+def test_a_call_that_was_cancelled_does_not_take_the_lock_from_its_repetition(etcd: Etcd) -> None:
+    lock = method(etcd, "Lock")
+    for number in range(40):
+        asked = {"name": b"again/%d" % number, "lease": etcd.grant()}
+        first = lock.future(asked)
+        etcd.get(b"again")  # so that the first call is under way
+        first.cancel()
+        won = lock(asked, timeout=DEADLINE_S)
+        etcd.put(b"again")  # and its withdrawal
+        assert etcd.get(won.key).count == 1
+
+
+def test_a_waiter_that_leaves_in_an_outage_withdraws_after_it(fresh: Site, connect: Any) -> None:
+    etcd = connect(fresh.gateway(timeout_s=0.5).port)
+    lock, keys = method(etcd, "Lock"), etcd.watches()
+    lock({"name": b"lock", "lease": etcd.grant()})
+    keys.ask(create(b"lock/", range_end=b"lock0"))
+    waiter = lock.future({"name": b"lock", "lease": etcd.grant()})
+    (entered,) = keys.next().events
+    for id in (1, 2, 3):
+        fresh.run(fresh.town.stop(id))
+    waiter.cancel()
+    keys.send(create(b"other"))  # which waits, too
+    for _ in range(2):
+        with refused(StatusCode.UNAVAILABLE, "no leader"):
+            etcd.get(b"a")
+    fresh.reopen(1, 2)
+    events = [event for _ in range(2) for event in keys.next().events]
+    assert [(each.type, each.kv.key) for each in events] == [(1, entered.kv.key)]
 
 
 def test_an_observer_sees_every_leader_and_value(etcd: Etcd) -> None:

@@ -131,6 +131,35 @@ def test_a_watch_that_is_too_far_behind_ends_as_compacted(fresh: Site, connect: 
     assert [each.type for each in stream.next().events] == [1]
 
 
+def test_a_quiet_watch_outlives_a_compaction_and_a_failover(fresh: Site, connect: Any) -> None:
+    gateway = fresh.gateway()
+    etcd = connect(gateway.port)
+    stream = etcd.watches()
+    stream.ask(create(b"quiet"))
+    for _ in range(11):  # more than members keep in memory
+        revision = etcd.put(b"loud", bytes(1_000_000))
+    etcd.kv.Compact(pb.CompactionRequest(revision=revision))
+    fresh.run(eventually(lambda: gateway._hub.revision == revision))
+    fresh.replace_leader()
+    assert stream.ask(PROGRESS).header.revision == revision
+    revision = etcd.put(b"quiet")
+    assert revisions(stream.next().events) == [revision]
+
+
+def test_watches_that_have_ended_leave_no_questions_at_the_leader(
+    fresh: Site, connect: Any
+) -> None:
+    etcd = connect(fresh.gateway().port)
+    stream = etcd.watches()
+    for _ in range(20):
+        id = stream.ask(create(b"a")).watch_id
+        etcd.put(b"b")
+        stream.ask(PROGRESS)
+        stream.ask(pb.WatchRequest(cancel_request={"watch_id": id}))
+    watches = fresh.town.members[fresh.town.leader()].shell.engine._watches
+    fresh.run(eventually(lambda: not watches.in_use, seconds=5.0))
+
+
 def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transactions_once(
     fresh: Site, connect: Any
 ) -> None:

@@ -36,6 +36,7 @@ from raycons.machines.kv.etcd.messages import (
     Transacted,
 )
 from raycons.machines.kv.formats import AnyResults, Replies
+from raycons.machines.kv.keys import SWEEP
 
 from .dict_state import rows
 from .test_leases import SECOND_US, TTL_US, Group
@@ -214,6 +215,22 @@ def test_previous_values_beyond_the_size_of_an_answer_are_refused(group: Group) 
     refused = do(group, *(Set(key, b"", previous=True) for key in keys))
     assert refused.reason is Failure.ANSWER_TOO_LARGE
     assert group.machine.revision == len(keys)
+
+
+def test_a_large_value_is_postponed_and_many_deletions_are_left_for_later(group: Group) -> None:
+    fill(group, 1800)
+    group.do(Put(b"large", bytes(1 << 20)))
+    parts = [Remove(b"key/%05d" % first, b"key/%05d" % (first + 600)) for first in (0, 600, 1200)]
+    large, *removed = do(group, Show(b"large"), *parts).results
+    assert large == Postponed(2, 2)
+    assert [each.erasure is not None for each in removed] == [False, True, True]
+
+
+def test_a_sweep_without_annals_stores_what_earlier_releases_store(group: Group) -> None:
+    group.do(Put(b"a", b""))
+    group.do(Compact(1))
+    group.pass_time(1)
+    assert len(msgspec.msgpack.decode(group.state.get(Table.CURRENT, SWEEP))) == 2
 
 
 def test_conditions_test_a_limited_number_of_keys(

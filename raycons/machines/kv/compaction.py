@@ -31,7 +31,7 @@ from raycons.machines.kv.versions import Versions
 _MOST_RECORDS_A_SWEEP = 4096
 
 
-class _Progress(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class _Progress(msgspec.Struct, frozen=True, array_like=True):
     """The progress of the sweeps."""
 
     swept: int = 0  # the last compaction whose dead records are all deleted
@@ -110,7 +110,8 @@ class Compaction:
             if noted or not finished:
                 swept = self._progress.swept
         self._progress = _Progress(swept, cursor, noted)
-        self._state.put(Table.CURRENT, SWEEP, msgspec.msgpack.encode(self._progress))
+        stored = self._progress if noted else (swept, cursor)  # as earlier releases store it
+        self._state.put(Table.CURRENT, SWEEP, msgspec.msgpack.encode(stored))
         return SweepDone(deleted, swept == compacted)
 
     def _sweep_lists(self, most: int) -> tuple[int, bool]:

@@ -62,6 +62,8 @@ from raycons.machines.kv.etcd.messages import (
     Events,
     EventsDone,
     EventsPart,
+    Hurried,
+    Hurry,
     Show,
 )
 from raycons.machines.kv.queues.messages import (
@@ -84,7 +86,9 @@ Coordination = _Second | _Third | _Fourth
 AnyOperation = Operation | Coordination
 _FourthResult = EtcdResult | QuotaResult | QueueResult
 AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled | _FourthResult
-Question = Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events | QueueQuestion
+Question = (
+    Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events | Hurry | QueueQuestion
+)
 Reply = (
     ChangesDone
     | ChangesPart
@@ -96,6 +100,7 @@ Reply = (
     | ErasedDone
     | EventsDone
     | EventsPart
+    | Hurried
     | QueueReply
     | Failed
 )
@@ -111,7 +116,7 @@ Replies = tuple[Reply, ...]
 # of operations and questions that are younger than format 2
 _FIRST_FORMATS: dict[type, int] = {
     **dict.fromkeys((*get_args(_Third), Erased), 3),
-    **dict.fromkeys((*get_args(_Fourth), Events, *get_args(QueueQuestion)), 4),
+    **dict.fromkeys((*get_args(_Fourth), Events, Hurry, *get_args(QueueQuestion)), 4),
 }
 
 

@@ -140,9 +140,9 @@ class Leases:
         id = self.names.lease(name)
         return id if id in self._leases else 0
 
-    def by_end(self) -> list[int]:
-        """The ids of all leases; first the one that ends first."""
-        return sorted(self._leases, key=lambda id: (self._leases[id].ends_us, id))
+    def __iter__(self) -> Iterator[int]:
+        """The ids of all leases, in rising order."""
+        return iter(self._leases)
 
     def grant(self, asked: Grant, id: int, time_us: int) -> Granted | Failed:
         """Grant a lease."""

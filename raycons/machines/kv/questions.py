@@ -30,7 +30,7 @@ from raycons.machines.kv.coordination import (
     Standing,
     Who,
 )
-from raycons.machines.kv.etcd.messages import Events
+from raycons.machines.kv.etcd.messages import Events, Hurried, Hurry
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.leases import Leases
@@ -66,6 +66,7 @@ class Questions:
         self._claiming = claiming
         self._settings = settings
         self._waiting = Waiting()
+        self._compacted = 0  # when the last command ended
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
         self._encode = msgspec.msgpack.Encoder().encode
@@ -92,6 +93,9 @@ class Questions:
             waiting.settled(settled)
             if rescheduled:
                 waiting.rescheduled()
+            if self._versions.compacted != self._compacted:
+                waiting.hurry_followers()  # they can no longer ask for what followed their revision
+        self._compacted = self._versions.compacted
         recent.trim()
         if erasures.finished:
             erasures.finished = []
@@ -123,6 +127,8 @@ class Questions:
             case Events():
                 found = self._changes(asked, room_bytes)
                 return found if isinstance(found, Failed) else self._views.events(found)
+            case Hurry():
+                return Hurried()
             case Changes():
                 return self._changes(asked, room_bytes)
             case Standing():
@@ -164,17 +170,20 @@ class Questions:
     def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
         """See Machine."""
         waited, quiet_until = self._waiting.get(ticket), self._waiting.quiet_until
+        is_hurried = ticket in self._waiting.hurried
         self._waiting.remove(ticket)
         try:
             (asked,) = self._decode(data)
         except (*_MALFORMED, ValueError):
             return self._encode((invalid("these bytes are no question"),))
+        if isinstance(asked, Hurry):
+            self._waiting.hurry(asked.asker)
         since = asked
         if isinstance(asked, Changes) and asked == waited and asked.after < quiet_until:
             # Earlier changes are not about it. By now they may be compacted.
             since = replace(asked, after=quiet_until)
         reply = self._reply(since, self._settings.max_queries_bytes)
-        if is_news(reply, asked):
+        if is_hurried or is_news(reply, asked):
             return self._encode((reply,))
         self._waiting.add(ticket, asked)
         return None

@@ -98,7 +98,7 @@ def pairs_bytes(result: object) -> int:
         case NamedLease(keys=keys):
             return sum(map(len, keys)) + PAIR_OVERHEAD_BYTES * len(keys)
         case Names(_, names):
-            return REVISION_BYTES * len(names)
+            return PAIR_OVERHEAD_BYTES * len(names)
         case _:
             return 0
 

@@ -25,7 +25,7 @@ from raycons.machines.kv.coordination import (
     Renewed,
     Standing,
 )
-from raycons.machines.kv.etcd.messages import Events
+from raycons.machines.kv.etcd.messages import Events, Hurried
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.keys import after_prefix
 from raycons.machines.kv.queues.messages import (
@@ -48,6 +48,8 @@ class Waiting:
         self.woken: dict[Ticket, None] = {}  # the questions to ask again, in order
         # Up to this revision, nothing happened that the woken questions are about; 0: unknown.
         self.quiet_until = 0
+        self.hurried: set[Ticket] = set()  # woken ones that get an answer also without news
+        self._askers: dict[int, dict[Ticket, None]] = {}
         self._questions: dict[Ticket, Question] = {}
         self._keys: dict[bytes, dict[Ticket, None]] = {}
         self._prefixes: dict[bytes, dict[Ticket, None]] = {}
@@ -66,6 +68,8 @@ class Waiting:
     def add(self, ticket: Ticket, question: Question) -> None:
         """Add a question that has no answer yet."""
         self._questions[ticket] = question
+        if isinstance(question, Events):
+            self._askers.setdefault(question.asker, {})[ticket] = None
         match question:
             case Alive(lease):
                 self._leases.setdefault(lease, {})[ticket] = None
@@ -94,7 +98,11 @@ class Waiting:
     def remove(self, ticket: Ticket) -> None:
         """Remove a question that was answered, or whose answer is no longer needed."""
         self.woken.pop(ticket, None)
-        match self._questions.pop(ticket, None):
+        question = self._questions.pop(ticket, None)
+        if isinstance(question, Events):
+            self.hurried.discard(ticket)
+            _take(self._askers, question.asker, ticket)
+        match question:
             case Alive(lease):
                 _take(self._leases, lease, ticket)
             case Erased(erasure):
@@ -119,6 +127,19 @@ class Waiting:
         """Wake all questions, because the state was replaced."""
         self.woken = dict.fromkeys(self._questions)
         self.quiet_until = 0
+
+    def hurry(self, asker: int) -> None:
+        """Wake the questions of this asker, for an answer in any case."""
+        tickets = self._askers.get(asker, {})
+        self.woken.update(tickets)
+        self.hurried.update(tickets)
+
+    def hurry_followers(self) -> None:
+        """The same for all that follow every change."""
+        for asker, tickets in self._askers.items():
+            question = self._questions[next(iter(tickets))]
+            if isinstance(question, Events) and question.follows:
+                self.hurry(asker)
 
     def begin_command(self, revision: int) -> None:
         """A command was applied after `revision`; the calls that follow say what it changed."""
@@ -194,7 +215,7 @@ def is_news(reply: Reply, asked: Question) -> bool:
         case Claimed(token, waits):
             known = asked.token if isinstance(asked, Standing) else 0
             return not waits and (not token or token != known)
-        case Claimants() | LengthsDone() | AsideDone() | ContentsDone():
+        case Hurried() | Claimants() | LengthsDone() | AsideDone() | ContentsDone():
             return True
         case Tracked(stage):
             waits = isinstance(asked, Track) and asked.waits

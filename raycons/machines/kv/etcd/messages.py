@@ -135,6 +135,13 @@ class Events(Changes, tag=60, frozen=True):
     # The client has followed all changes so far, so a compaction does not concern it as long as the
     # changes are in memory.
     follows: bool = False
+    asker: int = 0  # a random number, for `Hurry`
+
+
+class Hurry(_Wire, tag=61, frozen=True):
+    """Answer the `Events` of this asker now, also if nothing has changed."""
+
+    asker: int
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -212,7 +219,7 @@ class NamedLease(_Wire, tag=67, frozen=True):
 
 
 class Names(_Wire, tag=68, frozen=True):
-    """The names of all leases, in the order in which they end unless they are renewed."""
+    """The names of all leases, in the order in which they were granted."""
 
     revision: int
     names: tuple[int, ...]
@@ -235,6 +242,10 @@ class EventsPart(ChangesPart, tag=61, frozen=True):
     """A part of the reply to `Events`."""
 
     changes: tuple[Event, ...]
+
+
+class Hurried(_Wire, tag=62, frozen=True):
+    """The reply to `Hurry`."""
 
 
 EtcdResult = Shown | ShownPart | Transacted | Revised | NamedLease | Names

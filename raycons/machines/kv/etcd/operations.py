@@ -66,7 +66,7 @@ class EtcdOperations:
             case InspectNamed():
                 return self._inspect(asked, time_us)
             case ListNames():
-                return Names(versions.revision, tuple(map(leases.names.of, leases.by_end())))
+                return Names(versions.revision, tuple(map(leases.names.of, leases)))
             case Retire(revision):
                 return self._retire(revision)
             case Begin():

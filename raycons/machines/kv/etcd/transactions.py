@@ -5,8 +5,8 @@
 Rules of this file
 - Everything that can refuse a transaction is checked before its first write.
 - Its work is bounded. A range that takes too long is postponed if a revision shows the same: the
-  one before the transaction if no write precedes the step, the one after it if none follows.
-  Otherwise the transaction is refused.
+  one before the transaction if no earlier write reaches it, the one after it if no write
+  follows. Otherwise the transaction is refused.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ MOST_TESTED = 20_000  # keys in the ranges of its conditions
 MOST_READ = 10_000  # keys in ranges that cannot be postponed
 _WORTH_READING = 1000  # keys in ranges that can
 _WORTH_BYTES = 512 * 1024
+_STEP_BYTES = 64  # of a result in the answer, without its pairs
 
 _RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
     Relation.EQUAL: operator.eq,
@@ -85,6 +86,7 @@ class Transaction:
         self._steps: list[_Plain] = []
         self._untested = MOST_TESTED
         self._worth_keys, self._worth_bytes = _WORTH_READING, _WORTH_BYTES
+        self._deletable = settings.short_range  # keys that it may still delete at once
         self._now = versions.revision  # as the next step sees it
 
     def carry_out(self, asked: Transact) -> Transacted | Failed:
@@ -95,14 +97,14 @@ class Transaction:
             for step in sorted(self._steps, key=lambda step: isinstance(step, Show)):  # as etcd
                 self._check(step)
             _check_overlaps(writes)
-            movable = self._movable()
+            movable = self._movable(writes)
             self._check_reads(movable)
         except _RefusedError as refusal:
             failed: Failed = refusal.args[0]
             return failed
         versions = self._versions
         results = tuple(map(self._step, self._steps, movable))
-        if self._now > versions.revision and not _in_key_order(writes):
+        if self._now > versions.revision and _in_key_order(writes) < len(writes):
             versions.annals.add_order(self._now, [*map(_span, writes)])
         versions.revision = self._now
         return Transacted(self._now, tuple(self._succeeded), results)
@@ -173,24 +175,27 @@ class Transaction:
             case Show():
                 _require(self._views.refused(step))
 
-    def _movable(self) -> list[bool]:
+    def _movable(self, writes: Sequence[Set | Remove]) -> list[bool]:
         """For each step, whether a revision shows what it reads."""
-        writes = [place for place, step in enumerate(self._steps) if not isinstance(step, Show)]
-        if not writes:
-            return [True] * len(self._steps)
-        return [
-            (bool(step.revision) or not writes[0] < place < writes[-1])
-            if isinstance(step, Show)
-            else isinstance(step, Remove) and place == writes[0]
-            for place, step in enumerate(self._steps)
-        ]
+        apart = _in_key_order(writes)  # none of these reaches the next
+        movable: list[bool] = []
+        written = 0
+        for step in self._steps:
+            if isinstance(step, Show):
+                movable.append(bool(step.revision) or written in (0, len(writes)))
+            else:
+                movable.append(isinstance(step, Remove) and written < apart)
+                written += 1
+        return movable
 
     def _check_reads(self, movable: Sequence[bool]) -> None:
         """Refuse the transaction if what it cannot postpone may be too much."""
         keys, room_bytes = MOST_READ, self._settings.max_txn_read_bytes - _WORTH_BYTES
+        room_bytes -= _STEP_BYTES * len(self._steps)
         sets = [step for step in self._steps if isinstance(step, Set)]
         for step, can_move in zip(self._steps, movable, strict=True):
-            if can_move or not (isinstance(step, Show) or step.previous):
+            copies = isinstance(step, Set) and step.keep_value
+            if can_move or not (isinstance(step, Show) or step.previous or copies):
                 continue
             # Its limit does not count: earlier steps may change which keys are within it.
             found = self._read(Show(*_span(step)), keys, room_bytes)
@@ -235,12 +240,15 @@ class Transaction:
     def _remove(self, step: Remove, movable: bool) -> Removed:
         versions = self._versions
         previous = self._show(Show(step.key, step.end), movable) if step.previous else None
-        versions.deletes_at_once = self._settings.short_range
+        if isinstance(previous, Postponed):
+            previous = Postponed(self._now, versions.revision)
+        versions.deletes_at_once = max(1, self._deletable)
         done = versions.delete_all(Delete(step.key, step.end), self._now, versions.revision + 1)
         versions.deletes_at_once = 0
         self._now = done.revision
         if isinstance(done, Erasing):
             return Removed(self._now, 0, done.erasure, previous)
+        self._deletable -= done.deleted
         return Removed(self._now, done.deleted, None, previous)
 
     def _show(self, step: Show, movable: bool) -> Shown | Postponed:
@@ -269,7 +277,7 @@ class Transaction:
             if isinstance(found, RangePart) or found.count > keys:
                 return None
         found = read_range(versions, self._settings, asked, self._now, room_bytes)
-        if found.more and len(found.pairs) != asked.limit:
+        if pairs_bytes(found) > room_bytes or (found.more and len(found.pairs) != asked.limit):
             return None
         return self._views.with_leases(found, asked.revision)
 
@@ -303,8 +311,9 @@ def _check_overlaps(writes: Sequence[Set | Remove]) -> None:
         raise _RefusedError(Failed(Failure.CHANGED_TWICE, 0, text))
 
 
-def _in_key_order(writes: Sequence[Set | Remove]) -> bool:
-    return all(
-        key < following and (end is None or b"" < end <= following)
-        for (key, end), (following, _) in pairwise(map(_span, writes))
-    )
+def _in_key_order(writes: Sequence[Set | Remove]) -> int:
+    """For how many of the first writes each begins after the one before."""
+    for count, ((key, end), (following, _)) in enumerate(pairwise(map(_span, writes)), 1):
+        if key >= following or not (end is None or b"" < end <= following):
+            return count
+    return len(writes)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from functools import cache
+from itertools import chain
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.annals import Span, includes
+from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Failed, Failure, KeyValue, RangeDone, RangePart
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart
 from raycons.machines.kv.etcd.messages import (
@@ -131,18 +133,16 @@ class Views:
 class _Order:
     """Which step of a transaction changed a key: the first one that includes it."""
 
-    __slots__ = ("_keys", "_ranges", "_steps")
+    __slots__ = ("_bounds", "_places")
 
     def __init__(self, spans: list[Span]) -> None:
-        self._steps = len(spans)
-        self._keys: dict[bytes, int] = {}
-        self._ranges: list[tuple[int, Span]] = []
-        for place, span in enumerate(spans):
-            if span[1] is None:
-                self._keys.setdefault(span[0], place)
-            else:
-                self._ranges.append((place, span))
+        ranges = [(key, key + b"\0" if end is None else end) for key, end in spans]
+        self._bounds = sorted({b"", *chain.from_iterable(ranges)})
+        self._places = [0] * len(self._bounds)  # from each bound to the next
+        for place, (key, end) in reversed([*enumerate(ranges)]):
+            first = bisect_left(self._bounds, key)
+            last = bisect_left(self._bounds, end) if end else len(self._bounds)
+            self._places[first:last] = [place] * (last - first)
 
     def place(self, key: bytes) -> int:
-        own = self._keys.get(key, self._steps)
-        return min([own, *(place for place, span in self._ranges if includes(span, key))])
+        return self._places[bisect_right(self._bounds, key) - 1]

@@ -1,0 +1,89 @@
+"""Turns the results of a transaction into its response."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from raycons.errors import RayconsError
+from raycons.etcd import statuses
+from raycons.etcd.ranges import fill_pair, fill_range, query_for
+from raycons.etcd.schema import Message
+from raycons.etcd.server.contract import Code, StatusError
+from raycons.etcd.steps import removals_for
+from raycons.etcd.store import MOST_RANGE_BYTES, Store
+from raycons.machines.kv.etcd.messages import Postponed, Show, Shown, Transacted
+from raycons.machines.kv.ranges import pairs_bytes
+
+
+class Results:
+    """Each method takes the next results, and sets the fields of a response except its header.
+
+    They return the revision for that header. The transaction has taken effect, so none of their
+    errors says that nothing was done.
+    """
+
+    def __init__(self, store: Store, done: Transacted) -> None:
+        self._store = store
+        self._succeeded = iter(done.succeeded)
+        self._results: Any = iter(done.results)
+        self._room_bytes = MOST_RANGE_BYTES
+
+    async def txn(self, response: Message, request: Message) -> int:
+        """For a transaction; an inner one has no revision."""
+        fill = {"txn": self.txn, "put": self.put, "range": self.range, "delete_range": self.delete}
+        response.succeeded = next(self._succeeded)
+        for op in request.success if response.succeeded else request.failure:
+            kind = op.WhichOneof("which").removeprefix("request_")
+            answer = getattr(response.responses.add(), f"response_{kind}")
+            answer.header.revision = await fill[kind](answer, getattr(op, f"request_{kind}"))
+        return 0
+
+    async def put(self, response: Message, request: Message) -> int:
+        """For a put."""
+        done = next(self._results)
+        if done.previous is not None:
+            fill_pair(response.prev_kv, done.previous)
+        return int(done.revision)
+
+    async def range(self, response: Message, request: Message) -> int:
+        """For a range."""
+        done = next(self._results)
+        fill_range(response, request, await self._shown(query_for(request), done))
+        return int(done.revision)
+
+    async def delete(self, response: Message, request: Message) -> int:
+        """For a deletion."""
+        for step in removals_for(request):
+            done = next(self._results)
+            if done.previous is not None:
+                found = await self._shown(Show(step.key, step.end), done.previous)
+                for pair in found.pairs:
+                    fill_pair(response.prev_kvs.add(), pair)
+                response.deleted += len(found.pairs)
+            elif done.erasure is not None:
+                response.deleted += await self._store.deleted(done.erasure)
+            else:
+                response.deleted += done.deleted
+        return int(done.revision)
+
+    async def _shown(self, asked: Show, result: Shown | Postponed) -> Shown:
+        """The pairs of a step, also if the transaction has left them to be read afterwards."""
+        if isinstance(result, Shown):
+            return result
+        try:
+            found = await self._store.show(replace(asked, revision=result.at))
+        except StatusError as error:
+            raise _unreadable(error.status.text) from error
+        except RayconsError as error:
+            raise StatusError(statuses.TIMED_OUT) from error
+        self._room_bytes -= pairs_bytes(found)
+        if self._room_bytes < 0:
+            raise _unreadable(f"they have more than {MOST_RANGE_BYTES} bytes")
+        return found
+
+
+def _unreadable(why: str) -> StatusError:
+    text = f"the request has taken effect, but its pairs cannot be returned ({why})"
+    return StatusError(statuses.own(Code.UNKNOWN, text))
