@@ -125,7 +125,7 @@ def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
         emit({"name": charter.name, "url": url}, form, lambda: url)
         while True:
             time.sleep(LOOK_S)
-            lookout.look()
+            background().run(lookout.look())
             _interrupt_at_sigterm()
     finally:
         background().run(listening.close())

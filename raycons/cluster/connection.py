@@ -168,6 +168,7 @@ class Reach:
         """`make`: what creates the first transport; None: the first search chooses it."""
         self.charter = charter  # of the last start that this client has seen
         self._make = make
+        self.asking = asyncio.Lock()  # hold it to leave or join a Ray, which takes no query then
         self._note_ray()
 
     def _note_ray(self) -> None:
@@ -182,7 +183,8 @@ class Reach:
     async def search(self) -> Mapping[PeerId, Address]:
         """The members' addresses; raises the same as `find`."""
         try:
-            found = await find(self.charter, REST_S)
+            async with self.asking:
+                found = await find(self.charter, REST_S)
         except (Unavailable, RuntimeError) as error:
             if is_ending():  # Python starts no thread for the search, and Ray ends, too
                 await asyncio.Event().wait()

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import client_settings, find, home, open_client
+from raycons.cluster.connection import Reach, client_settings, find, home, open_client
 from raycons.cluster.fleet import Charter
 from raycons.cluster.gateway_orders import GatewayReport
 from raycons.cluster.joining import connect_cluster
@@ -22,6 +22,7 @@ from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFou
 from raycons.etcd.gateway import Gateway
 from raycons.etcd.settings import EtcdSettings
 from raycons.member.clock import boottime
+from raycons.member.lookup import ask
 from raycons.member.rediscovery import REST_S
 from raycons.transport.files import raise_limit
 
@@ -133,8 +134,8 @@ class Lookout:
         self._client = client
         self._was_marked = self._is_marked()
 
-    def look(self) -> None:
-        """Join the next Ray, if the last one has ended. May block; raises ClusterLost."""
+    async def look(self) -> None:
+        """Join the next Ray, if the last one has ended. Raises ClusterLost."""
         name = self._charter.name
         if self._client.closed:
             raise ClusterLost(f"cluster {name!r} ({self._charter.uuid}) and its data are gone")
@@ -143,7 +144,8 @@ class Lookout:
         if self._was_marked and not self._is_marked():
             raise ClusterLost(f"cluster {name!r} was destroyed")
         try:
-            join_ray(name, self._charter.settings.path)
+            async with self._client.companions[Reach].asking:
+                await ask(join_ray, name, self._charter.settings.path)
         except ClusterError as error:
             if isinstance(error, ClusterNotFound) and self._charter.settings.storage == "memory":
                 raise ClusterLost(f"cluster {name!r} was in memory, and its Ray ended") from None

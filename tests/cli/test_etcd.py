@@ -61,8 +61,10 @@ def foreground(sandbox: Sandbox) -> Iterator[tuple[subprocess.Popen[bytes], int]
 
 
 def ending(process: subprocess.Popen[bytes]) -> tuple[int, str]:
+    """Its exit code and its stderr, without Ray's remark on a host that has no network."""
     _, errors = process.communicate(timeout=TIMEOUT_S)
-    return process.returncode, errors.decode()
+    lines = errors.decode().splitlines(keepends=True)
+    return process.returncode, "".join(line for line in lines if "network_util.cc" not in line)
 
 
 @pytest.mark.long
@@ -86,8 +88,11 @@ def test_the_foreground_follows_its_cluster_until_that_is_destroyed(sandbox: San
         post(port, "kv/put", key=b"a", value=b"1")
         assert sandbox.json("down")["ray_stopped"]
         sandbox.json("up", "--transport", "actor")  # no old address works: it has to ask Ray
-        for each in (port, other):
-            eventually(lambda at=each: value_at(at, b"a") == b"1", within_s=60, what="it serves")  # type: ignore[misc]
+        eventually(
+            lambda: value_at(port, b"a") == value_at(other, b"a") == b"1",
+            within_s=60,
+            what="both serve",
+        )
         ended.send_signal(signal.SIGTERM)
         assert ending(ended) == (0, "")
         sandbox.json("down", "--destroy", "--yes")
