@@ -29,8 +29,6 @@ StatusSource = Callable[[], Awaitable[ClusterStatus]]
 MAX_LAG_ENTRIES = 1000  # under load, a follower always lags by some entries
 LOOK_S = 0.1
 
-_TITLE = b"ray::Member"  # the process title of an actor is the name of its class
-
 
 class Fault(Protocol):
     """A temporary fault."""
@@ -47,20 +45,23 @@ def check_is_member(replica: ReplicaStatus) -> int:
 
     Raises ClusterError if it runs elsewhere, has ended, or is another program.
     """
-    if replica.hostname != platform.node():
+    check_process(f"replica {replica.id}", replica.hostname, replica.pid, "Member")
+    return replica.pid
+
+
+def check_process(what: str, hostname: str, pid: int, actor_class: str) -> None:
+    """Raise ClusterError unless the process is an actor of this class on this host."""
+    if hostname != platform.node():
         raise ClusterError(
-            f"replica {replica.id} runs on {replica.hostname!r}, this is {platform.node()!r}: "
-            "signals reach only members on the same host"
+            f"{what} runs on {hostname!r}, this is {platform.node()!r}: signals reach only "
+            "processes on the same host"
         )
     try:
-        title = Path(f"/proc/{replica.pid}/cmdline").read_bytes()
+        title = Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError as error:
-        raise ClusterError(f"replica {replica.id}: process {replica.pid} is gone") from error
-    if not title.startswith(_TITLE):
-        raise ClusterError(
-            f"replica {replica.id}: process {replica.pid} is not a member but {title[:40]!r}"
-        )
-    return replica.pid
+        raise ClusterError(f"{what}: process {pid} is gone") from error
+    if not title.startswith(f"ray::{actor_class}".encode()):  # Ray gives it this title
+        raise ClusterError(f"{what}: process {pid} is another program, {title[:40]!r}")
 
 
 class Kill:

@@ -10,6 +10,7 @@ import msgspec
 from raycons.chaos.control import GcsOutage
 from raycons.chaos.disk import BadDisk, SlowDisk
 from raycons.chaos.faults import Fault, Kill, Partition, Pause
+from raycons.chaos.gateways import KillGateway
 from raycons.chaos.hosts import Cut, Hosts, host_of
 from raycons.chaos.membership import Churn, Transfer
 from raycons.chaos.namespaces import BOTH_WAYS, Chain
@@ -48,6 +49,7 @@ class Kind(msgspec.Struct, frozen=True):
     needs_leader: bool = False  # a protocol with a leader
     needs_nodes: bool = False  # Ray nodes that were started for this run
     needs_hosts: bool = False  # hosts that may be disconnected
+    needs_gateways: bool = False  # a load that goes through etcd's protocol
     alone: bool = False  # never together with another fault
     hits_leader: bool = False  # affects the leader, whichever member is the victim
     within: str = ""  # the affected part of a member, which can have one fault at a time
@@ -139,6 +141,7 @@ KINDS: Mapping[str, Kind] = {
         needs_disk=True,
     ),
     "transfer": Kind(_transfer, needs_peers=True, needs_leader=True, hits_leader=True),
+    "gateway": Kind(lambda aim: KillGateway(aim.target.name, aim.victim), needs_gateways=True),
     "node": Kind(
         lambda aim: Reboot(_nodes(aim.target), aim.victim.node),
         needs_disk=True,
@@ -188,6 +191,7 @@ def obstacle(
     *,
     on_own_nodes: bool = False,
     on_own_hosts: bool = False,
+    through_gateways: bool = False,
 ) -> str:
     """Why this fault is impossible for a cluster with these settings; empty if it is possible.
 
@@ -211,6 +215,8 @@ def obstacle(
         return "no Ray nodes were started for the run"
     if kind.needs_hosts and not on_own_hosts:
         return "no hosts were created for the run"
+    if kind.needs_gateways and not through_gateways:
+        return "the load does not go through etcd's protocol"
     if kind.needs_hosts and settings.transport != "tcp":
         return "this needs members that listen on ports, as with transport='tcp'"
     return ""
@@ -229,6 +235,7 @@ def chosen(
     *,
     on_own_nodes: bool = False,
     on_own_hosts: bool = False,
+    through_gateways: bool = False,
 ) -> tuple[str, ...]:
     """The kinds with these names, or without names all that are possible for the cluster.
 
@@ -236,7 +243,13 @@ def chosen(
     """
 
     def reason_against(name: str) -> str:
-        return obstacle(name, settings, on_own_nodes=on_own_nodes, on_own_hosts=on_own_hosts)
+        return obstacle(
+            name,
+            settings,
+            on_own_nodes=on_own_nodes,
+            on_own_hosts=on_own_hosts,
+            through_gateways=through_gateways,
+        )
 
     if not names:
         return tuple(name for name in KINDS if not reason_against(name))

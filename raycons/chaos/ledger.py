@@ -25,7 +25,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -83,21 +83,25 @@ class Ledger:
         outcomes = self.outcomes[client]
         number = len(outcomes)
         outcomes.append(UNKNOWN)  # until there is an answer; this remains after a cancellation
+        pairs = (
+            (f"{self.prefix}{LEDGER}{client:03d}/{number:08d}", token(client, number)),
+            (f"{self.prefix}{TALLY}{client:03d}", b"%d" % number),
+        )
         try:
-            kv = cluster.kv()
-            transaction = kv.txn().then(
-                kv.op.put(f"{self.prefix}{LEDGER}{client:03d}/{number:08d}", token(client, number)),
-                kv.op.put(f"{self.prefix}{TALLY}{client:03d}", b"%d" % number),
-            )
-            outcome = await transaction.commit()
+            revision = await self._commit(cluster, pairs)
         except NotApplied:
             outcomes[number] = REFUSED
         except OutcomeUnknown:
             pass
         else:
-            outcomes[number] = outcome.revision
+            outcomes[number] = revision
             return True
         return False
+
+    async def _commit(self, cluster: AsyncCluster, pairs: Sequence[tuple[str, bytes]]) -> int:
+        """Set the keys in one transaction; returns its revision."""
+        kv = cluster.kv()
+        return (await kv.txn().then(*(kv.op.put(*pair) for pair in pairs)).commit()).revision
 
     async def proofs(self, cluster: AsyncCluster) -> list[Proof]:
         """Compare the clients' record with the cluster's state."""

@@ -50,7 +50,9 @@ class Load:
             for client in range(WRITERS):
                 group.create_task(self._write(client))
             for client in range(WITNESSES):
-                group.create_task(self._witnesses.run(self._target.kv, client, self._is_over))
+                group.create_task(
+                    self._witnesses.run(self._target.loaded_kv, client, self._is_over)
+                )
             if self._coordination is not None:
                 for client in range(HOLDERS):
                     group.create_task(self._coordination.hold(client, self._is_over))

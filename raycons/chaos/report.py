@@ -58,6 +58,7 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     protocol: str
     transport: str
     reads: str
+    etcd: bool = False  # whether the writers and the recorded clients used etcd's protocol
     ray_failures_percent: int  # of actor calls, for each of three kinds of failure
     seconds: float  # the duration of the load
     incidents: list[Incident]

@@ -112,10 +112,12 @@ class Rounds:
             except RayconsError as error:
                 seen = str(error)
             else:
-                if is_whole(status, self._size):
-                    return True
                 states = ", ".join(f"{one.id} is {one.state}" for one in status.replicas)
                 seen = f"member {status.server or 'unknown'} serves; {states}"
+                if is_whole(status, self._size):
+                    seen = await self._target.gateway_trouble(status)
+                    if not seen:
+                        return True
             await asyncio.sleep(LOOK_S)
         notes.append(f"not whole after {WHOLE_S:g} s: {seen}")
         return False

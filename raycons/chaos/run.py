@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -44,6 +45,7 @@ class Plan(msgspec.Struct, frozen=True):
     kinds: tuple[str, ...] = ()  # empty: all possible ones
     seed: int = 0
     ray_failures_percent: int = 0  # the setting of this Ray, for the report
+    etcd: bool = False  # the writers and the recorded clients use the cluster's gateways
 
 
 async def unleash(
@@ -76,13 +78,13 @@ async def unleash(
         cluster.charter.settings,
         on_own_nodes=nodes is not None,
         on_own_hosts=hosts is not None,
+        through_gateways=plan.etcd,
     )
     prefix = f"chaos/{uuid.uuid4().hex[:8]}/"
     target = Target(cluster, nodes, hosts)
     logged = cluster.charter.settings.protocol in WITH_A_LOG
-    ledger = (Ledger if logged else RegisterLedger)(WRITERS, prefix)
     before = await until_whole(target.status, cluster.charter.settings.size)
-    try:
+    async with _healed(target), _ledger(target, plan, prefix) as ledger:
         with Witnesses(
             scratch / "history.jsonl",
             keep_in=keep_in,
@@ -109,9 +111,26 @@ async def unleash(
         if report.verdict:
             await ledger.clear(target.cluster, witnesses.keys)
         return report
+
+
+@contextlib.asynccontextmanager
+async def _healed(target: Target) -> AsyncIterator[None]:
+    try:
+        yield
     finally:
         await target.heal_members()
         await target.close()
+
+
+def _ledger(
+    target: Target, plan: Plan, prefix: str
+) -> contextlib.AbstractAsyncContextManager[Ledger]:
+    if plan.etcd:
+        from raycons.chaos.etcd_ledger import through_gateways  # it imports protobuf
+
+        return through_gateways(target, WRITERS, prefix)
+    logged = target.charter.settings.protocol in WITH_A_LOG
+    return contextlib.nullcontext((Ledger if logged else RegisterLedger)(WRITERS, prefix))
 
 
 class _Course(NamedTuple):
@@ -180,6 +199,7 @@ def _report(
         protocol=status.protocol,
         transport=status.transport,
         reads=status.reads,
+        etcd=plan.etcd,
         ray_failures_percent=plan.ray_failures_percent,
         seconds=round(course.end - course.begin, 1),
         incidents=course.incidents,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raycons.aio import AsyncCluster
 from raycons.chaos.hosts import Hosts
@@ -13,6 +13,9 @@ from raycons.cluster.lifecycle import start_cluster, stop_cluster
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.errors import RayconsError
 from raycons.member.naming import NAMESPACE, member_name
+
+if TYPE_CHECKING:
+    from raycons.chaos.etcd_client import EtcdClient
 
 START_S = 60.0
 CALL_S = 5.0  # a member without an answer in this time is dead, stopped or restarting
@@ -35,6 +38,7 @@ class Target:
         self.hosts = hosts
         self.cluster = cluster
         self.charter = cluster.charter
+        self.etcd: EtcdClient | None = None  # if the load goes through the gateways
 
     @property
     def name(self) -> str:
@@ -44,6 +48,16 @@ class Target:
     def kv(self) -> Any:
         """The store through the current handle; raises Closed while the cluster is stopped."""
         return self.cluster.kv()
+
+    def loaded_kv(self) -> Any:
+        """As `kv`, but through the gateways if the load uses them."""
+        return self.etcd or self.kv()
+
+    async def gateway_trouble(self, status: ClusterStatus) -> str:
+        """Why a gateway does not serve; "" if all do, or if the load uses none."""
+        if self.etcd is None:
+            return ""
+        return await self.etcd.reach(status.etcd) if status.etcd else "it has no gateways"
 
     async def status(self) -> ClusterStatus:
         """The cluster's status through the current handle."""

@@ -17,7 +17,7 @@ from raycons.bench.options import STORAGES, TRANSPORTS
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
 from raycons.cli.proofs import proof_table
 from raycons.cli.session import prepare, roles_option
-from raycons.config import PROTOCOLS
+from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
@@ -51,6 +51,11 @@ SVG = ".svg"
     is_flag=True,
     help="Transfer money between two temporary PostgreSQL servers, and kill programs, databases, "
     "the leader, the resolver and Ray.",
+)
+@click.option(
+    "--etcd",
+    is_flag=True,
+    help="Send the load through etcd's protocol, and kill its gateways, too.",
 )
 @click.option("--name", help="Use this running cluster instead of a temporary one.")
 @click.option("--replicas", default=3, show_default=True)
@@ -88,6 +93,7 @@ def chaos(
     kinds: str | None,
     seed: int,
     transactions: bool,
+    etcd: bool,
     name: str | None,
     replicas: int,
     nodes: int | None,
@@ -112,7 +118,7 @@ def chaos(
     if transactions:
         from raycons.cli import chaos_transactions
 
-        others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture}
+        others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
         chaos_transactions.check_options(storage, protocol, others | {"ray-failures": failing})
         settings = {"replicas": replicas, "protocol": protocol, "transport": transport}
         plan = _plan(minutes, kinds, seed, failing)
@@ -130,6 +136,8 @@ def chaos(
     if chosen_ray and nodes is not None:
         raise BadArgument("--nodes: only a Ray that is started for the run can lose its nodes")
     _check_hosts(hosts, chosen_ray=chosen_ray, with_nodes=nodes is not None)
+    if etcd:
+        _check_etcd(protocol)
     prepare()
     import uvloop
 
@@ -137,7 +145,7 @@ def chaos(
     from raycons.chaos.kinds import check_names
     from raycons.chaos.rays import failing_calls
 
-    plan = _plan(minutes, kinds, seed, failing)
+    plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
     check_names(plan.kinds)
     os.environ.update(failing_calls(failing))
     shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
@@ -151,10 +159,21 @@ def chaos(
     return 0 if report.verdict else 1
 
 
-def _plan(minutes: float, kinds: str | None, seed: int, failing: int) -> Plan:
+def _plan(
+    minutes: float, kinds: str | None, seed: int, failing: int, *, etcd: bool = False
+) -> Plan:
     from raycons.chaos.run import Plan
 
-    return Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing)
+    return Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
+
+
+def _check_etcd(protocol: str) -> None:
+    from raycons.chaos.etcd_client import check_grpc
+    from raycons.cluster.gateways import without_log
+
+    if protocol not in WITH_A_LOG:
+        raise BadArgument(without_log(protocol))
+    check_grpc()
 
 
 def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:
@@ -206,6 +225,7 @@ async def _run(
 
     from raycons.bench.arena import running_cluster, throwaway_cluster
     from raycons.bench.scratch import scratch_directory, scratch_root
+    from raycons.chaos.gateways import open_gateways
     from raycons.chaos.nodes import spread_cluster
     from raycons.chaos.run import unleash
 
@@ -216,6 +236,8 @@ async def _run(
 
     with scratch_directory("history") as scratch:
         async with arena() as cluster:
+            if plan.etcd and name is None:
+                await open_gateways(cluster.name, on_own_hosts=ground.hosts is not None)
             return await unleash(
                 cluster,
                 plan,
@@ -245,7 +267,7 @@ def _table(report: ChaosReport) -> RenderableType:
     measured = Table(
         title=f"{report.protocol}: {report.replicas} members on {report.storage} over "
         f"{report.transport}, {report.rounds} rounds of faults in {report.seconds:.0f} s, "
-        f"seed {report.seed}",
+        f"seed {report.seed}" + (", through etcd's protocol" if report.etcd else ""),
         title_justify="left",
         show_header=False,
     )

@@ -50,6 +50,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     host: str = ""  # the host id that holds the store
     hostname: str = ""
     node: str = ""  # the current Ray id of the node
+    node_address: str = ""  # of that node
     address: str = ""
     pid: int = 0
     niceness: int = 0

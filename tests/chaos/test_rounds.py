@@ -57,9 +57,13 @@ class FakeTarget:
     def __init__(self, *serving: int) -> None:
         self.serving = serving
         self.healed = 0
+        self.trouble = ""
 
     async def status(self) -> ClusterStatus:
         return status(*self.serving)
+
+    async def gateway_trouble(self, status: ClusterStatus) -> str:
+        return self.trouble
 
     async def heal_members(self) -> None:
         self.healed += 1
@@ -140,6 +144,14 @@ def test_one_that_cannot_be_lifted_does_not_keep_the_others(
     incident, done = carried_out(monkeypatch, FakeTarget(1, 2, 3), {"kill": "lift"})
     assert done[-1] == "lift deaf"
     assert "could not be lifted" in incident.note
+
+
+def test_a_round_does_not_end_well_without_the_gateways(monkeypatch: pytest.MonkeyPatch) -> None:
+    target = FakeTarget(1, 2, 3)
+    target.trouble = "a gateway does not serve"
+    incident, _ = carried_out(monkeypatch, target, {})
+    assert incident.whole_s is None
+    assert incident.note.endswith("a gateway does not serve")
 
 
 def test_a_cluster_that_does_not_come_back_is_told_with_its_state(

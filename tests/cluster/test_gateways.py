@@ -72,6 +72,7 @@ def test_the_newest_order_gives_one_url_for_each_host() -> None:
 def test_other_programs_do_not_import_the_gateway() -> None:
     program = (
         "import sys, raycons.aio, raycons.cluster.supervising, raycons.member.hosting\n"
+        "import raycons.chaos.run\n"
         "from raycons.cli.main import run\n"
         "run(['--help'])\n"
         "print(sorted(m for m in sys.modules if m.startswith(('raycons.etcd.', 'h11', 'hpack'))))"

@@ -1,0 +1,148 @@
+"""`raycons chaos --etcd`: its clients, its watch, and whole runs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raycons.chaos.etcd_client import EtcdClient
+from raycons.chaos.etcd_ledger import CLAIM, EtcdLedger
+from raycons.chaos.kinds import chosen
+from raycons.chaos.ledger import REFUSED, UNKNOWN
+from raycons.chaos.proofs import Proof
+from raycons.chaos.run import Plan
+from raycons.chaos.witnesses import Witnesses
+from raycons.cluster.settings import ClusterSettings
+from raycons.errors import BadArgument, OutcomeUnknown
+from raycons.etcd.schema import Message
+from tests.chaos.test_run import unleashed
+from tests.cli.sandbox import Sandbox
+from tests.cluster.etcd_http import free_port
+from tests.cluster.yard import Yard
+from tests.etcd.site import Site, site
+
+NO_CLUSTER: Any = None  # these writers do not use the handle
+
+
+def test_gateways_are_killed_only_if_the_load_uses_them() -> None:
+    assert "gateway" in chosen((), ClusterSettings(), through_gateways=True)
+    assert "gateway" not in chosen((), ClusterSettings())
+    with pytest.raises(BadArgument, match="does not go through etcd's protocol"):
+        chosen(["gateway"], ClusterSettings())
+
+
+@pytest.fixture(scope="module")
+def members(tmp_path_factory: pytest.TempPathFactory) -> Any:
+    with site(tmp_path_factory.mktemp("site")) as made:
+        yield made
+
+
+def test_recorded_clients_of_two_gateways_are_linearizable(members: Site, tmp_path: Path) -> None:
+    urls = [members.gateway().url for _ in range(2)]
+    turns = iter(range(200))
+
+    async def story() -> Proof:
+        async with contextlib.aclosing(EtcdClient()) as client:
+            assert await client.reach(urls) == ""
+            with Witnesses(tmp_path / "history.jsonl", keep_in=tmp_path) as witnesses:
+                await asyncio.gather(
+                    *(
+                        witnesses.run(lambda: client, id, lambda: next(turns, None) is None)
+                        for id in range(4)
+                    )
+                )
+                return (await witnesses.testify()).proof
+
+    proof = asyncio.run(story())
+    assert proof.holds, proof.detail
+    assert proof.detail.startswith("200 operations")
+
+
+class Breaking(EtcdClient):
+    """Its watches end after one change, and resume `shift` revisions from where they should."""
+
+    def __init__(self, shift: int) -> None:
+        super().__init__()
+        self._shift, self._resumes = shift, False
+
+    async def watch(self, start: str, end: str, revision: int) -> AsyncIterator[Message]:
+        shifted, self._resumes = revision + self._shift * self._resumes, True
+        async for response in super().watch(start, end, shifted):
+            del response.events[4 if self._shift < 0 else 2 :]
+            yield response
+            if response.events:
+                return
+
+
+@pytest.mark.parametrize(
+    ("shift", "detail"),
+    [(0, "3 transactions; streams: "), (1, "1 changes were not given"), (-1, "do not rise")],
+)
+def test_the_watch_proves_that_nothing_is_missed_or_repeated(
+    members: Site, shift: int, detail: str
+) -> None:
+    url = members.gateway().url
+
+    async def story() -> Proof:
+        async with contextlib.aclosing(Breaking(shift)) as client:
+            await client.reach([url])
+            ledger = EtcdLedger(1, f"shift{shift}/", client)
+            async with ledger.watching():
+                for _ in range(3):
+                    assert await ledger.write(NO_CLUSTER, 0)
+                return await ledger.watch_proof()
+
+    proof = asyncio.run(story())
+    assert (proof.holds, detail in proof.detail) == (shift == 0, True), proof.detail
+
+
+def test_a_write_is_refused_only_if_it_was_not_sent() -> None:
+    class Broken(EtcdClient):
+        async def put_all(self, pairs: Any) -> int:
+            raise OutcomeUnknown("Socket closed")
+
+    async def outcomes(client: EtcdClient) -> list[list[int]]:
+        async with contextlib.aclosing(client):
+            assert "does not serve" in await client.reach([f"http://127.0.0.1:{free_port()}"])
+            ledger = EtcdLedger(1, "", client)
+            for _ in range(2):
+                assert not await ledger.write(NO_CLUSTER, 0)
+            return ledger.outcomes
+
+    assert asyncio.run(outcomes(EtcdClient())) == [[REFUSED, REFUSED]]
+    assert asyncio.run(outcomes(Broken())) == [[UNKNOWN], [UNKNOWN], []]  # a new client each time
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_all_proofs_hold_after_members_and_gateways_were_killed(yard: Yard) -> None:
+    yard.start().close()
+    with pytest.raises(BadArgument, match="has to answer etcd's protocol"):
+        unleashed(yard, Plan(0.0, etcd=True))
+    yard.start(etcd=free_port()).close()
+    report = unleashed(yard, Plan(30.0, ("gateway", "kill", "stop"), etcd=True))
+    assert [proof for proof in report.proofs if not proof.holds] == []
+    assert [one.note for one in report.incidents if one.note] == []
+    assert "gateway" in {one.kind for one in report.faults}
+    assert report.unknown + report.refused > 0  # the load did depend on the gateway
+    assert min(report.acknowledged, report.recorded) > 100
+    (watch,) = (proof for proof in report.proofs if proof.claim == CLAIM)
+    assert not watch.detail.endswith("streams: 1")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_the_command_opens_gateways_of_its_own() -> None:
+    with contextlib.closing(Sandbox()) as sandbox:
+        told = ("--etcd", "--minutes", "0.1", "--faults", "gateway", "--format", "json")
+        done = sandbox.run("chaos", *told, timeout_s=300)
+    assert done.returncode == 0, done.stderr.decode()
+    report = json.loads(done.stdout)
+    assert (report["etcd"], len(report["proofs"])) == (True, 11)
+    assert report["faults"][0]["kind"] == "gateway"
