@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from time import perf_counter
 from typing import Any
 
@@ -39,13 +40,15 @@ class Worker:
 
     def work(self, batch: int) -> int:
         """Take items until there are none; returns their number."""
+        if batch == 1:
+            return self._queue.work(lambda value: None, timeout=IDLE_S)
         done = 0
-        while True:
-            try:
-                with self._queue.take_many(batch, timeout=IDLE_S) as items:
-                    done += len(items)
-            except QueueEmpty:
-                return done
+        with contextlib.suppress(QueueEmpty):
+            items = self._queue.take_many(batch, timeout=IDLE_S)
+            while True:
+                done += len(items)
+                items = items.next(timeout=IDLE_S)
+        return done
 
 
 async def queue_report(

@@ -26,8 +26,8 @@ from raycons.client.holding import AsyncLease, Claimed
 from raycons.client.interrupts import Acquisition, Surrender, starts_uninterrupted
 from raycons.client.locks import EVERYTHING, AsyncElection, AsyncLock, OnLost
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.presence import Wanted
 from raycons.client.shell import AsyncClient
+from raycons.client.wanted import Wanted
 
 M = TypeVar("M", bound=AsyncLock | AsyncLease)
 T = TypeVar("T")

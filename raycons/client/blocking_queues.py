@@ -7,25 +7,38 @@ Each method waits for the asyncio method of the same name (`raycons.client.queue
 
 from __future__ import annotations
 
+import inspect
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Sequence  # noqa: F401 - see `forward`
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, overload
 
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.codecs import ValueCodec
 from raycons.client.forwarding import forward
 from raycons.client.holding import Claimed
 from raycons.client.interrupts import starts_uninterrupted
+from raycons.client.locks import OnLost
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.queues import (
     AsyncItem,
     AsyncItems,
     AsyncQueue,
+    AsyncTicket,
     Length,  # noqa: F401 - see `forward`
+    Queued,  # noqa: F401
+    Schedule,  # noqa: F401
     SetAside,  # noqa: F401
 )
+from raycons.client.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
+from raycons.client.queues.handle import report_failure
+from raycons.client.queues.rules import Missed  # noqa: F401
+from raycons.client.queues.steps import QueueSteps
+from raycons.client.queues.tickets import Receipt
 from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, LockLost, OutcomeUnknown, QueueEmpty
 
+A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
 T = TypeVar("T")
 V = TypeVar("V")
 
@@ -41,16 +54,18 @@ class Item(NotPicklable, Generic[V]):
 
     def __init__(self, client: BlockingClient, item: AsyncItem[V], lost: threading.Event) -> None:
         self.value = item.value
+        self.id = item.id
         self.deliveries = item.deliveries
+        self.tick = item.tick
         self.lost = lost
         self._client = client
-        self._item = item
+        self.asynchronous = item  # for the client's loop
         self._leaving = client.surrender(lambda _, *how: item.__aexit__(*how))
 
     @property
     def claim(self) -> Claimed:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return self._item.claim
+        return self.asynchronous.claim
 
     @property
     def token(self) -> int:
@@ -58,18 +73,28 @@ class Item(NotPicklable, Generic[V]):
 
         Raises LockLost, or NotHeld.
         """
-        return self._item.token
+        return self.asynchronous.token
 
     async def resume(self) -> None:
         """See AsyncItem; for writes that depend on the item, which run on the client's loop."""
-        await self._item.resume()
+        await self.asynchronous.resume()
 
     done = forward(AsyncItem[V].done)
     give_back = forward(AsyncItem[V].give_back)
 
+    def next(
+        self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
+    ) -> Item[V]:
+        item = self.asynchronous
+        return _acquired(
+            self._client,
+            lambda _, lost: item.next(result, blocking=blocking, timeout=timeout, on_lost=lost),
+            type(self),
+        )
+
     def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
-        return self._client.finish(lambda _: call(self._item))
+        return self._client.finish(lambda _: call(self.asynchronous))
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -111,8 +136,25 @@ class Items(NotPicklable, Sequence[Item[V]]):
     def __len__(self) -> int:
         return len(self._items)
 
-    done = forward(AsyncItems[V].done)
+    def done(self, results: Iterable[Any] | None = None, *, timeout: float | None = None) -> None:
+        given = None if results is None else [*results]  # a generator works in this thread
+        self._wait(lambda items: items.done(given, timeout=timeout))
+
     give_back = forward(AsyncItems[V].give_back)
+
+    def next(
+        self,
+        results: Iterable[Any] | None = None,
+        *,
+        blocking: bool = True,
+        timeout: float | None = None,
+    ) -> Items[V]:
+        items, given = self._taken, None if results is None else [*results]
+        return _acquired(
+            self._client,
+            lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
+            type(self),
+        )
 
     def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
@@ -133,58 +175,129 @@ class Items(NotPicklable, Sequence[Item[V]]):
         self._leaving.wait()
 
 
+def _acquired(
+    client: BlockingClient,
+    take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
+    face: Callable[[BlockingClient, A, threading.Event], T],
+) -> T:
+    """Wait for items, and return their blocking face; after an interrupt, they return."""
+    lost = threading.Event()
+    taking = client.acquisition(
+        lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.give_back()
+    )
+    try:
+        return face(client, taking.run(), lost)
+    except BaseException:
+        taking.undo()
+        raise
+
+
+@documented_like(AsyncTicket)
+class Ticket(Receipt):
+    """Stands for an item that was put; made by `Queue.put`.
+
+    It can be passed to tasks and actors. Other programs make it from its `id`: `queue.ticket(id)`.
+    """
+
+    def __init__(self, client: BlockingClient, queue: str, id: int, codec: ValueCodec[Any]) -> None:
+        super().__init__(queue, id, codec, client.origin)
+        self._client = client
+
+    result = forward(AsyncTicket.result)
+    state = forward(AsyncTicket.state)
+
+    def _wait(self, call: Callable[[AsyncTicket], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(
+            lambda client: call(AsyncTicket(lambda: client, self.queue, self.id, self._codec))
+        )
+
+
 @documented_like(AsyncQueue)
 class Queue(NotPicklable, Generic[V]):
-    """A queue that programs share; made by `cluster.queue(name)`."""
+    """A queue that programs share; made by `cluster.queue(name)`.
 
-    def __init__(
-        self, client: BlockingClient, name: str, make: Callable[[AsyncClient], AsyncQueue[V]]
-    ) -> None:
-        self.name = name
+    Its `op` makes steps for the transactions of `kv`.
+    """
+
+    def __init__(self, client: BlockingClient, builder: QueueBuilder[V]) -> None:
+        self.name = builder.name
+        self.op = QueueSteps(builder)
         self._client = client
-        self._make = make
+        self._builder = builder
 
-    put = forward(AsyncQueue[V].put)
+    def put(
+        self,
+        value: V,
+        *,
+        key: str | None = None,
+        priority: int = 0,
+        after: float = 0.0,
+        expires: float | None = None,
+        timeout: float | None = None,
+    ) -> Ticket:
+        ticket = self._wait(
+            lambda queue: queue.put(
+                value, key=key, priority=priority, after=after, expires=expires, timeout=timeout
+            )
+        )
+        return self.ticket(ticket.id)
+
     put_all = forward(AsyncQueue[V].put_all)
 
+    def ticket(self, id: int) -> Ticket:
+        return Ticket(self._client, self.name, id_of(id), self._builder.codec)
+
     def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
-        lost = threading.Event()
+        async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItem[V]:
+            queue = AsyncQueue(client, self._builder)
+            return await queue.take(blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        async def take(client: AsyncClient) -> AsyncItem[V]:
-            queue = self._make(client)
-            return await queue.take(
-                blocking=blocking, timeout=timeout, on_lost=lambda _: lost.set()
-            )
-
-        taking = self._client.acquisition(take, AsyncItem.give_back)
-        try:
-            return Item(self._client, taking.run(), lost)
-        except BaseException:
-            taking.undo()
-            raise
+        return _acquired(self._client, take, Item)
 
     def take_many(
         self, most: int, *, blocking: bool = True, timeout: float | None = None
     ) -> Items[V]:
-        lost = threading.Event()
+        async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItems[V]:
+            queue = AsyncQueue(client, self._builder)
+            return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        async def take(client: AsyncClient) -> AsyncItems[V]:
-            queue = self._make(client)
-            return await queue.take_many(
-                most, blocking=blocking, timeout=timeout, on_lost=lambda _: lost.set()
-            )
+        return _acquired(self._client, take, Items)
 
-        taking = self._client.acquisition(take, AsyncItems.give_back)
+    def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
+        if inspect.iscoroutinefunction(function):
+            raise BadArgument("work() cannot await a coroutine function here; use raycons.aio")
+        done, item = 0, None
         try:
-            return Items(self._client, taking.run(), lost)
-        except BaseException:
-            taking.undo()
+            while True:
+                item = item or self.take(timeout=timeout)
+                try:
+                    result = function(item.value)
+                except Exception as error:  # noqa: BLE001 - the queue keeps it
+                    report_failure(self.name, item.id, error)
+                    item.__exit__(type(error), error, None)
+                    item = None
+                    continue
+                done += 1
+                try:
+                    item = item.next(result, timeout=timeout)
+                except (LockLost, OutcomeUnknown) as error:
+                    report_failure(self.name, item.id, error)
+                    done, item = done - 1, None
+        except QueueEmpty:
+            return done
+        except BaseException as error:
+            if item is not None and not item.asynchronous.finished:
+                item.__exit__(type(error), error, None)
             raise
 
     length = forward(AsyncQueue[V].length)
+    items = forward(AsyncQueue[V].items)
     aside = forward(AsyncQueue[V].aside)
     retry = forward(AsyncQueue[V].retry)
     discard = forward(AsyncQueue[V].discard)
+    every = forward(AsyncQueue[V].every)
+    schedules = forward(AsyncQueue[V].schedules)
+    unschedule = forward(AsyncQueue[V].unschedule)
 
     def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
-        return self._client.run(lambda client: call(self._make(client)))
+        return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))

@@ -12,7 +12,7 @@ import warnings
 import weakref
 from typing import Any
 
-from raycons.client.presence import Wanted
+from raycons.client.wanted import Wanted
 
 
 class _Holders(threading.local):

@@ -28,6 +28,7 @@ from raycons.client.nearby import Bound
 from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
 from raycons.client.pages import FirstEntries, Pages
 from raycons.client.shell import AsyncClient, range_result
+from raycons.client.together import WithItems
 from raycons.client.transactions import Draft, KeyOf, Steps, joined
 from raycons.client.watch import AsyncWatch
 from raycons.errors import OutcomeUnknown, Unsupported
@@ -433,6 +434,8 @@ async def write(
     client: AsyncClient, operation: Any, holding: Held | None, timeout: float | None
 ) -> Any:
     """Carry out `operation`, if `holding` is None or held."""
+    if type(operation) is WithItems:
+        return await operation.write(client, holding, timeout)
     if holding is not None:
         operation = await guard(operation, holding, client.cluster)
     if may_be_long(operation):

@@ -27,7 +27,8 @@ from raycons.client.claimants import Claimant, claimants
 from raycons.client.holding import Claimed, OnOneLoop, answered
 from raycons.client.names import name_bytes
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.presence import Holder, Presence, Wanted
+from raycons.client.presence import Holder, Presence
+from raycons.client.wanted import Wanted
 from raycons.errors import BadArgument
 from raycons.machines.kv.coordination import Claimants, Who
 

@@ -1,7 +1,7 @@
 """Which handles can be pickled.
 
 Locks, transactions and the like cannot: they belong to the process that made them. A cluster's
-handle, and its key-value store, are made anew in the other process (`raycons.cluster.passing`).
+handle, its key-value store and tickets are made anew in the other process (`cluster.passing`).
 """
 
 from __future__ import annotations
@@ -29,6 +29,11 @@ class Origin(Protocol):
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A function, and its arguments, that make the same handle in another process."""
+
+    def remade_ticket(
+        self, queue: str, id: int, codec: Any, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """The same for the ticket of an item."""
 
 
 class NotPicklable:

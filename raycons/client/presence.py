@@ -13,83 +13,27 @@ Rules of this file
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
-from typing import Any
-
-import msgspec
+from typing import Any, NamedTuple
 
 from raycons import errors
 from raycons.client.leases import RETRY_S, Lease, Leases, Ports, Then, is_passing
-from raycons.machines.kv.additions import Resume, TakeBeside
+from raycons.client.wanted import Wanted, WantedAgain, WantedItem
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.coordination import (
-    Claim,
     Claimed,
     Decline,
     Ended,
     Item,
     Release,
     Standing,
-    Take,
 )
 from raycons.machines.kv.formats import Question
-
-AnyClaim = Claim | Take | TakeBeside | Resume
+from raycons.machines.kv.queues.messages import ClaimedMany, Ending, Finish, Finished
 
 LEARN_S = 30.0  # how long after the end of a lease a release still waits for its answer
-
-
-class Wanted(msgspec.Struct, frozen=True):
-    """The parameters of a claim; see `coordination.Claim`."""
-
-    name: bytes
-    units: int = 1
-    capacity: int = 1
-    waits: bool = True
-    at_most_s: float = 0.0
-
-    def operation(self, claim: ClaimId) -> AnyClaim:
-        """The operation that makes the claim."""
-        at_most_us = round(self.at_most_s * 1e6)
-        return Claim(*claim, self.name, self.units, self.capacity, self.waits, at_most_us)
-
-
-class WantedItem(Wanted, frozen=True):
-    """The next item of a queue; see `coordination.Take`."""
-
-    most_deliveries: int = 0
-
-    def operation(self, claim: ClaimId) -> AnyClaim:
-        """The operation that makes the claim."""
-        at_most_us = round(self.at_most_s * 1e6)
-        return Take(*claim, self.name, self.waits, at_most_us, self.most_deliveries)
-
-
-class WantedBeside(WantedItem, frozen=True):
-    """Another item of a queue, beside one that this client has just taken; see `TakeBeside`."""
-
-    first: Callable[[], Holder | None] = lambda: None
-
-    def operation(self, claim: ClaimId) -> AnyClaim:
-        """The operation that makes the claim."""
-        lease, number = claim
-        first = self.first()
-        is_same = first is not None and first.claim[0] == lease
-        beside = first.number if first is not None and is_same else 0
-        return TakeBeside(lease, number, self.name, beside, round(self.at_most_s * 1e6))
-
-
-class WantedAgain(Wanted, frozen=True):
-    """What was lost with its lease; see `additions.Resume`."""
-
-    former: int = 0  # the lease
-    token: int = 0
-
-    def operation(self, claim: ClaimId) -> AnyClaim:
-        """The operation that makes the claim."""
-        return Resume(*claim, self.former, self.token)
 
 
 class Holder:
@@ -100,7 +44,21 @@ class Holder:
     lost       called once, with the reason, if a granted claim ends without a release
     """
 
-    __slots__ = ("given_up", "granted", "item", "lost", "number", "tenure", "token", "wanted")
+    __slots__ = (
+        "beside",
+        "error",
+        "given_up",
+        "granted",
+        "item",
+        "lost",
+        "number",
+        "offer",
+        "result",
+        "tenure",
+        "token",
+        "unseen",
+        "wanted",
+    )
 
     def __init__(self, wanted: Wanted, granted: Then, lost: Callable[[str], None]) -> None:
         self.wanted = wanted
@@ -111,6 +69,14 @@ class Holder:
         self.token = 0
         self.item: Item | None = None  # the granted item of a queue
         self.given_up = False
+        self.offer: ClaimedMany | None = None  # an answer with more items, until it is relied on
+        self.beside: Sequence[
+            Holder
+        ] = ()  # their claims; released with this one, while it has them
+        # What the release says about the item:
+        self.result: bytes | None = None
+        self.error = ""
+        self.unseen = False  # the program has not seen it, so this was no delivery
 
     @property
     def claim(self) -> ClaimId:
@@ -131,6 +97,24 @@ class _Tenure:
     def settled(self) -> int:
         """No request for a claim with a lower number can still arrive at the cluster."""
         return min(self.unsettled, default=self.last_number + 1)
+
+
+class _Parting(NamedTuple):
+    """The end of some claims under one lease; see `Finish`."""
+
+    numbers: tuple[int, ...]
+    ending: Ending
+    results: tuple[bytes | None, ...] = ()
+    error: str = ""
+
+    def operation(self, tenure: _Tenure) -> Finish | Release:
+        """The operation; one that earlier releases know, if possible."""
+        lease, settled = tenure.lease.id, tenure.settled()
+        late = tuple(sorted(tenure.unsettled.intersection(self.numbers)))
+        if len(self.numbers) > 1 or self.results or self.error:
+            return Finish(lease, *self, settled, late)
+        kind = Decline if self.ending is Ending.DECLINED else Release
+        return kind(lease, self.numbers[0], settled, bool(late), self.ending is Ending.DONE)
 
 
 class Presence:
@@ -164,17 +148,42 @@ class Presence:
 
         `done`: delete the item that it holds, instead of returning it to its queue.
         """
-        tenure, held = holder.tenure, holder.token > 0
+        beside, holder.beside = holder.beside, ()
+        self.release_all([(holder, then), *((each, _ignore) for each in beside)], done=done)
+
+    def release_all(self, releases: Sequence[tuple[Holder, Then]], *, done: bool = False) -> None:
+        """As `release` for each of these; items that end alike do so in one operation."""
+        alike: dict[tuple[_Tenure, Ending, str], list[tuple[Holder, Then]]] = {}
+        for holder, then in releases:
+            tenure, held = holder.tenure, holder.token > 0
+            holder.given_up = True
+            if holder in self._waiting:
+                self._waiting.remove(holder)
+            if tenure is None or tenure.lease.ended:
+                then(held and tenure is not None and tenure.lease.given_back)
+                continue
+            tenure.holders.pop(holder.number, None)
+            if held:
+                ending = Ending.DONE if done else _ending(holder)
+                alike.setdefault((tenure, ending, holder.error), []).append((holder, then))
+            else:
+                self._withdraw(tenure, holder, then)
+        for (tenure, ending, error), some in alike.items():
+            thens = {holder.number: then for holder, then in some}
+            results = tuple([holder.result for holder, _ in some])
+            has_any = ending is Ending.DONE and results.count(None) < len(results)
+            parting = _Parting(tuple(thens), ending, results if has_any else (), error)
+            self._release(tenure, parting, thens)
+
+    def forget(self, holder: Holder) -> None:
+        """Another operation of this client has ended a granted claim."""
+        if holder.tenure is not None and self.is_held(holder):
+            self._remove(holder.tenure, holder)
         holder.given_up = True
-        if holder in self._waiting:
-            self._waiting.remove(holder)
-        if tenure is None or tenure.lease.ended:
-            then(held and tenure is not None and tenure.lease.given_back)
-            return
-        tenure.holders.pop(holder.number, None)
-        self._release(
-            tenure, holder.number, lambda ended: then(held and ended), _ending(holder), done
-        )
+
+    def is_held(self, holder: Holder) -> bool:
+        """Whether a granted claim was neither lost nor released."""
+        return holder.tenure is not None and holder.tenure.holders.get(holder.number) is holder
 
     def resume(self, holder: Holder, then: Callable[[bool], None]) -> None:
         """Claim again what was lost with its lease; calls `then` with whether it is held now.
@@ -251,8 +260,8 @@ class Presence:
 
     def _send(self, tenure: _Tenure, holder: Holder) -> None:
         """Send a claim under a lease, with a new number."""
-        tenure.last_number += 1
-        holder.tenure, holder.number = tenure, tenure.last_number
+        holder.tenure, holder.number, holder.offer = tenure, tenure.last_number + 1, None
+        tenure.last_number += holder.wanted.most
         tenure.holders[holder.number] = holder
         self._claim(tenure, holder, holder.number)
 
@@ -284,6 +293,8 @@ class Presence:
         """Handle an answer about a claim, unless its lease has expired, as after a long pause."""
         if self._leases.has_run_out(tenure.lease) or holder.given_up:
             return
+        if isinstance(result, ClaimedMany):
+            holder.offer = result
         if isinstance(result, Failed) and result.reason is Failure.LEASE_ENDED:
             self._leases.lose(tenure.lease, "its lease has ended")
         elif tenure.lease.in_doubt:  # this answer may be old
@@ -292,6 +303,7 @@ class Presence:
             holder.token, holder.item = result.token, result.item
             if holder.wanted.at_most_s:
                 self._wait(tenure, holder)
+            self._accept_offer(tenure, holder)
             holder.granted(result.token)
         elif isinstance(result, Claimed) and (result.waits or result.token):
             self._wait(tenure, holder)  # nothing changed
@@ -318,7 +330,20 @@ class Presence:
         """
         del tenure.holders[holder.number]
         if holder.number in tenure.unsettled:
-            self._release(tenure, holder.number, lambda ended: None, _ending(holder))
+            self._release(tenure, _Parting((holder.number,), _ending(holder)), {})
+
+    def _accept_offer(self, tenure: _Tenure, first: Holder) -> None:
+        """Hold the claims that were granted beside `first`."""
+        offer, first.offer = first.offer, None
+        if offer is None or offer.token != first.token:
+            return  # the first has exceeded its time limit since, and so have these
+        first.beside = [Holder(first.wanted, _ignore, _ignore) for _ in offer.beside]
+        for step, (holder, item) in enumerate(zip(first.beside, offer.beside, strict=True), 1):
+            holder.tenure, holder.number = tenure, first.number + step
+            holder.token, holder.item = first.token + step, item
+            tenure.holders[holder.number] = holder
+            if holder.wanted.at_most_s:
+                self._wait(tenure, holder)
 
     def _wait(self, tenure: _Tenure, holder: Holder) -> None:
         """Wait for the cluster to grant or end the claim."""
@@ -326,46 +351,67 @@ class Presence:
             standing = Standing(tenure.lease.id, holder.number, holder.token)
             self._ports.ask(standing, lambda result: self._claim_answered(tenure, holder, result))
 
+    def _withdraw(self, tenure: _Tenure, holder: Holder, then: Then) -> None:
+        """End a claim that waits, as far as this client knows, and any that were made beside it."""
+        numbers = tuple(range(holder.number, holder.number + holder.wanted.most))
+        thens = {holder.number: lambda ended: then(False)}
+        self._release(tenure, _Parting(numbers, _ending(holder)), thens)
+
     def _release(
         self,
         tenure: _Tenure,
-        number: int,
-        then: Then,
-        kind: type[Release],
-        work_done: bool = False,
+        parting: _Parting,
+        thens: Mapping[int, Then],
         may_be_done: bool = False,
     ) -> None:
-        """End a claim; calls `then` as `release` does.
+        """End claims; calls `thens` by their numbers as `release` does.
 
-        `may_be_done`: an earlier attempt may have ended it, so that this one finds nothing.
+        `may_be_done`: an earlier attempt may have ended them, so that this one finds nothing.
         """
+        operation = parting.operation(tenure)
 
         def released(result: Any) -> None:
             in_doubt = may_be_done or isinstance(result, errors.OutcomeUnknown)
-            if isinstance(result, Ended) and (result.ended or not in_doubt):
-                then(result.ended)
-            elif isinstance(result, errors.Unsupported) and kind is Decline:
-                self._release(tenure, number, then, Release, work_done, may_be_done)
+            if isinstance(result, errors.Unsupported) and type(operation) is not Release:
+                # Earlier releases end one claim at a time, and the first cannot decline it.
+                ending = Ending.FAILED if type(operation) is Decline else parting.ending
+                for number in parting.numbers:
+                    own = {number: thens[number]} if number in thens else {}
+                    self._release(tenure, _Parting((number,), ending), own, may_be_done)
             elif is_passing(result) and not tenure.lease.ended:
-                again = partial(self._release, tenure, number, then, kind, work_done, in_doubt)
-                self._ports.after(RETRY_S, again)
-            elif in_doubt and tenure.lease.ended:
-                then(_unanswered())
+                self._ports.after(RETRY_S, partial(self._release, tenure, parting, thens, in_doubt))
             else:
-                then(in_doubt)  # while the lease lasts, only its owner ends the claim
+                missing = _missing(parting, result)
+                for number, then in thens.items():
+                    if number not in missing:
+                        then(True)
+                    elif in_doubt and tenure.lease.ended:
+                        then(_unanswered())
+                    else:
+                        then(in_doubt)  # while the lease lasts, only its owner ends the claim
 
-        late = number in tenure.unsettled
-        release = kind(tenure.lease.id, number, tenure.settled(), late, work_done)
-        self._ports.submit(release, self._ttl_s + LEARN_S, released)
+        self._ports.submit(operation, self._ttl_s + LEARN_S, released)
 
 
-def _ending(holder: Holder) -> type[Release]:
-    """The operation that ends a claim.
+def _ending(holder: Holder) -> Ending:
+    """How a claim ends whose work is not done.
 
     After an outage, the cluster gets the requests of all programs that have stopped waiting, and
     grants the same item to one after the other. If that counted, it would set the item aside.
     """
-    return Decline if isinstance(holder.wanted, WantedItem) and not holder.token else Release
+    is_unseen = holder.unseen or (isinstance(holder.wanted, WantedItem) and not holder.token)
+    return Ending.DECLINED if is_unseen else Ending.FAILED
+
+
+def _missing(parting: _Parting, result: Any) -> Container[int]:
+    """The numbers of the claims that an attempt is not known to have ended."""
+    if isinstance(result, Finished):
+        return {*result.missing}
+    return () if isinstance(result, Ended) and result.ended else {*parting.numbers}
+
+
+def _ignore(result: Any) -> None:
+    pass
 
 
 def _may_be_granted_later(result: Any) -> bool:

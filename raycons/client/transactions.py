@@ -21,9 +21,11 @@ from typing import Any, Generic, NamedTuple, NoReturn, Self, TypeVar
 from raycons.client.builder import OperationBuilder
 from raycons.client.calls import operation_bytes
 from raycons.client.entries import Entries, Entry, Key, Outcome
+from raycons.client.together import ItemStep, WithItems
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
+from raycons.machines.kv.queues.messages import TogetherDone
 
 V = TypeVar("V")
 
@@ -181,8 +183,8 @@ class Draft(Generic[V]):
     def __init__(self, builder: OperationBuilder[V]) -> None:
         self._builder = builder
         self._compares: list[commands.Compare] = []
-        self._then: list[Step] = []
-        self._otherwise: list[Step] = []
+        self._then: list[Step | ItemStep] = []
+        self._otherwise: list[Step | ItemStep] = []
 
     def when(self, *conditions: Condition) -> Self:
         """Require these conditions, in addition to those of earlier calls."""
@@ -196,11 +198,11 @@ class Draft(Generic[V]):
         self._awaits_commit = bool(self._then or self._otherwise)
         return self
 
-    def then(self, *steps: Step) -> Self:
+    def then(self, *steps: Step | ItemStep) -> Self:
         """Carry out these operations, in order, if all conditions hold or there are none."""
         return self._add(steps, self._then)
 
-    def otherwise(self, *steps: Step) -> Self:
+    def otherwise(self, *steps: Step | ItemStep) -> Self:
         """Carry out these operations, in order, if a condition does not hold."""
         return self._add(steps, self._otherwise)
 
@@ -214,40 +216,42 @@ class Draft(Generic[V]):
                 source=self,
             )
 
-    def _add(self, steps: tuple[Step, ...], branch: list[Step]) -> Self:
+    def _add(self, steps: tuple[Step | ItemStep, ...], branch: list[Step | ItemStep]) -> Self:
         self._awaits_commit = False  # the error is enough, without the warning
         for step in steps:
-            if not isinstance(step, Step):
+            if not isinstance(step, Step | ItemStep):
                 raise BadArgument(_no_step(step))
         branch += steps
         self._awaits_commit = bool(self._then or self._otherwise)
         return self
 
-    def _operation(self) -> commands.Txn:
+    def _operation(self) -> commands.Txn | WithItems:
         self._awaits_commit = False
-        txn = commands.Txn(
-            tuple(self._compares),
-            tuple(part for step in self._then for part in (step.operation, *step.others)),
-            tuple(part for step in self._otherwise for part in (step.operation, *step.others)),
-        )
-        if not (txn.then or txn.otherwise):
+        if not (self._then or self._otherwise):
             raise BadArgument("the transaction does nothing; add then(...) or otherwise(...)")
-        size_bytes = operation_bytes(txn)
+        txn = commands.Txn(tuple(self._compares), _of_keys(self._then), _of_keys(self._otherwise))
+        then, otherwise = _of_queues(self._then), _of_queues(self._otherwise)
+        size_bytes = sum(map(operation_bytes, (txn, *(s.operation for s in (*then, *otherwise)))))
         bound = self._builder.settings.max_transaction_bytes
         if size_bytes > bound:
             raise BadArgument(
                 f"the transaction has about {size_bytes} bytes; at most {bound} are allowed;"
                 " split it"
             )
-        return txn
+        return WithItems(txn, then, otherwise) if then or otherwise else txn
 
-    def _outcome(self, done: commands.Result) -> Outcome[V]:
+    def _outcome(self, answer: commands.Result | TogetherDone) -> Outcome[V]:
+        done = answer.done if isinstance(answer, TogetherDone) else answer
         if not isinstance(done, commands.TxnDone):
             raise OutcomeUnknown(f"the answer to a transaction is {type(done).__name__}")
-        steps = self._then if done.succeeded else self._otherwise
-        parts = iter(done.results)
-        wholes = (joined(islice(parts, 1 + len(step.others))) for step in steps)
-        results = tuple(map(self._result, steps, wholes))
+        of_keys = iter(done.results)
+        of_queues = iter(answer.results if isinstance(answer, TogetherDone) else ())
+        results = tuple(
+            self._result(step, joined(islice(of_keys, 1 + len(step.others))))
+            if isinstance(step, Step)
+            else step.result(next(of_queues))
+            for step in (self._then if done.succeeded else self._otherwise)
+        )
         return Outcome(done.succeeded, done.revision, results)
 
     def _result(self, step: Step, done: Any) -> int | Entry[V] | Entries[V] | None:
@@ -260,6 +264,15 @@ class Draft(Generic[V]):
                 return self._builder.entry(pairs[0]) if pairs else None
             case _:
                 return self._builder.entries(done)
+
+
+def _of_keys(steps: list[Step | ItemStep]) -> tuple[commands.Step, ...]:
+    of_keys = (step for step in steps if isinstance(step, Step))
+    return tuple(part for step in of_keys for part in (step.operation, *step.others))
+
+
+def _of_queues(steps: list[Step | ItemStep]) -> list[ItemStep]:
+    return [step for step in steps if isinstance(step, ItemStep)]
 
 
 def joined(parts: Iterable[Any]) -> Any:

@@ -15,8 +15,10 @@ from raycons.client.codecs import ValueCodec, codec_named
 from raycons.client.holding import AsyncLease
 from raycons.client.locks import EVERYTHING, OnLost, wanted
 from raycons.client.names import text_bytes
-from raycons.client.presence import Wanted
-from raycons.client.queues import AsyncQueue, Length, lengths, wanted_item
+from raycons.client.queues import Length, Schedule, lengths
+from raycons.client.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.client.queues.handle import schedules
+from raycons.client.wanted import Wanted
 from raycons.cluster.blocking_steps import Once
 from raycons.cluster.coordination import AsyncCoordination, check_ttl
 from raycons.machines.kv.coordination import Who
@@ -81,11 +83,25 @@ class Coordination:
 
     @overload
     def queue(
-        self, name: str, codec: str = ..., *, attempts: int = ..., at_most: float | None = ...
+        self,
+        name: str,
+        codec: str = ...,
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
     ) -> Queue[Any]: ...
     @overload
     def queue(
-        self, name: str, codec: ValueCodec[V], *, attempts: int = ..., at_most: float | None = ...
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
     ) -> Queue[V]: ...
     def queue(
         self,
@@ -94,18 +110,27 @@ class Coordination:
         *,
         attempts: int = 5,
         at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
     ) -> Queue[Any]:
         self._cluster.check_open()
-        wanted_item(name, attempts, at_most)  # raises BadArgument for invalid arguments
-        chosen = codec_named(codec)
-        return Queue(
-            self._client,
+        builder: QueueBuilder[Any] = QueueBuilder(
             name,
-            lambda client: AsyncQueue(client, name, chosen, attempts, at_most),
+            codec_named(codec),
+            self._client.settings,
+            attempts=attempts,
+            at_most=at_most,
+            delay=delay,
+            keep=keep,
+            cluster=self._cluster.charter.uuid,
         )
+        return Queue(self._client, builder)
 
     def queues(self, *, timeout: float | None = None) -> list[Length]:
         return self._client.run(lambda client: lengths(client, timeout=timeout))
+
+    def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
+        return self._client.run(lambda client: schedules(client, timeout))
 
     @property
     def once(self) -> Once:

@@ -5,15 +5,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from raycons.client.claimants import Claimant, claimants
 from raycons.client.codecs import ValueCodec, codec_named
 from raycons.client.holding import AsyncLease
 from raycons.client.locks import EVERYTHING, AsyncElection, AsyncLock, OnLost, wanted
 from raycons.client.names import text_bytes
-from raycons.client.presence import Wanted
-from raycons.client.queues import AsyncQueue, Length, lengths
+from raycons.client.queues import AsyncQueue, Length, Schedule, lengths
+from raycons.client.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.client.queues.handle import schedules
+from raycons.client.wanted import Wanted
 from raycons.cluster.nesting import Runs
 from raycons.cluster.settings import check_seconds
 from raycons.cluster.steps import AsyncOnce
@@ -21,6 +23,7 @@ from raycons.errors import BadArgument
 from raycons.machines.kv.coordination import Who
 
 if TYPE_CHECKING:
+    from raycons.client.not_picklable import Origin
     from raycons.client.shell import AsyncClient
     from raycons.cluster.batch_results import Errors
     from raycons.cluster.batches import AsyncBatch
@@ -121,11 +124,25 @@ class AsyncCoordination:
 
     @overload
     def queue(
-        self, name: str, codec: str = ..., *, attempts: int = ..., at_most: float | None = ...
+        self,
+        name: str,
+        codec: str = ...,
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
     ) -> AsyncQueue[Any]: ...
     @overload
     def queue(
-        self, name: str, codec: ValueCodec[V], *, attempts: int = ..., at_most: float | None = ...
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
     ) -> AsyncQueue[V]: ...
     def queue(
         self,
@@ -134,6 +151,8 @@ class AsyncCoordination:
         *,
         attempts: int = 5,
         at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
     ) -> AsyncQueue[Any]:
         """A queue that hands each item to one program at a time.
 
@@ -143,18 +162,34 @@ class AsyncCoordination:
             attempts: set an item aside after it was returned this many times; 0: never.
             at_most: the maximum seconds for a program to work on an item, which then goes to the
                 next; None: no limit.
+            delay: the seconds before an item that was returned can be taken again. With a list,
+                one for each return; the last one repeats.
+            keep: for how many seconds tickets return the results of items that this handle puts.
+
+        `attempts`, `at_most` and `delay` apply to the items that this handle takes.
         """
         self.check_open()
-        queue: AsyncQueue[Any] = AsyncQueue(
-            self.client, name, codec_named(codec), attempts, at_most
+        builder: QueueBuilder[Any] = QueueBuilder(
+            name,
+            codec_named(codec),
+            self.client.settings,
+            attempts=attempts,
+            at_most=at_most,
+            delay=delay,
+            keep=keep,
+            cluster=self.charter.uuid,
         )
-        queue.holder = self
-        return queue
+        return AsyncQueue(self.client, builder, cast("Origin", self))
 
     async def queues(self, *, timeout: float | None = None) -> list[Length]:
         """The queues that have items, by name."""
         self.check_open()
         return await lengths(self.client, timeout=timeout)
+
+    async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
+        """The schedules of all queues, by queue and name."""
+        self.check_open()
+        return await schedules(self.client, timeout)
 
     @property
     def once(self) -> AsyncOnce:

@@ -28,7 +28,7 @@ from raycons.cluster.fleet import Charter, Fleet
 from raycons.cluster.heads import HEAD_S, joined_head
 from raycons.cluster.limiters import AsyncLimiters
 from raycons.cluster.naming import running_members
-from raycons.cluster.passport import Passport, remaker
+from raycons.cluster.passport import Passport, Remaker, remaker
 from raycons.cluster.rays import unwrap
 from raycons.cluster.settings import check_seconds
 from raycons.cluster.status import (
@@ -125,6 +125,13 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.Origin`."""
         return remaker("arrived_kv" if blocking else "ArrivedKv"), (self.passport(), codec)
+
+    def remade_ticket(
+        self, queue: str, id: int, codec: Any, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """See `raycons.client.not_picklable.Origin`."""
+        name: Remaker = "arrived_ticket" if blocking else "arrived_async_ticket"
+        return remaker(name), (self.passport(), queue, id, codec)
 
     @property
     def name(self) -> str:

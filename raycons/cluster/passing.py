@@ -1,4 +1,4 @@
-"""Handles that can be passed to tasks and actors: `cluster` and `kv`, blocking and for asyncio.
+"""Handles that can be passed to tasks and actors: `cluster`, `kv` and tickets, of both faces.
 
 sender     pickles the cluster's identity, and the newest revision that it has seen
 receiver   makes a handle that finds the members by name at its first use, and whose session
@@ -14,9 +14,11 @@ from functools import cached_property
 from typing import Any, TypeVar
 
 from raycons.client.blocking import Kv
+from raycons.client.blocking_queues import Ticket
 from raycons.client.builder import OperationBuilder
 from raycons.client.codecs import ValueCodec
 from raycons.client.kv import AsyncKv
+from raycons.client.queues import AsyncTicket
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Steps
@@ -113,3 +115,14 @@ def arrived_cluster(passport: Passport) -> Cluster:
 def arrived_kv(passport: Passport, codec: Any) -> Kv[Any]:
     """A blocking key-value handle from another process."""
     return arrived_cluster(passport).kv(codec)
+
+
+def arrived_ticket(passport: Passport, queue: str, id: int, codec: Any) -> Ticket:
+    """A blocking ticket from another process."""
+    return arrived_cluster(passport).queue(queue, codec).ticket(id)
+
+
+def arrived_async_ticket(passport: Passport, queue: str, id: int, codec: Any) -> AsyncTicket:
+    """A ticket for asyncio from another process."""
+    cluster = ArrivedCluster(passport)
+    return AsyncTicket(lambda: cluster.client, queue, id, codec, cluster)

@@ -16,7 +16,14 @@ from raycons.cluster.nesting import Runs, runs
 # Pickles contain these names, and other releases read them, so they never change. The module is
 # built on the handles, and is imported when the first handle is pickled.
 _REMAKERS = "raycons.cluster.passing"
-Remaker = Literal["ArrivedCluster", "ArrivedKv", "arrived_cluster", "arrived_kv"]
+Remaker = Literal[
+    "ArrivedCluster",
+    "ArrivedKv",
+    "arrived_cluster",
+    "arrived_kv",
+    "arrived_ticket",
+    "arrived_async_ticket",
+]
 
 
 def remaker(name: Remaker) -> Callable[..., Any]:

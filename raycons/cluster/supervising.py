@@ -31,6 +31,7 @@ from raycons.cluster.repair import (
     spreading,
 )
 from raycons.cluster.revival import revive_programs
+from raycons.cluster.scheduling import Ticking
 from raycons.cluster.seed import Seed
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.status import configuration_of, machines, view_of_leader
@@ -67,6 +68,7 @@ class Supervising(Upkeep):
         self._looked_at = float("-inf")
         self._revived = False  # whether programs were started again with this cluster
         self.gateways = Gateways(name, lambda: self._fleet)
+        self._ticking = Ticking()
         self._task = asyncio.get_running_loop().create_task(self._supervise())
 
     # --- start ------------------------------------------------------------------------------------
@@ -128,6 +130,8 @@ class Supervising(Upkeep):
                 return
         self._looked_at = boottime()
         self._calm = await self._look_at_everyone(self._fleet)
+        if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
+            self._ticking.follow(await self._connected())
         if self._leader and not self._revived:
             if self._fleet.charter.settings.protocol != "caspaxos":  # it cannot list programs
                 await revive_programs(await self._connected(), self._name)

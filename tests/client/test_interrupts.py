@@ -20,7 +20,7 @@ from raycons.client.codecs import codec_named
 from raycons.client.holding import AsyncLease
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.locks import wanted
-from raycons.client.queues import AsyncQueue
+from raycons.client.queues.builder import QueueBuilder
 from raycons.client.shell import AsyncClient
 from raycons.machines.kv.coordination import Claimants, Lengths, LengthsDone, Who
 from raycons.machines.kv.formats import Replies
@@ -97,7 +97,7 @@ class Town:
 
     def queue(self) -> Queue[bytes]:
         codec = codec_named("bytes")
-        return Queue(self.client, "q", lambda client: AsyncQueue(client, "q", codec, 0, None))
+        return Queue(self.client, QueueBuilder("q", codec, self.client.settings, attempts=0))
 
     def held(self) -> int:
         """How many locks, items and leases are held, without the lease of the locks."""
@@ -136,8 +136,30 @@ def take_items(town: Town) -> None:
         assert items
 
 
+def take_next_items(town: Town) -> None:
+    with town.queue().take_many(2) as items, items.next():
+        pass
+
+
+def work_off(town: Town) -> None:
+    left = [True, False, None]  # a success, a failure, and the end
+
+    def function(value: bytes) -> None:
+        match left.pop(0):
+            case False:
+                raise KeyError(value)
+            case None:
+                raise SystemExit
+
+    with contextlib.suppress(SystemExit):
+        town.queue().work(function)
+
+
 @pytest.mark.filterwarnings("ignore:coroutine")  # one that was made, and then interrupted
-@pytest.mark.parametrize("work", [enter_lock, acquire_lock, begin_lease, take_item, take_items])
+@pytest.mark.parametrize(
+    "work",
+    [enter_lock, acquire_lock, begin_lease, take_item, take_items, take_next_items, work_off],
+)
 def test_nothing_stays_held(work: Callable[[Town], None]) -> None:
     town = Town()
     town.queue().put_all([b"%d" % number for number in range(2000)])

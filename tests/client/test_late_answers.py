@@ -9,8 +9,13 @@ import pytest
 
 from raycons.client.codecs import codec_named
 from raycons.client.locks import AsyncLock
-from raycons.client.presence import LEARN_S, Wanted
-from raycons.client.queues import AsyncItem, AsyncItems, Taking, wanted_item
+from raycons.client.presence import LEARN_S
+from raycons.client.queues import AsyncItem, AsyncItems
+from raycons.client.queues.builder import QueueBuilder, wanted_item
+from raycons.client.queues.items import Taker
+from raycons.client.queues.taking import Taking
+from raycons.client.settings import ClientSettings
+from raycons.client.wanted import Wanted
 from raycons.errors import LockLost, NotHeld, OutcomeUnknown, Unsupported
 from raycons.machines.kv.coordination import Push, Release
 from raycons.machines.kv.formats import AnyOperation, first_format
@@ -125,7 +130,8 @@ async def test_whoever_did_not_wait_can_ask_again() -> None:
 async def test_whoever_did_not_wait_for_the_ends_of_many_items_can_ask_again() -> None:
     town = Town()
     client, taking = await take(town)
-    items = AsyncItems([AsyncItem(taking, codec_named("bytes"))])
+    builder = QueueBuilder("jobs", codec_named("bytes"), ClientSettings())
+    items = AsyncItems([AsyncItem(taking, Taker(lambda: client.presence, builder))])
     client.cut_off = True
     for _ in range(2):
         with pytest.raises(OutcomeUnknown, match="this process goes on trying"):

@@ -14,7 +14,7 @@ from raycons.client.blocking import BlockingClient
 from raycons.client.blocking_locks import Lock
 from raycons.client.holding import AsyncLease
 from raycons.client.locks import AsyncLock, wanted
-from raycons.client.presence import Wanted
+from raycons.client.wanted import Wanted
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
 
 from .test_presence import Client, World

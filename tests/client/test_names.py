@@ -16,6 +16,7 @@ from raycons.client.coordinator import Owner
 from raycons.client.kv import AsyncKv
 from raycons.client.locks import AsyncLock, wanted
 from raycons.client.queues import AsyncQueue
+from raycons.client.queues.builder import QueueBuilder
 from raycons.client.shell import AsyncClient
 from raycons.cluster.steps import AsyncOnce
 from raycons.errors import BadArgument, RayconsError
@@ -36,7 +37,7 @@ def lock(client: AsyncClient, name: str, kind: str = "lock") -> AsyncLock:
 
 
 def queue(client: AsyncClient, name: str, codec: str = "cloudpickle") -> AsyncQueue[Any]:
-    return AsyncQueue(client, name, codec_named(codec), attempts=5, at_most=None)
+    return AsyncQueue(client, QueueBuilder(name, codec_named(codec), client.settings))
 
 
 def with_client(use: Callable[[AsyncClient, Cluster], Coroutine[Any, Any, None]]) -> None:

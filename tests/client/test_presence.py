@@ -14,7 +14,8 @@ import pytest
 
 from raycons import errors
 from raycons.client.leases import RETRY_S, Lease, Leases
-from raycons.client.presence import Holder, Presence, Wanted
+from raycons.client.presence import Holder, Presence
+from raycons.client.wanted import Wanted
 from raycons.machines.kv.commands import Put, PutDone
 from raycons.machines.kv.coordination import End, Holding
 from raycons.machines.kv.formats import AnyOperation, Question, Replies

@@ -9,6 +9,7 @@ import pytest
 from raycons.client import locks
 from raycons.client.codecs import codec_named
 from raycons.client.queues import AsyncQueue
+from raycons.client.queues.builder import QueueBuilder
 from raycons.client.shell import AsyncClient
 from raycons.machines.kv.formats import COORDINATION
 
@@ -33,7 +34,7 @@ def test_an_item_that_its_codec_cannot_read_returns_to_the_queue() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, "jobs", Failing(), attempts=5, at_most=None)
+        queue = AsyncQueue(client, QueueBuilder("jobs", Failing(), client.settings, attempts=5))
         await queue.put(b"1")
         with pytest.raises(KeyError, match="mine"):
             await queue.take()
@@ -55,7 +56,9 @@ def test_a_block_can_finish_its_items_itself() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, "jobs", codec_named("bytes"), attempts=5, at_most=None)
+        queue = AsyncQueue(
+            client, QueueBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
+        )
         await queue.put_all([b"1", b"2", b"3", b"4"])
         async with await queue.take() as item:
             await item.done()
@@ -81,7 +84,9 @@ def test_taking_many_items_waits_as_long_for_the_cluster_as_taking_one(
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, "jobs", codec_named("bytes"), attempts=5, at_most=None)
+        queue = AsyncQueue(
+            client, QueueBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
+        )
         await queue.put_all([b"1", b"2", b"3"])
         await (await queue.take()).done()
         cluster.leader = 0
@@ -89,9 +94,9 @@ def test_taking_many_items_waits_as_long_for_the_cluster_as_taking_one(
         await asyncio.sleep(0.1)
         cluster.elect(2)
         async with await taking as items:
-            assert items[0].value == b"2"
+            assert [item.value for item in items] == [b"2", b"3"]
         length = await queue.length()
-        assert (length.free, length.taken) == (1, 0)
+        assert (length.free, length.taken) == (0, 0)
         await client.close()
 
     asyncio.run(take())
@@ -116,7 +121,7 @@ def test_an_unreadable_item_does_not_keep_back_the_others() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, "jobs", OnlyLetters(), attempts=2, at_most=None)
+        queue = AsyncQueue(client, QueueBuilder("jobs", OnlyLetters(), client.settings, attempts=2))
         await queue.put_all(["a", "1", "b"])
         async with await queue.take_many(3) as items:
             assert [item.value for item in items] == ["a", "b"]

@@ -13,6 +13,7 @@ from raycons.client.kv import AsyncKv
 from raycons.client.locks import AsyncLock, wanted
 from raycons.client.patience import served
 from raycons.client.queues import AsyncQueue
+from raycons.client.queues.builder import QueueBuilder
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.transport.contract import Address, PeerId
@@ -46,7 +47,9 @@ class Town:
         return AsyncLock(self.client.coordinator.presence, "a", wanted(kind, "a", 1, 1, None))
 
     def queue(self) -> AsyncQueue[bytes]:
-        return AsyncQueue(self.client, "a", codec_named("bytes"), 0, None)
+        return AsyncQueue(
+            self.client, QueueBuilder("a", codec_named("bytes"), self.client.settings)
+        )
 
     def waits(self) -> dict[str, Callable[[], Awaitable[object]]]:
         return {
@@ -55,6 +58,7 @@ class Town:
             "semaphore": self.lock("semaphore").acquire,
             "election": self.lock("election").acquire,
             "item": self.queue().take,
+            "result": self.queue().ticket(1).result,
             "item with a timeout": lambda: self.queue().take(timeout=60),
             "items": lambda: self.queue().take_many(3),
             "change": lambda: anext(AsyncKv(self.client).watch("a")),

@@ -19,7 +19,7 @@ from raycons.client import shell
 from raycons.client.holding import AsyncLease
 from raycons.client.kv import AsyncKv, AsyncTxn
 from raycons.client.locks import AsyncElection
-from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue
+from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.cluster import blocking, connection, fleet, handle, lifecycle
 from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
@@ -47,6 +47,7 @@ HANDLES = (
     AsyncQueue,
     AsyncItem,
     AsyncItems,
+    AsyncTicket,
     AsyncOnce,
     AsyncLimiter,
 )

@@ -14,11 +14,11 @@ import raycons
 import raycons.aio
 from raycons.client.blocking import Kv, Txn
 from raycons.client.blocking_locks import Election, Lease, Lock, RwLock
-from raycons.client.blocking_queues import Item, Items, Queue
+from raycons.client.blocking_queues import Item, Items, Queue, Ticket
 from raycons.client.holding import AsyncLease
 from raycons.client.kv import AsyncKv, AsyncTxn
 from raycons.client.locks import AsyncElection, AsyncLock
-from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue
+from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.cluster.batches import AsyncBatch
 from raycons.cluster.blocking import Cluster
 from raycons.cluster.blocking_batches import Batch
@@ -29,7 +29,7 @@ from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 
 # What other modules of the package use of the asyncio handle; no user has a need for it.
-INTERNAL = {"open", "check_open", "client_settings", "passport", "remade_kv"}
+INTERNAL = {"open", "check_open", "client_settings", "passport", "remade_kv", "remade_ticket"}
 
 
 def signature(function: Callable[..., Any]) -> inspect.Signature:
@@ -96,7 +96,7 @@ def with_known_differences(name: str, found: inspect.Signature) -> inspect.Signa
     parameters = [*found.parameters.values()]
     if name == "acquire":  # as `threading.Lock.acquire`, it takes arguments by position
         parameters = [each.replace(kind=each.POSITIONAL_OR_KEYWORD) for each in parameters]
-    if name in ("take", "take_many"):  # threads have only `item.lost`
+    if name in ("take", "take_many", "next"):  # threads have only `item.lost`
         parameters.remove(found.parameters["on_lost"])
     return found.replace(parameters=parameters)
 
@@ -111,11 +111,12 @@ def with_known_differences(name: str, found: inspect.Signature) -> inspect.Signa
         (Queue, AsyncQueue),
         (Item, AsyncItem),
         (Items, AsyncItems),
+        (Ticket, AsyncTicket),
     ],
 )
 def test_locks_and_queues_have_the_same_methods(blocking: type, asynchronous: type) -> None:
     ours = public(blocking)
-    assert {"acquire", "read", "begin", "take", "done"} & ours.keys()
+    assert {"acquire", "read", "begin", "take", "done", "result"} & ours.keys()
     assert ours == {
         name: with_known_differences(name, each)
         for name, each in public(asynchronous).items()

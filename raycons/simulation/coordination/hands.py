@@ -11,7 +11,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raycons.client.leases import Lease
-from raycons.client.presence import Holder, Wanted, WantedBeside, WantedItem
+from raycons.client.presence import Holder
+from raycons.client.wanted import Wanted, WantedBeside, WantedItem
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.claims import ClaimId

@@ -104,15 +104,13 @@ def release_by_name(patch: Patch) -> None:
 @mutant("kazoo 732: a contender that gave up blocks everybody", worlds.shared)
 def lost_cancellation(patch: Patch) -> None:
     """A client that stops waiting does not tell the cluster, so its claim stays in the queue."""
-    patch.edit(Presence.release, "or tenure.lease.ended", "or tenure.lease.ended or not held")
+    patch.edit(Presence.release_all, "or tenure.lease.ended", "or tenure.lease.ended or not held")
 
 
 @mutant("finished work is not lost with the network", worlds.shared)
 def release_reported_as_a_loss(patch: Patch) -> None:
     """A client whose release is answered after its lease has ended reports the claim as lost."""
-    patch.edit(
-        Presence._release, "then(result.ended)", "then(result.ended and not tenure.lease.ended)"
-    )
+    patch.edit(Presence._release, "then(True)", "then(not tenure.lease.ended)")
 
 
 @mutant("a message may arrive twice, and late", worlds.shared)

@@ -1,0 +1,34 @@
+"""Queues for asyncio, which hand each item to one program at a time.
+
+    await queue.put({"url": "..."})
+    async with await queue.take() as item:     # back in the queue if this process dies or raises
+        await work_on(item.value)
+
+Like a lock, an item is a claim under the lease of this client (`client.presence`). If a program
+dies after its work but before it has removed the item, the next program repeats the work. Writes
+with `holding=item` are refused once another program has had the item.
+
+    handle     the queue                      builder    checks arguments, and builds operations
+    items      items that were taken          taking     their claims
+    tickets    the results of items           listings   lengths, and the items in a queue
+    steps      steps of transactions          rules      the ticks of a schedule
+    ticking    proposes these ticks
+"""
+
+from raycons.client.queues.handle import AsyncQueue
+from raycons.client.queues.items import AsyncItem, AsyncItems
+from raycons.client.queues.listings import Length, Queued, SetAside, lengths
+from raycons.client.queues.rules import Schedule
+from raycons.client.queues.tickets import AsyncTicket
+
+__all__ = [
+    "AsyncItem",
+    "AsyncItems",
+    "AsyncQueue",
+    "AsyncTicket",
+    "Length",
+    "Queued",
+    "Schedule",
+    "SetAside",
+    "lengths",
+]

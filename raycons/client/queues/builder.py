@@ -1,0 +1,169 @@
+"""Checks the arguments of a queue's methods, and builds its operations; without I/O."""
+
+from __future__ import annotations
+
+import numbers
+import traceback
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Generic, Protocol, TypeVar
+
+from raycons.client.codecs import ValueCodec, encode_within
+from raycons.client.locks import checked_at_most, label_of
+from raycons.client.names import text_bytes
+from raycons.client.settings import ClientSettings
+from raycons.client.wanted import WantedItem
+from raycons.errors import BadArgument
+from raycons.legible import brief, shortened
+from raycons.machines.kv.queues.messages import (
+    LONGEST_US,
+    MOST_DELAYS,
+    MOST_ERROR_LENGTH,
+    MOST_ITEMS,
+    MOST_PRIORITY,
+    Enqueue,
+    Terms,
+)
+
+V = TypeVar("V")
+
+KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's handle says otherwise
+
+Delay = float | Sequence[float]
+
+
+class Identified(Protocol):
+    """A ticket, or an item in a listing."""
+
+    @property
+    def id(self) -> int:
+        """The number of the item."""
+
+
+class QueueBuilder(Generic[V]):
+    """The options of a queue's handle; see `cluster.queue`. `cluster` is its uuid, if known."""
+
+    def __init__(
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        settings: ClientSettings,
+        *,
+        attempts: int = 5,
+        at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
+        cluster: str = "",
+    ) -> None:
+        self.wanted = wanted_item(name, attempts, at_most, delay)
+        self.name = name
+        self.label = self.wanted.name
+        self.codec = codec
+        self.cluster = cluster
+        self.keep_us = microseconds("keep", keep, "for which results are kept")
+        self._settings = settings
+
+    def terms(self, priority: Any, after: Any, expires: Any, *, kept: bool = True) -> Terms:
+        """The terms of an item; `kept`: whether anybody can ask for its result."""
+        is_whole = isinstance(priority, numbers.Integral) and not isinstance(priority, bool)
+        if not is_whole or abs(int(priority)) > MOST_PRIORITY:
+            raise BadArgument(
+                f"priority is {brief(priority)}; give a whole number from -{MOST_PRIORITY} to"
+                f" {MOST_PRIORITY}: a higher one goes first"
+            )
+        after_us = microseconds("after", after, "until the item is free")
+        expires_us = 0
+        if expires is not None:
+            expires_us = microseconds("expires", expires, "until the item is worthless")
+            if expires_us <= after_us:
+                raise BadArgument(
+                    f"expires is {expires!r}, so the item would expire before anybody can take it;"
+                    f" give more seconds than after={after!r}, or None for never"
+                )
+        return Terms(int(priority), after_us, expires_us, self.keep_us if kept else 0)
+
+    def put(self, value: V, key: str | None, terms: Terms) -> Enqueue:
+        """The operation that puts one item."""
+        keys = () if key is None else (key_bytes(key),)
+        return Enqueue(self.label, (self.encoded(value),), keys, terms)
+
+    def puts(self, items: Iterable[tuple[V, bytes]], terms: Terms) -> Iterator[Enqueue]:
+        """Operations that put these values with their keys (b"": none), each for about a frame."""
+        values: list[bytes] = []
+        keys: list[bytes] = []
+        size_bytes = 0
+        for value, key in items:
+            values.append(self.encoded(value))
+            if key:
+                keys.append(key)
+            size_bytes += len(values[-1]) + len(key)
+            if len(values) == MOST_ITEMS or size_bytes >= self._settings.max_frame_bytes:
+                yield Enqueue(self.label, tuple(values), tuple(keys), terms)
+                values, keys, size_bytes = [], [], 0
+        if values:
+            yield Enqueue(self.label, tuple(values), tuple(keys), terms)
+
+    def encoded(self, value: V) -> bytes:
+        """The bytes of a value; raises BadArgument."""
+        return encode_within(self.codec, value, self._settings.max_value_bytes)
+
+    def result(self, result: Any) -> bytes | None:
+        """The bytes of an item's result, which has the codec of the values, or is None."""
+        return None if result is None else self.encoded(result)
+
+
+def wanted_item(name: Any, attempts: Any, at_most: Any, delay: Any = 0.0) -> WantedItem:
+    """The claim for an item of this queue."""
+    label = label_of("queue", name)
+    if type(attempts) is not int or attempts < 0:
+        raise BadArgument(
+            f"attempts is {attempts!r}; give how often an item may come back before it is set "
+            "aside, or 0 for any number"
+        )
+    is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
+    delays = delay if is_several else [delay]
+    if len(delays) > MOST_DELAYS:
+        raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
+    delays_us = tuple(microseconds("delay", each, "between two attempts") for each in delays)
+    return WantedItem(
+        label,
+        at_most_s=checked_at_most("item", at_most),
+        most_deliveries=attempts,
+        delays_us=delays_us if any(delays_us) else (),
+    )
+
+
+def microseconds(name: str, seconds: Any, meaning: str) -> int:
+    """A span of time that the user gave as argument `name`; raises BadArgument."""
+    is_number = isinstance(seconds, numbers.Real) and not isinstance(seconds, bool)
+    if not is_number or not 0 <= seconds <= LONGEST_US // 10**6:
+        raise BadArgument(f"{name} is {brief(seconds)}; give the seconds {meaning}, 0 or more")
+    return round(float(seconds) * 1e6)
+
+
+def key_bytes(key: Any) -> bytes:
+    """The bytes of an item's key; raises BadArgument."""
+    if not isinstance(key, str) or not key:
+        raise BadArgument(f"the key of an item is a text, not {brief(key)}")
+    return text_bytes("the key of an item", key)
+
+
+def id_of(item: Identified | int) -> int:
+    """The id of an item; raises BadArgument."""
+    id = getattr(item, "id", item)
+    if type(id) is not int or not 0 <= id < 2**63:
+        raise BadArgument(
+            f"{brief(item)} is no item; give a ticket, an item of aside() or items(), or its id"
+        )
+    return id
+
+
+def error_text(error: BaseException | str | None) -> str:
+    """What is stored as the error of an attempt.
+
+    >>> error_text(KeyError("ada"))
+    "KeyError: 'ada'"
+    """
+    if isinstance(error, BaseException):
+        error = "".join(traceback.format_exception_only(error)).strip()
+    text = "" if error is None else str(error).encode("utf-8", "backslashreplace").decode()
+    return shortened(text, MOST_ERROR_LENGTH)

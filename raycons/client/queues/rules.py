@@ -1,0 +1,141 @@
+"""The rule of a schedule, and the ticks that follow from it; without a clock or I/O.
+
+A tick is named by its time, in microseconds since 1970. All proposers compute the same names from
+a rule, whenever they start. Cron expressions behave as in Debian's cron when clocks change: a fixed
+time that is skipped ticks right after the gap, and one that occurs twice ticks the first time.
+"""
+
+from __future__ import annotations
+
+import numbers
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from itertools import count, islice, takewhile
+from typing import Any, Literal, NamedTuple, get_args
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from raycons.errors import BadArgument
+from raycons.legible import brief
+from raycons.machines.kv.queues.messages import MOST_ITEMS
+
+Missed = Literal["latest", "all", "skip"]
+
+LATE_US = 10_000_000  # a tick that could not enter for so long is missed
+_SHORTEST_S, _LONGEST_S = 0.01, 1e9  # of an interval
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND = timedelta(microseconds=1)
+
+
+class Schedule(NamedTuple):
+    """A schedule of a queue; made by `queue.every`, which explains the fields."""
+
+    queue: str
+    name: str
+    when: str | float
+    zone: str
+    missed: Missed
+    next: datetime | None  # the first tick that has not entered, in `zone`; None: there is no more
+
+
+class Rule(msgspec.Struct, frozen=True):
+    """When a schedule ticks: by a cron expression, or at the multiples of an interval."""
+
+    cron: str
+    interval_us: int
+    zone: str
+    missed: Missed
+
+    @classmethod
+    def of(cls, when: Any, zone: Any, missed: Any) -> Rule:
+        """The rule for the arguments of `every`; raises BadArgument."""
+        if missed not in get_args(Missed):
+            raise BadArgument(f'missed is {brief(missed)}; give "latest", "all" or "skip"')
+        zone = zone.key if isinstance(zone, ZoneInfo) else zone
+        if isinstance(when, str):
+            return cls(" ".join(when.split()), 0, zone, missed).checked()
+        is_number = isinstance(when, numbers.Real) and not isinstance(when, bool)
+        if not is_number or not _SHORTEST_S <= when <= _LONGEST_S:
+            raise BadArgument(
+                f"a schedule cannot tick every {brief(when)}; give a cron expression such as"
+                f' "*/5 * * * *", or seconds from {_SHORTEST_S:g} on'
+            )
+        return cls("", round(float(when) * 1e6), zone, missed).checked()
+
+    @classmethod
+    def read(cls, stored: bytes) -> Rule:
+        """A stored rule; raises BadArgument if this release or this host cannot follow it."""
+        try:
+            return msgspec.json.decode(stored, type=cls).checked()
+        except msgspec.DecodeError as error:
+            raise BadArgument(f"this release cannot read the rule of a schedule: {error}") from None
+
+    def checked(self) -> Rule:
+        """This rule, if it has ticks; raises BadArgument."""
+        from cronsim import CronSimError
+
+        try:
+            ZoneInfo(self.zone)
+        except (KeyError, ValueError, TypeError, OSError):
+            raise BadArgument(
+                f'there is no time zone {brief(self.zone)}; give a name such as "Europe/Berlin"'
+            ) from None
+        try:
+            if next(self.ticks(0), None) is not None:
+                return self
+            problem = "It never ticks"
+        except CronSimError as error:
+            problem = str(error)
+        raise BadArgument(
+            f"{brief(self.cron)} is no cron expression ({problem}); give minute, hour, day, month"
+            ' and day of the week, as in "30 6 * * mon-fri", or a number of seconds'
+        )
+
+    def stored(self) -> bytes:
+        """The bytes that the cluster keeps."""
+        return msgspec.json.encode(self)
+
+    @property
+    def when(self) -> str | float:
+        """The cron expression, or the interval in seconds."""
+        return self.cron or self.interval_us / 1e6
+
+    def schedule(self, queue: str, name: str, last_us: int) -> Schedule:
+        """The schedule with this rule in readable form, if its last tick was `last_us`."""
+        next_us = next(self.ticks(last_us), None)
+        first = None if next_us is None else time_of(next_us).astimezone(ZoneInfo(self.zone))
+        return Schedule(queue, name, self.when, self.zone, self.missed, first)
+
+    def ticks(self, after_us: int) -> Iterator[int]:
+        """All ticks after a time, in order.
+
+        >>> [*islice(Rule.of(2, "UTC", "all").ticks(3_000_000), 2)]
+        [4000000, 6000000]
+        """
+        if self.interval_us > 0:
+            return count((after_us // self.interval_us + 1) * self.interval_us, self.interval_us)
+        from cronsim import CronSim
+
+        times = CronSim(self.cron, time_of(after_us).astimezone(ZoneInfo(self.zone)))
+        # In an hour that occurs twice, the first time may be before the start.
+        return (tick for time in times if (tick := (time - _EPOCH) // _MICROSECOND) > after_us)
+
+    def due(self, last_us: int, now_us: int) -> list[int]:
+        """The first ticks that should enter at `now_us`, after the tick `last_us`."""
+        if self.missed == "all":
+            return [*islice(self._between(last_us, now_us), MOST_ITEMS)]
+        span_us = LATE_US
+        ticks = [*islice(self._between(max(last_us, now_us - span_us), now_us), MOST_ITEMS)]
+        while self.missed == "latest" and not ticks and now_us - span_us > last_us:
+            span_us *= 2  # search backwards, because millions may be missed
+            ticks = [*self._between(max(last_us, now_us - span_us), now_us)][-1:]
+        return ticks
+
+    def _between(self, after_us: int, until_us: int) -> Iterator[int]:
+        return takewhile(lambda tick_us: tick_us <= until_us, self.ticks(after_us))
+
+
+def time_of(tick_us: int) -> datetime:
+    """The time of a tick, in UTC."""
+    return _EPOCH + tick_us * _MICROSECOND
