@@ -24,7 +24,5 @@ def boottime() -> float:
 
 
 def time_of_day() -> float:
-    """Seconds since 1970, for charts with events of several hosts. Correctness never depends on
-    it.
-    """
+    """Seconds since 1970, for schedules, and for charts with events of several hosts."""
     return time.time()

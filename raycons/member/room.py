@@ -131,8 +131,8 @@ def operation_adds(operation: Any) -> bool:
         frees = any(map(_frees, steps))
         return any(operation_adds(step) and not (frees and _is_record(step)) for step in steps)
     if type(operation) is Together:
-        steps = (operation.operation, *operation.then, *operation.otherwise)
-        return any(map(operation_adds, steps))
+        parts = (operation.operation, *operation.then, *operation.otherwise)
+        return any(map(operation_adds, parts))
     if type(operation) is Finish:  # workers must be able to empty a queue
         return sum(map(len, filter(None, operation.results))) > RECORD_BYTES
     if type(operation) in (Enqueue, SetSchedule, Tick):

@@ -62,11 +62,13 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     Calls of durable actors are numbered by the time, which only has to rise for each caller. An
     actor compares them with its start, to know how long to wait for a missing one.
     Transactions over databases outlast all hosts, so their age is that of a date: they are deleted
-    after a week, and shown to people.
+    after a week, and shown to people. The ticks of schedules are dates.
     """
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
         "cli/transactions.py",
+        "client/queues/items.py",
+        "client/queues/rules.py",
         "cluster/backup.py",
         "cluster/holders.py",
         "databases/other_clusters.py",
