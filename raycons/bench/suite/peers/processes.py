@@ -58,7 +58,9 @@ class Processes:
                 stderr=subprocess.STDOUT,
                 cwd=self.folder,
                 env={"PATH": os.environ["PATH"], **(environment or {})},
-                start_new_session=True,  # Ctrl-C must only reach this process
+                # Ctrl-C must only reach this process. A session of its own would be scheduled
+                # apart (Linux's autogroups), unlike the members of raycons.
+                process_group=0,
             )
 
     async def ready(self, look: Callable[[], Awaitable[T | None]]) -> T:
