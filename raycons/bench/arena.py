@@ -100,14 +100,18 @@ def private_nodes(count: int = 3) -> Iterator[LocalNodes]:
 
 
 @contextlib.asynccontextmanager
-async def throwaway_cluster(shape: Shape, purpose: str = "bench") -> AsyncIterator[AsyncCluster]:
-    """A new cluster in the running Ray, destroyed at the end."""
+async def throwaway_cluster(
+    shape: Shape, purpose: str = "bench", *, etcd: int | None = None
+) -> AsyncIterator[AsyncCluster]:
+    """A new cluster in the running Ray, destroyed at the end; `etcd` is the port of a gateway."""
     name = f"{purpose}-{uuid.uuid4().hex[:8]}"
     with scratch_directory(purpose) as root:
         try:
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
-                cluster = await aio.start(name, path=root, **msgspec.structs.asdict(shape))
+                cluster = await aio.start(
+                    name, path=root, etcd=etcd, **msgspec.structs.asdict(shape)
+                )
             async with cluster:
                 await warn_of_slow_disks(cluster)
                 yield cluster

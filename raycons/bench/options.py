@@ -13,6 +13,7 @@ Crowd = Literal["waiters", "leases", "watches"]
 PROCESSES: dict[Crowd, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
 PROFILES = ("smoke", "quick", "full")  # of `raycons.bench.suite.profiles`
 PEERS = (  # of `raycons.bench.suite.peers.catalogue`
+    "gateway",
     "etcd",
     "zookeeper",
     "redis",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -36,14 +36,30 @@ class Ratio(NamedTuple):
 
 def ratios(results: Sequence[Result], figure: str) -> list[Ratio]:
     """The ratios to all systems whose rounds alternated with raycons's."""
+    return _ratios(_pairs(results), figure)
+
+
+def ratios_with_one_client(results: Sequence[Result], figure: str) -> list[Ratio]:
+    """The further ratios, of raycons in another system's protocol, measured by the same client."""
+    pairs = (
+        (ours, other)
+        for usual, other in _pairs(results)
+        for ours in results
+        if ours is not usual and ours.case.subject.startswith(OURS) and _is_alike(ours, other)
+        if ours.case.parameters.get("client", "") == other.case.parameters.get("client")
+    )
+    return _ratios(pairs, figure)
+
+
+def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
     found = []
-    for ours, other in _pairs(results):
+    for ours, other in pairs:
         if not _in_turns(ours, other):
             continue
         # Rounds with the same number ran in the same minute.
         better, worse = (ours, other) if MORE_IS_BETTER[split(figure)[1]] else (other, ours)
-        pairs = zip(better.values(figure), worse.values(figure), strict=False)
-        quotients = [one / two for one, two in pairs if two > 0 and one > 0]
+        rounds = zip(better.values(figure), worse.values(figure), strict=False)
+        quotients = [one / two for one, two in rounds if two > 0 and one > 0]
         if quotients:
             found.append(Ratio(ours, other, spread(quotients)))
     return found

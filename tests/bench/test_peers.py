@@ -61,7 +61,7 @@ def test_each_peer_gets_the_load_that_raycons_gets() -> None:
 
 
 def test_an_unknown_peer_is_refused_with_those_that_there_are() -> None:
-    with pytest.raises(BadArgument, match="no peer 'consul'; there are etcd, zookeeper, redis, "):
+    with pytest.raises(BadArgument, match="no peer 'consul'; there are gateway, etcd, zookeeper, "):
         list(beside(["etcd", "consul"], operations=("write",), clients=(1,), seconds=1))
 
 

@@ -12,13 +12,13 @@ from raycons.cli.bench.beside import BesideReport, beside, rows
 
 
 def result(
-    subject: str, throughputs: list[float], problem: str = "", begin_s: float = 0.0
+    subject: str, throughputs: list[float], problem: str = "", begin_s: float = 0.0, **more: str
 ) -> Result:
     case = Case(
         name=subject.lower().replace(", ", "-"),
         family="peer",
         subject=subject,
-        parameters={"operation": "write", "value_bytes": 64, "clients": 64},
+        parameters={"operation": "write", "value_bytes": 64, "clients": 64, **more},
         durable=f"what {subject} promises",
     )
     taken = [
@@ -55,3 +55,16 @@ def test_a_peer_of_another_time_has_no_ratio_and_says_why() -> None:
     )
     assert (etcd.rounds, etcd.throughput_ratio) == (2, None)
     assert "another time than raycons" in etcd.problem
+
+
+def test_the_gateway_has_a_ratio_to_the_peer_that_the_same_client_measured() -> None:
+    ours, gateway, etcd, redis = rows(
+        [
+            result("raycons, Raft", [800.0]),
+            result("raycons, gateway", [400.0], client="gRPC"),
+            result("etcd", [100.0], client="gRPC"),
+            result("Redis", [1600.0], client="RESP"),
+        ]
+    )
+    ratios = [row.throughput_ratio.median for row in (gateway, etcd, redis)]
+    assert (ratios, gateway.ratios_to, ours.throughput_ratio) == ([4.0, 8.0, 0.5], "etcd", None)

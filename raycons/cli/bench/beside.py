@@ -11,7 +11,7 @@ from rich.table import Table
 from raycons.bench.runs import Spread, spread
 from raycons.bench.suite.records import Result
 from raycons.cli.output import text
-from raycons.report.peers import out_of_turn, ratios
+from raycons.report.peers import Ratio, out_of_turn, ratios, ratios_with_one_client
 
 THROUGHPUT, LATENCY = "operations_per_second", "p50_ms"
 
@@ -29,9 +29,11 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     operations_per_second: Spread | None  # None, here and below: there are no rounds
     p50_ms: Spread | None
     p99_ms: Spread | None
-    # raycons's figures in relation to this system's, round by round; None for raycons itself.
+    # raycons's figures in relation to this system's, round by round; None for its own client.
     throughput_ratio: Spread | None
     p50_ratio: Spread | None
+    # Of raycons's gateway: the system that its ratios relate its own figures to.
+    ratios_to: str = ""
     problem: str  # why there is no ratio, or no more rounds, and what to do about it
 
 
@@ -44,14 +46,13 @@ class BesideReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def rows(results: Sequence[Result]) -> tuple[Row, ...]:
     """One row for each result."""
+    further = {figure: ratios_with_one_client(results, figure) for figure in (THROUGHPUT, LATENCY)}
     compared = {
-        figure: {
-            ratio.other.case.name: Spread(*(round(one, 3) for one in ratio.spread))
-            for ratio in ratios(results, figure)
-        }
+        figure: {ratio.other.case.name: _rounded(ratio) for ratio in ratios(results, figure)}
+        | {ratio.ours.case.name: _rounded(ratio) for ratio in further[figure]}
         for figure in (THROUGHPUT, LATENCY)
     }
-
+    rivals = {ratio.ours.case.name: ratio.other.case.subject for ratio in further[THROUGHPUT]}
     late = {result.case.name: result.problem for result in out_of_turn(results)}
 
     def figure(result: Result, name: str) -> Spread | None:
@@ -72,10 +73,15 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
             p99_ms=figure(result, "p99_ms"),
             throughput_ratio=compared[THROUGHPUT].get(result.case.name),
             p50_ratio=compared[LATENCY].get(result.case.name),
+            ratios_to=rivals.get(result.case.name, ""),
             problem=result.problem or late.get(result.case.name, ""),
         )
         for result in results
     )
+
+
+def _rounded(ratio: Ratio) -> Spread:
+    return Spread(*(round(one, 3) for one in ratio.spread))
 
 
 def beside(report: BesideReport) -> RenderableType:
@@ -92,7 +98,9 @@ def beside(report: BesideReport) -> RenderableType:
             f"{row.subject}, {row.operation}",
             text(row.clients),
             *(_shown(one) for one in (row.operations_per_second, row.p50_ms)),
-            _times(row.throughput_ratio, "as much"),
+            _times(
+                row.throughput_ratio, f"as much as {row.ratios_to}" if row.ratios_to else "as much"
+            ),
             _times(row.p50_ratio, "as quick"),
         )
     promises = Table(title="what they promise with an answer", title_justify="left")

@@ -40,10 +40,11 @@ if TYPE_CHECKING:
 @time_and_size
 @click.option(
     "--operation",
-    type=click.Choice(["write", "read", "lock"]),
+    type=click.Choice(["write", "read", "lock", "watch"]),
     default="write",
     show_default=True,
-    help="Locks only with --peers.",
+    help="Locks only with --peers. Watches only with --peers etcd: the clients change a key that "
+    "has 1,000 watches on 10 connections.",
 )
 @click.option("--rounds", type=click.IntRange(min=1), default=7, show_default=True)
 @click.option(
@@ -68,11 +69,17 @@ def compare(
     """Compare writes or reads with the physical bound of writes, in turns.
 
     With --peers, compare with other systems, which are started on this host with fresh data and
-    three replicas each. If one is not installed, the output says what to install.
+    three replicas each. If one is not installed, the output says what to install. With etcd,
+    raycons is also measured through its gateway, by the client that measures etcd.
     """
     from raycons.bench.placement import refuse_several_machines
     from raycons.bench.runs import compare_report
 
+    if operation == "watch" and not (peers and {*peers} <= {"gateway", "etcd"}):
+        raise BadArgument(
+            "--operation watch needs --peers etcd, and no other peer; `raycons bench watch` "
+            "measures raycons's own watches"
+        )
     if peers is not None:
         from raycons.bench.suite.peers.cases import beside, set_up_s
         from raycons.bench.suite.plan import Plan
@@ -81,7 +88,7 @@ def compare(
             raise BadArgument("--peers measures a cluster of its own: leave out --name")
         cases = tuple(
             beside(
-                peers,
+                ("gateway", *peers) if "etcd" in peers else peers,
                 operations=(operation,),
                 clients=clients,
                 seconds=seconds,

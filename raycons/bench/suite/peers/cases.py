@@ -11,6 +11,7 @@ from raycons.bench.options import PEERS
 from raycons.bench.suite.loads.cases import USUAL_VALUE_BYTES, closed, lasting
 from raycons.bench.suite.peers.catalogue import chosen
 from raycons.bench.suite.peers.contract import Peer
+from raycons.bench.suite.peers.watching import CONNECTIONS, WATCHES
 from raycons.bench.suite.plan import NotInstalled, Planned
 from raycons.bench.suite.records import Case
 
@@ -23,7 +24,7 @@ class PeerCase(Planned, frozen=True, kw_only=True):
     """A closed loop of clients on a peer."""
 
     peer: str
-    operation: str  # "write", "read" or "lock"
+    operation: str  # "write", "read", "lock" or "watch"
     value_bytes: int
     clients: int
     seconds: float
@@ -72,12 +73,14 @@ def beside(
     peers = chosen(names)
     for operation in operations:
         for number in clients:
-            load = closed(operation, clients=number, value_bytes=value_bytes, shape=shape)
-            case = msgspec.structs.replace(load.case, name=f"peer-{load.case.name}", family="peer")
-            load = msgspec.structs.replace(load, case=case, most_rounds=rounds)
-            yield lasting(load, seconds, warm_up_s)
+            if operation != "watch":  # watches are compared through etcd's protocol alone
+                load = closed(operation, clients=number, value_bytes=value_bytes, shape=shape)
+                name = f"peer-{load.case.name}"
+                case = msgspec.structs.replace(load.case, name=name, family="peer")
+                load = msgspec.structs.replace(load, case=case, most_rounds=rounds)
+                yield lasting(load, seconds, warm_up_s)
             for peer in peers:
-                if {"write": True, "read": bool(peer.reads), "lock": peer.locks}[operation]:
+                if _can(peer, operation):
                     yield PeerCase(
                         case=_case(peer, operation, value_bytes, number),
                         most_rounds=rounds,
@@ -90,8 +93,15 @@ def beside(
                     )
 
 
+def _can(peer: Peer, operation: str) -> bool:
+    able = {"write": True, "read": bool(peer.reads), "lock": peer.locks, "watch": peer.watches}
+    return able[operation]
+
+
 def _case(peer: Peer, operation: str, value_bytes: int, clients: int) -> Case:
     size = "" if value_bytes == USUAL_VALUE_BYTES else f"-{value_bytes}-bytes"
+    watches: dict[str, str | int]
+    watches = {"operation": "watched change", "watches": WATCHES, "connections": CONNECTIONS}
     return Case(
         name=f"peer-{peer.name}-{operation}-{clients}-clients{size}",
         family="peer",
@@ -103,6 +113,7 @@ def _case(peer: Peer, operation: str, value_bytes: int, clients: int) -> Case:
             **_version(peer),
             "client": peer.client,
             "clients": clients,
+            **(watches if operation == "watch" else {}),
         },
         durable=f"a read: {peer.reads}" if operation == "read" else peer.durable,
     )

@@ -7,13 +7,16 @@ from collections.abc import Iterable
 from raycons.bench.options import PEERS
 from raycons.bench.suite.peers.contract import Peer
 from raycons.bench.suite.peers.etcd import ETCD
+from raycons.bench.suite.peers.gateway import GATEWAY
 from raycons.bench.suite.peers.ray_actors import ACTOR, BOUND
 from raycons.bench.suite.peers.redis import REDIS
 from raycons.bench.suite.peers.syncobj import PYSYNCOBJ
 from raycons.bench.suite.peers.zookeeper import ZOOKEEPER
 from raycons.errors import BadArgument
 
-CATALOGUE = {peer.name: peer for peer in (ETCD, ZOOKEEPER, REDIS, *PYSYNCOBJ, ACTOR, BOUND)}
+CATALOGUE = {
+    peer.name: peer for peer in (GATEWAY, ETCD, ZOOKEEPER, REDIS, *PYSYNCOBJ, ACTOR, BOUND)
+}
 assert tuple(CATALOGUE) == PEERS
 
 

@@ -10,6 +10,10 @@ import msgspec
 
 from raycons.bench.suite.peers.processes import Processes
 
+Change = Callable[
+    [bytes], Awaitable[object]
+]  # writes a value, and returns when all watches have it
+
 
 class Client(NamedTuple):
     """A connection to a peer, which all clients of a load share."""
@@ -19,6 +23,8 @@ class Client(NamedTuple):
     get: Callable[[bytes], Awaitable[Any]] | None = None  # the answer contains the value
     # Acquires and releases the lock with that name, with the same guarantee as a put.
     lock: Callable[[bytes], Awaitable[object]] | None = None
+    # Keeps many watches on one key open.
+    watched: Callable[[], AbstractAsyncContextManager[Change]] | None = None
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,6 +37,7 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     durable: str  # what is on which disks when a write is answered
     reads: str  # what an answered read guarantees; "": there are no reads
     locks: bool = False  # whether it has locks that expire if their holder dies
+    watches: bool = False  # whether its client has `watched`
     # Returns the version. Raises NotInstalled, with how to install the peer, if it is missing.
     find: Callable[[], str]
     # Starts the peer for a number of clients, with its data in the folder of `Processes`.

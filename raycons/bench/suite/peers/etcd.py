@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import http.client
 import json
-from collections.abc import AsyncIterator
+import os
+from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
-from raycons.bench.suite.peers.contract import Client, Peer
+from raycons.bench.suite.peers.contract import Change, Client, Peer
 from raycons.bench.suite.peers.installed import program, version
 from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
 from raycons.bench.suite.peers.unary import UnaryCalls, dial
+from raycons.bench.suite.peers.watching import watching
 
 MEMBERS = ("one", "two", "three")
 PACKAGE = "etcd-server"
@@ -27,6 +30,7 @@ METHODS = (
 LEASE, LEASE_S = 1, 24 * 3600  # longer than any suite takes
 
 
+@functools.cache
 def _varint(value: int) -> bytes:
     """Encode a number as protobuf does, with seven bits in each byte."""
     encoded = bytearray()
@@ -80,14 +84,30 @@ async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
             ),
         )
     port = await processes.ready(lambda: _leaders(client_ports))
+    async with connected(port) as client:
+        yield client
+
+
+@contextlib.asynccontextmanager
+async def connected(port: int) -> AsyncIterator[Client]:
+    """A client of whatever speaks etcd's protocol on this port."""
     calls = [await dial(port, method) for method in METHODS]
     puts, ranges, leases, locks, unlocks = calls
+
+    def put(key: bytes, value: bytes) -> Awaitable[bytes]:
+        return puts.call(_field(1, key) + _field(2, value))
+
+    def watched() -> contextlib.AbstractAsyncContextManager[Change]:
+        key = b"watched-" + os.urandom(8).hex().encode()
+        return watching(port, key, _field(1, _field(1, key)), put)
+
     try:
         await leases.call(_field(1, LEASE_S) + _field(2, LEASE))
-        yield Client(  # the fields of a PutRequest, and of a RangeRequest for one key
-            put=lambda key, value: puts.call(_field(1, key) + _field(2, value)),
+        yield Client(
+            put=put,
             get=lambda key: ranges.call(_field(1, key)),
             lock=_Locks(locks, unlocks).hold,
+            watched=watched,
         )
     finally:
         for each in calls:
@@ -118,6 +138,7 @@ ETCD = Peer(
     durable="synced to the disks of 2 of 3 members",
     reads="linearizable",
     locks=True,
+    watches=True,
     find=lambda: version("etcd", PACKAGE),
     serve=serve,
 )

@@ -25,6 +25,7 @@ from raycons.bench.suite.peers.cases import PeerCase
 from raycons.bench.suite.peers.catalogue import CATALOGUE
 from raycons.bench.suite.peers.contract import Client, Peer
 from raycons.bench.suite.peers.processes import Processes
+from raycons.bench.suite.peers.watching import WATCHES
 from raycons.bench.suite.runner import Measurement
 from raycons.bench.workload import Load, closed_loop
 from raycons.errors import ClusterError
@@ -32,6 +33,8 @@ from raycons.errors import ClusterError
 PATIENCE_S = 15.0  # for the last answers of a round, and for writing the records beforehand
 
 DEATH_S = 0.2  # a process closes its connections shortly before it ends
+
+Operation = Callable[[int], Awaitable[object]]
 
 
 class Served(NamedTuple):
@@ -73,7 +76,9 @@ class Peers:
             until = this_round if peer.restless else self._running
             served = await self._serve(peer, planned.clients, until)
             load = await _load(served, planned, seed=number)
-        return measurement(load.latencies_s, operations_per_second=load.operations_per_second)
+        each = WATCHES if planned.operation == "watch" else 1  # a change counts for every watch
+        per_second = each * load.operations_per_second
+        return measurement(load.latencies_s, operations_per_second=per_second)
 
     async def _serve(self, peer: Peer, clients: int, until: contextlib.AsyncExitStack) -> Served:
         if peer.name in self._failures:  # each further attempt would take a minute to fail
@@ -111,10 +116,9 @@ async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
     served.processes.check()
     patience_s = planned.warm_up_s + planned.seconds + PATIENCE_S
     try:
-        async with asyncio.timeout(patience_s):
-            await _fill(served, planned.value_bytes)
+        async with asyncio.timeout(patience_s), _prepared(served, planned, seed) as operation:
             return await closed_loop(
-                _operations(served.client, planned, seed),
+                operation,
                 clients=planned.clients,
                 seconds=planned.seconds,
                 warm_up_s=planned.warm_up_s,
@@ -127,6 +131,18 @@ async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
                 f"some answers took longer than {patience_s:.0f} s; use fewer clients"
             ) from error
         raise
+
+
+@contextlib.asynccontextmanager
+async def _prepared(served: Served, planned: PeerCase, seed: int) -> AsyncIterator[Operation]:
+    if planned.operation == "watch":
+        assert served.client.watched is not None
+        value = os.urandom(planned.value_bytes)
+        async with served.client.watched() as change:
+            yield lambda _: change(value)
+    else:
+        await _fill(served, planned.value_bytes)
+        yield _operations(served.client, planned, seed)
 
 
 async def _fill(served: Served, value_bytes: int) -> None:
@@ -142,7 +158,7 @@ async def _fill(served: Served, value_bytes: int) -> None:
     served.filled.add(value_bytes)
 
 
-def _operations(client: Client, planned: PeerCase, seed: int) -> Callable[[int], Awaitable[object]]:
+def _operations(client: Client, planned: PeerCase, seed: int) -> Operation:
     """A function that performs operation number n, on the same records as with raycons."""
     draws = draw(
         np.random.default_rng(seed), SIMPLE[planned.operation], records=RECORDS, count=DRAWS
