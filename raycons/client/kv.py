@@ -27,7 +27,8 @@ from raycons.client.holding import Held, Leased, attached, expiring, guard
 from raycons.client.nearby import Bound
 from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
 from raycons.client.pages import FirstEntries, Pages
-from raycons.client.shell import AsyncClient, range_result
+from raycons.client.recipients import range_result
+from raycons.client.shell import AsyncClient
 from raycons.client.together import WithItems
 from raycons.client.transactions import Draft, KeyOf, Steps, joined
 from raycons.client.watch import AsyncWatch

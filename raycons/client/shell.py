@@ -22,13 +22,14 @@ from raycons.client import outcome
 from raycons.client.builder import is_number
 from raycons.client.calls import Pending
 from raycons.client.coordinator import Coordinator
-from raycons.client.core import ClientCore, KeepConnected, Lagging, Output, Search, Transmit
+from raycons.client.core import ClientCore, KeepConnected, Output, Search, Transmit
 from raycons.client.discovery import Discovery, Rediscover
 from raycons.client.gathering import COORDINATION_TYPES
 from raycons.client.limits import close_limits
 from raycons.client.names import check_names
 from raycons.client.nearby import Bound, Mark
 from raycons.client.not_picklable import NotPicklable
+from raycons.client.recipients import Recipient, complete, range_result
 from raycons.client.settings import ClientSettings
 from raycons.client.sharing import SharedQuestions
 from raycons.client.timers import Alarm
@@ -46,26 +47,8 @@ _CLOSE_S = 5.0  # how long to wait until another loop has closed its client
 QUESTION_S = 2 * HOLD_S  # the timeout of a question, which is then asked again
 
 
-def _complete(future: asyncio.Future[Any], result: Any) -> None:
-    if not future.done():  # its caller may be cancelled, but not have called `cancel` yet
-        if isinstance(result, BaseException):
-            future.set_exception(result)
-        else:
-            future.set_result(result)
-
-
 async def _nothing() -> None:
     pass
-
-
-def range_result(answer: Any) -> tuple[commands.RangeDone, float]:
-    """A read's result, and its age in seconds; raises as `AsyncClient.read` does."""
-    result, lag_s = answer if isinstance(answer, Lagging) else (answer, 0.0)
-    if type(result) is commands.Failed:
-        raise outcome.failed(result)
-    if not isinstance(result, commands.RangeDone):
-        raise errors.ProtocolMismatch(f"the answer to a range is {type(result).__name__}")
-    return result, lag_s
 
 
 class AsyncClient(NotPicklable):
@@ -102,7 +85,8 @@ class AsyncClient(NotPicklable):
         source = random.SystemRandom() if seed is None else random.Random(seed)
         self._now = boottime()
         self._due = self._now + self.settings.timeout_s  # the default deadline in this turn
-        self._core = ClientCore(source, self.settings, self._now, _complete, home)
+        self._core = ClientCore(source, self.settings, self._now, complete, home)
+        self.routing = self._core.routing  # for others to read
         self._turn_begun = False
         self._answered = False  # this turn began with answers, and has no new operation yet
         self._alarm = Alarm(self._loop, self._ring)
@@ -159,8 +143,10 @@ class AsyncClient(NotPicklable):
     # One more coroutine would take a tenth of an operation's time. So frequent operations await the
     # future directly, `begin(...).done`, and pass its exception to `ended`.
 
-    def begin(self, operation: AnyOperation, timeout_s: float | None = None) -> Pending:
-        """The first half of `submit`: `done` is the future of the result."""
+    def begin(
+        self, operation: AnyOperation, timeout_s: float | None = None, done: Recipient | None = None
+    ) -> Pending:
+        """The first half of `submit`: `done` gets the result; None: a new future."""
         if get_ident() != self._thread or not self._is_running():
             raise outcome.wrong_loop()
         if type(operation) in COORDINATION_TYPES:
@@ -169,13 +155,17 @@ class AsyncClient(NotPicklable):
         elif not self._turn_begun or self._answered:
             self._join_turn()
         deadline = self._due if timeout_s is None else self._deadline(timeout_s)
-        pending = self._core.submit(operation, deadline, self._new_future())
+        pending = self._core.submit(operation, deadline, done or self._new_future())
         if self._core.fills_frame(pending):
             self._send_frame(pending)
         return pending
 
     def begin_read(
-        self, query: commands.Range, level: ReadLevel | Bound, timeout_s: float | None = None
+        self,
+        query: commands.Range,
+        level: ReadLevel | Bound,
+        timeout_s: float | None = None,
+        done: Recipient | None = None,
     ) -> Pending:
         """The first half of `read`, which `range_result` completes; see `begin`."""
         if get_ident() != self._thread or not self._is_running():
@@ -183,7 +173,7 @@ class AsyncClient(NotPicklable):
         if not self._turn_begun or self._answered:
             self._join_turn()
         deadline = self._due if timeout_s is None else self._deadline(timeout_s)
-        pending = self._core.read(query, level, deadline, self._new_future())
+        pending = self._core.read(query, level, deadline, done or self._new_future())
         if self._core.fills_frame(pending):
             self._send_frame(pending)
         return pending
@@ -282,11 +272,6 @@ class AsyncClient(NotPicklable):
     def leader(self) -> PeerId:
         """The leader, as far as this client knows; 0: unknown."""
         return self._core.routing.leader
-
-    @property
-    def term(self) -> int:
-        """The term of the leader that this client last heard of."""
-        return self._core.routing.term
 
     @property
     def members(self) -> dict[PeerId, Address]:

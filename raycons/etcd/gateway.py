@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections import Counter
 from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
@@ -81,7 +80,7 @@ class Gateway:
         passwords = read_users(settings.users) if settings.users else {}
         self._users = Users(passwords, secret, self._identity)
         self._hub = Hub(self._store, self._tasks)
-        self._started: Counter[str] = Counter()
+        self._started: dict[str, list[int]] = {}  # a list of one number is the cheapest counter
         self._leaderless = False
         self._need_leader: set[Call] = set()  # streams
         self._server: Server | None = None
@@ -176,17 +175,17 @@ class Gateway:
         )
 
     def _guarded(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
-        path, started = METHODS[name].path, self._started
+        count = self._started[METHODS[name].path] = [0]
         admit = self._users.admit if self._users.enabled and name != "Authenticate" else None
 
-        def guarded(call: Call, *data: bytes) -> T:
-            started[path] += 1
+        def guarded(call: Call, data: bytes | None = None) -> T:
+            count[0] += 1
             if admit is not None:
                 admit(call)
             if self._leaderless and _needs_leader(call):
                 raise StatusError(statuses.NO_LEADER)
             try:
-                return handle(call, *data)
+                return handle(call, data)
             except RayconsError as error:
                 raise StatusError(statuses.of_error(error)) from error
 
@@ -196,7 +195,7 @@ class Gateway:
         method = METHODS[name]
         self._serve(call, serve(call, parsed(method.request, data)), method.responses_stream)
 
-    def _streaming(self, name: str, serve: _Streaming, call: Call) -> Listener:
+    def _streaming(self, name: str, serve: _Streaming, call: Call, _: None) -> Listener:
         requests = Requests(call, partial(parsed, METHODS[name].request))
         self._serve(call, serve(call, requests), True)
         return requests

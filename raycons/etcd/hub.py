@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from operator import attrgetter
 from typing import Protocol
@@ -24,6 +24,7 @@ from typing import Protocol
 from raycons.etcd.calls import Tasks
 from raycons.etcd.events import (
     READ_TOGETHER,
+    RESPONSE_BYTES,
     Delivery,
     Notice,
     Style,
@@ -38,6 +39,7 @@ from raycons.machines.kv.annals import Span, includes
 RECENT_BYTES = 32 * 1024 * 1024
 _ASKING = 8  # lagging watchers that ask the leader at a time
 _LATE_TOGETHER = 2048  # changes that a lagging watcher looks at in one turn
+_LATE_KEPT = 32  # of their responses, for others
 _PATIENCE_S = 2.0  # for a client to read one answer from the history; then the rest is dropped
 _HURRY_AGAIN_S = 0.5
 
@@ -91,12 +93,14 @@ class Hub:
         self._store = store
         self._tasks = tasks
         self._current = BySpan[Watcher]()
+        self._with_previous: Counter[Span] = Counter()  # of the current watchers
         self._following: asyncio.Task[None] | None = None
         self._hull: Hull = (b"", b"")  # of the question that is open
         self._wanted = self._hull  # of the next one
         self._recent: list[Notice] = []
         self._recent_bytes = 0
         self._recent_after = 0  # `_recent` has all changes of the hull after this revision
+        self._late: dict[tuple[Span, Style, int, int], list[Delivery]] = {}
         self._asking = asyncio.Semaphore(_ASKING)
         self._hurried = False  # whether somebody waits for the end of this round
         self._asker = 0  # of the question that waits for news
@@ -116,7 +120,7 @@ class Hub:
         """End a watch; nothing more is sent for it."""
         self.watchers -= 1
         if watcher.current:
-            self._current.remove(watcher.span, watcher)
+            self._dismiss(watcher)
         elif watcher.catching_up is not None:
             watcher.catching_up.cancel()
         watcher.current, watcher.catching_up = False, None
@@ -132,14 +136,21 @@ class Hub:
         watcher.current = self._covers(watcher) and watcher.after >= self.revision
         if watcher.current:
             self._current.add(watcher.span, watcher)
+            self._with_previous[watcher.span] += watcher.style.previous
         return watcher.current
+
+    def _dismiss(self, watcher: Watcher) -> None:
+        self._current.remove(watcher.span, watcher)
+        self._with_previous[watcher.span] -= watcher.style.previous
+        if watcher.span not in self._current.under:
+            del self._with_previous[watcher.span]
 
     def _covers(self, watcher: Watcher) -> bool:
         return self._following is not None and hull_of(watcher.span, self._hull) == self._hull
 
     def _lag(self, watcher: Watcher, *, ask_leader: bool = False) -> None:
         if watcher.current:
-            self._current.remove(watcher.span, watcher)
+            self._dismiss(watcher)
             watcher.current, watcher.after = False, max(watcher.after, self.revision)
         watcher.catching_up = self._tasks.start(self._catch_up(watcher, ask_leader))
 
@@ -200,11 +211,21 @@ class Hub:
         most = READ_TOGETHER if watcher.style.previous else _LATE_TOGETHER
         if first + most < len(notices):
             reached = notices[first + most].revision
-        later = notices[first : bisect_right(notices, reached, key=_REVISION)]
-        own = [notice for notice in later if includes(watcher.span, notice.event.key)]
-        lacking = [each for each in own if each.lacks_previous] if watcher.style.previous else []
-        await read_previous(self._store, lacking)
-        if self._send(watcher, deliveries(own, watcher.style)):
+        # Watchers of the same keys mostly lag by the same changes.
+        alike, lacking = (watcher.span, watcher.style, watcher.after, reached), []
+        responses = self._late.get(alike)
+        if responses is None:
+            later = notices[first : bisect_right(notices, reached, key=_REVISION)]
+            own = [notice for notice in later if includes(watcher.span, notice.event.key)]
+            if watcher.style.previous:
+                lacking = [each for each in own if each.lacks_previous]
+                await read_previous(self._store, lacking)
+            responses = deliveries(own, watcher.style)
+            if sum(len(each.events) for each in responses) <= RESPONSE_BYTES:
+                self._late[alike] = responses
+            if len(self._late) > _LATE_KEPT:
+                del self._late[next(iter(self._late))]
+        if self._send(watcher, responses):
             watcher.after = max(watcher.after, reached)
         return bool(lacking)
 
@@ -311,7 +332,7 @@ class Hub:
         lacking = (
             notice
             for span, notices in by_span.items()
-            if any(watcher.style.previous for watcher in self._current.under[span])
+            if self._with_previous[span]
             for notice in notices
             if notice.lacks_previous
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from raycons.client.shell import AsyncClient
+from raycons.etcd.plain import varint
 from raycons.etcd.schema import message
 from raycons.etcd.settings import EtcdSettings
 from raycons.transport.contract import PeerId
@@ -13,7 +14,7 @@ from raycons.transport.contract import PeerId
 VERSION = "3.5.21"
 CLUSTER_VERSION = "3.5.0"
 
-_HeaderResponse = message("HeaderResponse")
+_Header = message("ResponseHeader")
 
 
 class Identity:
@@ -29,9 +30,10 @@ class Identity:
         self._home = home
         self._beside_members = beside_members
         self._cluster_id = int.from_bytes(hashlib.sha256(client.cluster.encode()).digest()[:8])
-        self._header = _HeaderResponse()
-        self._fields = self._header.header
-        self._made_for = (-1, -1)  # the term and the leader in `_header`
+        self._routing = client.routing
+        # The last header, and what it was made of.
+        self._term = self._leader = self._revision = -1
+        self._ids = self._encoded = b""
 
     @property
     def url(self) -> str:
@@ -62,12 +64,12 @@ class Identity:
 
     def header(self, revision: int) -> bytes:
         """A response with nothing but its header; other encoded fields may follow it."""
-        client = self._client
-        if self._made_for != (client.term, client.leader):
-            self._made_for = client.term, client.leader
-            self._fields.cluster_id = self._cluster_id
-            self._fields.member_id = self.member
-            self._fields.raft_term = client.term
-        self._fields.revision = revision
-        encoded: bytes = self._header.SerializeToString()
-        return encoded
+        routing = self._routing
+        if routing.term != self._term or routing.leader != self._leader:
+            self._term, self._leader, self._revision = routing.term, routing.leader, -1
+            ids = _Header(cluster_id=self._cluster_id, member_id=self.member, raft_term=self._term)
+            self._ids = ids.SerializeToString()
+        if revision != self._revision:
+            fields = b"%b\x18%b" % (self._ids, varint(revision))
+            self._revision, self._encoded = revision, b"\x0a%c%b" % (len(fields), fields)
+        return self._encoded

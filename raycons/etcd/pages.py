@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Awaitable, Callable
 from urllib.parse import parse_qs
 
@@ -29,7 +28,7 @@ class Pages:
         identity: Identity,
         maintenance: Maintenance,
         hub: Hub,
-        started: Counter[str],
+        started: dict[str, list[int]],
     ) -> None:
         self._store = store
         self._identity = identity
@@ -99,7 +98,7 @@ class Pages:
                 gauges["etcd_debugging_mvcc_current_revision"] = found.revision
         lines = [f"# TYPE {name.partition('{')[0]} gauge\n{name} {n}" for name, n in gauges.items()]
         lines.append("# TYPE grpc_server_started_total counter")
-        for path, count in self._started.items():
+        for path, (count,) in self._started.items():
             _, service, method = path.split("/")
             labels = f'grpc_method="{method}",grpc_service="{service}"'
             lines.append(f"grpc_server_started_total{{{labels}}} {count}")

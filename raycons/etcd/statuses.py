@@ -73,7 +73,7 @@ def of_failure(failed: Failed) -> Status:
     return _FAILURES.get(failed.reason) or own(Code.INVALID_ARGUMENT, failed.message)
 
 
-def of_error(error: errors.RayconsError | StatusError) -> Status:
+def of_error(error: BaseException) -> Status:
     """The status for an exception."""
     match error:
         case StatusError():

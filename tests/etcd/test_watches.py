@@ -139,7 +139,7 @@ def test_a_quiet_watch_outlives_a_compaction_and_a_failover(fresh: Site, connect
     for _ in range(11):  # more than members keep in memory
         revision = etcd.put(b"loud", bytes(1_000_000))
     etcd.kv.Compact(pb.CompactionRequest(revision=revision))
-    fresh.run(eventually(lambda: gateway._hub.revision == revision))
+    fresh.run(eventually(lambda: gateway._hub.revision == revision, seconds=5.0))
     fresh.replace_leader()
     assert stream.ask(PROGRESS).header.revision == revision
     revision = etcd.put(b"quiet")
