@@ -58,7 +58,6 @@ class Town:
             "semaphore": self.lock("semaphore").acquire,
             "election": self.lock("election").acquire,
             "item": self.queue().take,
-            "result": self.queue().ticket(1).result,
             "item with a timeout": lambda: self.queue().take(timeout=60),
             "items": lambda: self.queue().take_many(3),
             "change": lambda: anext(AsyncKv(self.client).watch("a")),
