@@ -67,8 +67,8 @@ test-full: check newest-ray ## the long tests too; under an hour
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
 	--no-build-isolation -e '.[dev-aws,dev-frameworks]'
-	FIRST_SEED=$(FIRST_SEED) $(PYTEST) -m 'not alone'
-	$(BIN)/pytest -m alone
+	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
+	$(BIN)/pytest --fresh-workers -m alone
 
 newest-ray: setup ## the tests of the first steps, with the newest Ray that pip finds
 	@test -x $(NEWEST)/bin/python || $(BIN)/python -m venv $(NEWEST)

@@ -30,6 +30,21 @@ QUIET = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "SCAN_EVENT_DIR_INTERVAL_SECONDS": "60",
 }
+FORKED_WORKERS = str(Path(__file__).with_name("forked_workers"))
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """The options of this suite."""
+    parser.addoption(
+        "--fresh-workers", action="store_true", help="start each worker of Ray as a new interpreter"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Let every Ray that the tests start fork its workers."""
+    paths = os.environ.get("PYTHONPATH", "").split(os.pathsep)
+    if not config.getoption("fresh_workers") and FORKED_WORKERS not in paths:
+        os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [*paths, FORKED_WORKERS]))
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> Lanes:

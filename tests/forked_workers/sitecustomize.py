@@ -1,0 +1,20 @@
+"""Starts the workers of Ray by forking a process that has already imported Ray.
+
+Every member, supervisor and durable actor is a new worker, and most of a worker's start is `import
+ray`. So `tests/conftest.py` puts this folder on the PYTHONPATH, where Python runs this module
+before each program. It changes only workers:
+
+    the first worker of a node    imports Ray, and stays as a template (`worker_template`)
+    each later one                sends its arguments to the template, and exits
+    the template                  forks; the child returns from here, and runs as that worker
+
+The child is a process of its own, which imports raycons itself and registers its own pid with the
+node. A template serves only workers with the same interpreter, directory and environment. Its
+children differ from usual workers in their parent, and in sharing one seed of string hashes.
+`pytest --fresh-workers` does without all this.
+"""
+
+import sys
+
+if __name__ == "sitecustomize" and sys.argv[0].endswith("/workers/default_worker.py"):
+    __import__("worker_template").start_worker()
