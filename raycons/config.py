@@ -72,7 +72,7 @@ class MemberSettings(msgspec.Struct, frozen=True):
     write_behind_s: float = 0.5  # the longest time until applied state is written to the store
     max_pending_reads: int = 100_000  # read requests that wait at one member
     due_pause_s: float = 0.02  # between two housekeeping commands (expiry, sweeps)
-    session_ttl_s: float = 60.0
+    session_ttl_s: float = 60.0  # has no effect: each client asks for the lifetime of its session
 
     @property
     def max_command_bytes(self) -> int:

@@ -59,6 +59,7 @@ from raycons.member.protocol import (
     Refused,
     Submit,
 )
+from raycons.member.room import is_freeing
 from raycons.transport.contract import PeerId
 
 RequestId = int
@@ -290,16 +291,23 @@ class Ending(Command):
 class Frame(Command):
     """Several operations as one command of the session."""
 
-    __slots__ = ("number", "session")
+    __slots__ = ("_freeing", "number", "session")
 
     def __init__(
         self, operations: list[Pending], session: Session, settings: ClientSettings
     ) -> None:
         self.session = session
         self.number = session.take_number()
-        body = msgspec.Raw(_encode([pending.operation for pending in operations]))
-        command = Do(session.id, self.number, session.acknowledged, body)
+        body = [pending.operation for pending in operations]
+        command = Do(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))
         super().__init__(operations, command, settings)
+        self._freeing = tuple(
+            [place for place, each in enumerate(body) if type(each) is not Put and is_freeing(each)]
+        )
+
+    def message(self, request: RequestId) -> Submit:
+        """See Call."""
+        return Submit(request, self._machine, self.payload, self._freeing)
 
 
 class Queries(Call):

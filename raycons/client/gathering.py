@@ -19,6 +19,7 @@ from raycons.client.settings import ClientSettings
 from raycons.machines.kv.commands import Operation
 from raycons.machines.kv.formats import Coordination, first_format
 from raycons.member.protocol import ReadLevel
+from raycons.member.room import Freeing
 
 Tell = Callable[[Done, Any], None]
 
@@ -51,7 +52,7 @@ class Gathering:
         self.writes = Queue(room)  # operations of format 1, which every member decodes
         self.coordination = Queue(room)
         self.queue_of: dict[type, Queue] = {
-            **dict.fromkeys(get_args(Operation), self.writes),
+            **dict.fromkeys((*get_args(Operation), Freeing), self.writes),
             **dict.fromkeys(COORDINATION_TYPES, self.coordination),
         }
         self.questions = Queue(room)

@@ -25,7 +25,7 @@ from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands, formats
 from raycons.machines.sessions import commands as sessions
 from raycons.member.protocol import Answer, Code, Leader, Refused
-from raycons.member.room import operation_adds
+from raycons.member.room import is_freeing, operation_adds
 from raycons.transport.contract import PeerId
 
 
@@ -172,7 +172,8 @@ class Replies:
 
         First separate the new data from the deletions, then delete less at once.
         """
-        adds = [operation_adds(pending.operation) for pending in frame.operations]
+        asked = [pending.operation for pending in frame.operations]
+        adds = [operation_adds(operation, is_freeing(operation)) for operation in asked]
         if frame.unresolved or all(adds) or len(adds) == 1:
             return False
         half = [place < len(adds) // 2 for place in range(len(adds))]

@@ -26,6 +26,7 @@ from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
 from raycons.machines.kv.queues.messages import TogetherDone
+from raycons.member.room import Freeing
 
 V = TypeVar("V")
 
@@ -179,6 +180,7 @@ class Draft(Generic[V]):
     """A transaction before its commit; the handle's `txn()` returns one with a `commit` method."""
 
     _awaits_commit = False  # whether to warn if the draft is destroyed
+    _kind = commands.Txn  # see `mark_freeing`
 
     def __init__(self, builder: OperationBuilder[V]) -> None:
         self._builder = builder
@@ -229,7 +231,7 @@ class Draft(Generic[V]):
         self._awaits_commit = False
         if not (self._then or self._otherwise):
             raise BadArgument("the transaction does nothing; add then(...) or otherwise(...)")
-        txn = commands.Txn(tuple(self._compares), _of_keys(self._then), _of_keys(self._otherwise))
+        txn = self._kind(tuple(self._compares), _of_keys(self._then), _of_keys(self._otherwise))
         then, otherwise = _of_queues(self._then), _of_queues(self._otherwise)
         size_bytes = sum(map(operation_bytes, (txn, *(s.operation for s in (*then, *otherwise)))))
         bound = self._builder.settings.max_transaction_bytes
@@ -273,6 +275,14 @@ def _of_keys(steps: list[Step | ItemStep]) -> tuple[commands.Step, ...]:
 
 def _of_queues(steps: list[Step | ItemStep]) -> list[ItemStep]:
     return [step for step in steps if isinstance(step, ItemStep)]
+
+
+def mark_freeing(draft: Draft[Any]) -> None:
+    """Let a transaction of raycons itself store small records on full disks.
+
+    This is for those that delete data, or that a deletion or the release of locks depends on.
+    """
+    draft._kind = Freeing
 
 
 def joined(parts: Iterable[Any]) -> Any:

@@ -73,6 +73,7 @@ COMPARED = (
 )
 # settings whose argument of `start` has another name
 _ARGUMENTS = {"repair_grace_s": "repair_grace"}
+_WITHOUT_EFFECT = frozenset({"session_ttl_s"})  # fields that are only accepted
 
 FRAME_MARGIN_BYTES = 64 * KIB  # for everything in a frame besides keys and values
 RANGE_BYTES = KeyValueSettings().max_range_bytes  # a range ends with the pair that exceeds this
@@ -295,6 +296,9 @@ def differences(running: ClusterSettings, asked: ClusterSettings, names: Sequenc
 
     >>> differences(ClusterSettings(), ClusterSettings(replicas=5), COMPARED)
     'replicas is 3, asked for 5'
+    >>> asked = ClusterSettings(member=MemberSettings(session_ttl_s=5.0))
+    >>> differences(ClusterSettings(), asked, COMPARED)
+    ''
     """
     pairs: list[tuple[str, Any, Any]] = []
     for name in names:
@@ -305,6 +309,7 @@ def differences(running: ClusterSettings, asked: ClusterSettings, names: Sequenc
             pairs += [
                 (f"{name}.{field}", getattr(has, field), getattr(wants, field))
                 for field in has.__struct_fields__
+                if field not in _WITHOUT_EFFECT
             ]
         else:
             pairs.append((_ARGUMENTS.get(name, name), has, wants))

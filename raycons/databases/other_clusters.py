@@ -20,7 +20,7 @@ from raycons.client.entries import Key
 from raycons.client.kv import AsyncKv
 from raycons.client.names import key_bytes
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Step
+from raycons.client.transactions import Step, mark_freeing
 from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.joining import connect_cluster
 from raycons.consensus.commitment.recovery import Prepared
@@ -76,6 +76,8 @@ class OtherCluster(Participant):
             .when(kv.key(ROOT + name.encode()).version < 0)
             .then(*_steps(kv, name, self._writes))
         )
+        if all(value is None for value in self._writes.values()):
+            mark_freeing(txn)
         try:
             await txn.otherwise(kv.op.put(ROOT + name.encode(), part)).commit()
         except OutcomeUnknown as error:

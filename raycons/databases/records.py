@@ -31,12 +31,13 @@ from raycons.client.holding import Leased
 from raycons.client.kv import AsyncKv
 from raycons.client.pickles import dumps, loads
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Condition, Step
+from raycons.client.transactions import Condition, Step, mark_freeing
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId
 from raycons.consensus.commitment.recovery import Mark, forgettable
 from raycons.databases.participants import Participant
 from raycons.errors import Conflict
+from raycons.machines.kv.commands import Delete
 
 ROOT = b"raycons/transactions/"
 DECIDED = ROOT + b"decided/"
@@ -78,7 +79,7 @@ class Records:
         databases: Collection[str] = (),
         *,
         conditions: Iterable[Condition] = (),
-        steps: Iterable[Step] = (),
+        steps: Collection[Step] = (),
         timeout_s: float | None = None,
     ) -> Outcome | None:
         """Write the outcome if there is none, and return the one that holds.
@@ -98,6 +99,8 @@ class Records:
         if databases:
             held = (OPEN if commits else ABORTED) + id.encode()
             txn.then(kv.op.put(held, msgspec.msgpack.encode(sorted(databases))))
+        if not commits or {type(step.operation) for step in steps} == {Delete}:
+            mark_freeing(txn)
         if not self._forgetting_began:
             await self.forgotten()
         done = await txn.commit(timeout=timeout_s)
@@ -113,13 +116,14 @@ class Records:
             "its databases forgotten"
         )
 
-    async def settle(self, id: TransactionId) -> Outcome:
+    async def abort_if_undecided(self, id: TransactionId) -> Outcome:
         """Write ABORT if there is no decision, and return the one that holds.
 
         For transactions that a database has held for less time than decisions are kept.
         """
         kv, key = self.kv, DECIDED + id.encode()
         txn = kv.txn().when(kv.key(key).version == 0).then(kv.op.put(key, Outcome.ABORT.encode()))
+        mark_freeing(txn)
         done = await txn.otherwise(kv.op.get(key)).commit()
         (found,) = done.results
         return _outcome(found) if isinstance(found, Entry) else Outcome.ABORT
@@ -171,7 +175,8 @@ class Records:
         kv, last = self.kv, decided.removeprefix(DECIDED)
         forgotten = kv.key(FORGOTTEN)
         for earlier in (forgotten.version == 0, forgotten.value < last):
-            txn = kv.txn().when(earlier)  # a full disk accepts what deletes, too
+            txn = kv.txn().when(earlier)
+            mark_freeing(txn)
             await txn.then(kv.op.put(FORGOTTEN, last), kv.op.delete(decided)).commit()
 
     async def forgotten(self) -> TransactionId:

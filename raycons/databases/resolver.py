@@ -162,7 +162,7 @@ class Rounds:
     async def _carry_out(self, survey: Survey, step: Step) -> None:
         match step:
             case Settle(id):
-                outcome = await self.records.settle(id)
+                outcome = await self.records.abort_if_undecided(id)
                 log.info("event=settled transaction=%s outcome=%s", id, outcome)
                 steps = survey.settled(id, outcome)
                 await asyncio.gather(*(self._carry_out(survey, each) for each in steps))

@@ -53,6 +53,8 @@ class Submit(_Message, frozen=True):
     request: int
     machine: int
     payload: bytes
+    # The places of the command's transactions that may store small records on full disks (`room`).
+    freeing: tuple[int, ...] = ()
 
 
 class Read(_Message, frozen=True):

@@ -11,7 +11,8 @@ too large, or else until the space of earlier deletions is free.
 
 Some deletions need a small record of raycons itself: a durable actor that deletes from its map also
 stores the answer, and must have started before. An aborted transaction lets go of its locks once
-the decision is stored.
+the decision is stored. The client marks such transactions in its request (`Submit.freeing`), and
+members accept their small values. The mark does not enter the log.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import State
 from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
+from raycons.machines.kv.commands import Append, Put, Swap, Txn
 from raycons.machines.kv.coordination import Add, Attach, Deferring, Expiring, Holding, Push
 from raycons.machines.kv.etcd.messages import Set, Transact
 from raycons.machines.kv.formats import AnyOperations
 from raycons.machines.kv.queues.messages import Enqueue, Finish, SetSchedule, Tick, Together
 from raycons.machines.kv.weight import deleted_bytes
 from raycons.machines.sessions import Do, SessionCommand
-from raycons.member.protocol import Code, Cramped
+from raycons.member.protocol import Code, Cramped, Submit
 from raycons.store.room import MIB
 
 HEARD_S = 3.0  # how long a notification is valid
@@ -48,8 +49,13 @@ TOO_MUCH = (
 UNLIMITED = 2**62
 LARGE_DELETION_BYTES = 256 * MIB  # larger than commands may reasonably delete
 
+_WRAPPERS = (Holding, Deferring, Expiring)
 _decode_command = msgspec.msgpack.Decoder(SessionCommand).decode
 _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
+
+
+class Freeing(Txn, tag=Txn.__struct_config__.tag, frozen=True):
+    """In a client: a transaction that frees space or locks. It is encoded like any other."""
 
 
 class GroupRoom:
@@ -98,10 +104,14 @@ class GroupRoom:
         self._left_bytes -= deleted_bytes
         return True
 
-    def refusal(self, payload: bytes, state: State | None) -> tuple[Code, str] | None:
+    def refusal(self, message: Submit, state: State | None) -> tuple[Code, str] | None:
         """Why to refuse a client's command now; `state`: the data, if this member has them."""
-        operations = _operations(payload)
-        if self.full and any(map(operation_adds, operations)):
+        operations = _operations(message.payload)
+        freeing = frozenset(message.freeing)
+        if self.full and any(
+            operation_adds(operation, place in freeing)
+            for place, operation in enumerate(operations)
+        ):
             return Code.NO_ROOM, NO_ROOM
         if state is None:
             return None
@@ -122,14 +132,20 @@ def _operations(payload: bytes) -> AnyOperations:
         return ()
 
 
-def operation_adds(operation: Any) -> bool:
-    """Whether one operation may store a value."""
-    if type(operation) in (Holding, Deferring, Expiring):
-        return operation_adds(operation.operation)
-    if type(operation) is Txn:
+def is_freeing(operation: Any) -> bool:
+    """Whether a client has marked this operation, for `Submit.freeing`."""
+    if type(operation) in _WRAPPERS:
+        return is_freeing(operation.operation)
+    return type(operation) is Freeing
+
+
+def operation_adds(operation: Any, freeing: bool = False) -> bool:
+    """Whether one operation may store a value, besides the small records of a `freeing` one."""
+    if type(operation) in _WRAPPERS:
+        return operation_adds(operation.operation, freeing)
+    if isinstance(operation, Txn | Transact):
         steps = (*operation.then, *operation.otherwise)
-        frees = any(map(_frees, steps))
-        return any(operation_adds(step) and not (frees and _is_record(step)) for step in steps)
+        return any(operation_adds(step) for step in steps if not (freeing and _small(step)))
     if type(operation) is Together:
         parts = (operation.operation, *operation.then, *operation.otherwise)
         return any(map(operation_adds, parts))
@@ -137,24 +153,8 @@ def operation_adds(operation: Any) -> bool:
         return sum(map(len, filter(None, operation.results))) > RECORD_BYTES
     if type(operation) in (Enqueue, SetSchedule, Tick):
         return True
-    if type(operation) is Transact:
-        return any(map(operation_adds, (*operation.then, *operation.otherwise)))
     return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)
 
 
-def _frees(operation: Any) -> bool:
-    """Whether this deletes data, starts an actor, which may delete some, or ends a transaction."""
-    if type(operation) is Delete:
-        return b"/answers/" not in operation.key  # some actors replace old answers in each commit
-    return _is_record(operation) and (
-        operation.key.endswith(b"/head") or operation.value == b"abort"
-    )
-
-
-def _is_record(operation: Any) -> bool:
-    """Whether this stores a small record of raycons itself."""
-    return (
-        type(operation) is Put
-        and operation.key.startswith(b"raycons/")
-        and len(operation.value) <= RECORD_BYTES
-    )
+def _small(step: Any) -> bool:
+    return type(step) is Put and len(step.value) <= RECORD_BYTES

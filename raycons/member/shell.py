@@ -250,7 +250,7 @@ class Shell:
             return
         if type(message) is Submit:
             if self._room.guarded:
-                reason = self._room.refusal(message.payload, self.engine.state)
+                reason = self._room.refusal(message, self.engine.state)
                 if reason is not None:
                     self.respond(client, Refused(message.request, reason[0], 0, reason[1]))
                     return

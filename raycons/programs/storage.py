@@ -23,6 +23,7 @@ from raycons.client.entries import Entry
 from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted, unquoted
 from raycons.client.origins import Origin, file_of, module_of
+from raycons.client.transactions import mark_freeing
 from raycons.errors import RayconsError
 from raycons.programs.answers import Page
 
@@ -113,6 +114,7 @@ class Storage:
         self.prefix = prefix_of(name)
         self._kv = kv
         self._head = self.prefix + b"head"
+        self._answers = self.prefix + b"answers/"
         self._written = 0  # the revision of the head that this copy wrote
 
     async def head(self) -> Head | None:
@@ -129,6 +131,7 @@ class Storage:
         kv = self._kv
         old = None if instead_of is None else msgspec.msgpack.encode(instead_of)
         txn = kv.txn().when(kv.key(self._head).value == old)
+        mark_freeing(txn)  # an actor must start before it can delete
         done = await txn.then(kv.op.put(self._head, msgspec.msgpack.encode(head))).commit()
         self._written = done.revision
         return done.succeeded
@@ -141,7 +144,7 @@ class Storage:
 
     async def answers(self) -> list[tuple[int, Page]]:
         """All pages of answers."""
-        start = self.prefix + b"answers/"
+        start = self._answers
         return [
             (int(entry.key[len(start) :]), _decode_page(entry.value or b""))
             async for entry in self._kv.scan(prefix=start)
@@ -167,6 +170,10 @@ class Storage:
         txn.then(*(kv.op.put(key, value) for key, value in batch.puts.items()))
         if head is not None:
             txn.then(kv.op.put(self._head, msgspec.msgpack.encode(head)))
+        # Some actors replace old answers in each commit, which frees nothing.
+        deletes_data = any(not key.startswith(self._answers) for key in batch.deletes)
+        if head is not None or batch.ranges or deletes_data:
+            mark_freeing(txn)
         done = await txn.commit(timeout=COMMIT_S)
         if not done.succeeded:
             raise _superseded()

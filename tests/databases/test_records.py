@@ -28,7 +28,7 @@ def test_old_decisions_are_deleted_unless_a_database_waits(cluster: Cluster) -> 
         assert found == {"old, open": Outcome.COMMIT, "young": Outcome.ABORT}
         assert await records.decide("old", Outcome.COMMIT) is None  # nobody knows it any more
         assert await records.decide("old, open", Outcome.ABORT) is Outcome.COMMIT
-        assert await records.settle("old and prepared") is Outcome.ABORT
+        assert await records.abort_if_undecided("old and prepared") is Outcome.ABORT
         await records.kv.delete(MARKS)
         await records.kv.delete(FORGOTTEN)
 

@@ -35,6 +35,7 @@ SAMPLES: dict[Any, Any] = {
     bytes: b"\x00payload",
     bytes | None: b"key",
     tuple[int, int]: (7, 2),
+    tuple[int, ...]: (0, 3),
     tuple[Entry, ...]: (ENTRY, ENTRY),
     tuple[Proposal, ...]: (Proposal(7 << 32 | 3, ENTRY),),
     tuple[tuple[int, int], ...]: ((1, 4), (6, 6)),
@@ -78,7 +79,7 @@ def test_every_action_keeps_its_type(action: Any) -> None:
     assert CODEC.decode(*CODEC.encode(message)) == message
 
 
-def test_an_unknown_kind_is_told_apart_from_a_broken_body() -> None:
+def test_an_unknown_kind_is_distinguished_from_a_broken_body() -> None:
     with pytest.raises(UnknownKind):
         CODEC.decode(255, b"")
     with pytest.raises(Malformed, match="kind 3"):
@@ -116,6 +117,15 @@ class EarlierRead(msgspec.Struct, frozen=True, array_like=True):
     machine: int
     level: int
     payload: bytes
+
+
+def test_members_and_clients_of_an_earlier_release_understand_commands() -> None:
+    fields = [("request", int), ("machine", int), ("payload", bytes)]
+    earlier = msgspec.defstruct("EarlierSubmit", fields, array_like=True)
+    _, body = CODEC.encode(protocol.Submit(1, 0, b"txn", freeing=(0,)))
+    assert msgspec.msgpack.decode(body, type=earlier) == earlier(1, 0, b"txn")
+    body = msgspec.msgpack.encode(earlier(1, 0, b"txn"))
+    assert CODEC.decode(KINDS[protocol.Submit], body) == protocol.Submit(1, 0, b"txn")
 
 
 def test_members_and_clients_of_an_earlier_release_understand_reads() -> None:

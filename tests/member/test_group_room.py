@@ -14,8 +14,8 @@ from raycons.machines.kv.coordination import Add, Deferring, Expiring, Push
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import Do, KeepAlive
-from raycons.member.protocol import Code, Cramped
-from raycons.member.room import HEARD_S, GroupRoom
+from raycons.member.protocol import Code, Cramped, Submit
+from raycons.member.room import HEARD_S, Freeing, GroupRoom, is_freeing
 from tests.machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode
@@ -69,10 +69,11 @@ def test_flexible_quorums_and_roles_apart_count() -> None:
         ([Push(b"q", b"1")], True),
         ([PushOnce(b"q", b"1", b"k")], True),
         ([Put(b"raycons/actors/a/fields/n", b"1")], True),
-        ([Txn((), (Delete(b"a"), Put(b"raycons/actors/a/fields/n", b"1")), ())], False),
-        ([Txn((), (Delete(b"a"), Put(b"raycons/actors/a/fields/n", bytes(5000))), ())], True),
-        ([Txn((), (Delete(b"a"), Put(b"b", b"1")), ())], True),
-        ([Txn((), (Delete(b"raycons/a/answers/1"), Put(b"raycons/a/answers/9", b"1")), ())], True),
+        ([Txn((), (Delete(b"a"), Put(b"raycons/actors/a/head", b"abort")), ())], True),
+        ([Freeing((), (Delete(b"a"), Put(b"record", b"1")), ())], False),
+        ([Delete(b"a"), Deferring(Freeing((), (Put(b"record", b"1"),), ()))], False),
+        ([Freeing((), (Delete(b"a"), Put(b"record", bytes(5000))), ())], True),
+        ([Freeing((), (Put(b"record", b"1"),), ()), Txn((), (Put(b"b", b"1"),), ())], True),
     ],
 )
 def test_only_what_stores_a_value_adds_data(operations: list[AnyOperation], adds: bool) -> None:
@@ -80,13 +81,19 @@ def test_only_what_stores_a_value_adds_data(operations: list[AnyOperation], adds
     assert (refusal is not None and refusal[0] is Code.NO_ROOM) is adds
 
 
-def test_what_is_no_command_of_data_passes() -> None:
-    assert full_room().refusal(encode(KeepAlive(1, 1)), None) is None
-    assert full_room().refusal(b"\xc1", None) is None
+def test_the_mark_of_a_transaction_does_not_enter_the_log() -> None:
+    parts = (), (Delete(b"a"),), ()
+    assert encode(Freeing(*parts)) == encode(Txn(*parts))
 
 
-def submitted(*operations: AnyOperation) -> bytes:
-    return encode(Do(1, 1, 1, msgspec.Raw(encode(operations))))
+def test_commands_without_operations_are_accepted() -> None:
+    assert full_room().refusal(Submit(1, 0, encode(KeepAlive(1, 1))), None) is None
+    assert full_room().refusal(Submit(1, 0, b"\xc1", freeing=(7,)), None) is None
+
+
+def submitted(*operations: AnyOperation) -> Submit:
+    freeing = tuple(place for place, each in enumerate(operations) if is_freeing(each))
+    return Submit(1, 0, encode(Do(1, 1, 1, msgspec.Raw(encode(operations)))), freeing)
 
 
 def full_room(**cramped: object) -> GroupRoom:

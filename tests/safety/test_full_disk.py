@@ -87,6 +87,11 @@ def test_what_frees_space_may_store_small_records(
             await eventually(lambda: all(members.status(id)["refuses_data"] for id in (1, 2, 3)))
             with pytest.raises(NoRoom):
                 await actor.commit(batch)
+            answers = Batch()
+            answers.change(actor.prefix + b"answers/0", None)
+            answers.change(actor.prefix + b"answers/1", b"the answer")
+            with pytest.raises(NoRoom):
+                await actor.commit(answers)
             assert await actor.begin(replace(HEAD, epoch=2), HEAD)  # it starts again
             batch.change(actor.prefix + b"maps/m/1", None)
             batch.change(actor.prefix + b"answers/1", b"the answer")
@@ -94,6 +99,14 @@ def test_what_frees_space_may_store_small_records(
             with pytest.raises(NoRoom):
                 await records.decide(TransactionId("1"), Outcome.COMMIT)
             assert await records.decide(TransactionId("1"), Outcome.ABORT) is Outcome.ABORT
+            deletion = [records.kv.op.delete("old")]
+            put, decided = await asyncio.gather(  # in one frame
+                records.kv.put("new", b"1"),
+                records.decide(TransactionId("2"), Outcome.COMMIT, steps=deletion),
+                return_exceptions=True,
+            )
+            assert (type(put), decided) == (NoRoom, Outcome.COMMIT)
+            assert await records.abort_if_undecided(TransactionId("3")) is Outcome.ABORT
 
     play(story)
 

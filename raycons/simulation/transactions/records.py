@@ -74,7 +74,7 @@ class Records:
             self.open[id] = databases
         return outcome
 
-    def settle(self, id: TransactionId) -> Outcome:
+    def abort_if_undecided(self, id: TransactionId) -> Outcome:
         """Write ABORT if there is no decision, because the coordinator seems to be dead."""
         coordinator = coordinator_of(id)
         if (

@@ -85,7 +85,9 @@ class ResolverProcess(Process):
             case Settle(id):
                 if self._random.random() < HESITATES:
                     await Pause(self._random.uniform(0.0, ANSWER_S))
-                outcome = await self._calls.call(records, lambda: records.settle(id), ANSWER_S)
+                outcome = await self._calls.call(
+                    records, lambda: records.abort_if_undecided(id), ANSWER_S
+                )
                 self._events[f"settled with {outcome}"] += 1
                 for following in survey.settled(id, outcome):
                     await self._carry_out(survey, following)
