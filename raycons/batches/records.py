@@ -42,7 +42,7 @@ DRAFTS = ROOT + b"drafts/"
 DATA = ROOT + b"data/"
 
 RECORDS_AT_ONCE = 8  # that a reader fetches, each with some hundred KB
-APART_BYTES = 1000  # a longer selection or function is stored apart from the description
+SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the description
 MARKS_AT_ONCE = 50  # with up to 32 KB each
 CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
 
@@ -101,9 +101,9 @@ class BatchRecords:
         """What stands for a value of any length in other records."""
         return self.inline(value) or await self.put_long(value)
 
-    async def packed_apart(self, value: bytes) -> bytes:
+    async def packed_separately(self, value: bytes) -> bytes:
         """What stands for a value in the description, which has to stay short."""
-        return with_inlined(value) if len(value) <= APART_BYTES else await self.put_long(value)
+        return with_inlined(value) if len(value) <= SEPARATE_BYTES else await self.put_long(value)
 
     async def drop_long(self, packed: bytes) -> None:
         """Delete a value that nothing stands for any more."""

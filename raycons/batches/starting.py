@@ -173,7 +173,7 @@ class Starting:
                 wanted, function=before.function, program=before.program
             )
         else:
-            function = await records.packed_apart(self._function)
+            function = await records.packed_separately(self._function)
             wanted = msgspec.structs.replace(wanted, function=function)
         if not wanted.is_keyed:
             return wanted
@@ -181,7 +181,7 @@ class Starting:
         with suppress(Deleted):  # another program has replaced the selection, or the batch is gone
             if before is not None and await records.unpacked(before.selection) == units:
                 return msgspec.structs.replace(wanted, selection=before.selection)
-        return msgspec.structs.replace(wanted, selection=await records.packed_apart(units))
+        return msgspec.structs.replace(wanted, selection=await records.packed_separately(units))
 
     def _whole(self, description: Description) -> Description:
         """See `BatchRecords.whole_description`."""

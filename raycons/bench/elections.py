@@ -189,8 +189,8 @@ class _Kept:
         for series in FIGURE_16:
             if series.published:
                 case = case_of(series, pre_vote=False, subject=PAPER)
-                told = Round(at_s=0.0, figures=series.published)
-                records.keep(Result(case=case, rounds=(told,)))
+                published = Round(at_s=0.0, figures=series.published)
+                records.keep(Result(case=case, rounds=(published,)))
 
     def rounds(self, series: Series, pre_vote: bool) -> int:
         """The number of saved rounds."""

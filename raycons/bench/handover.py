@@ -33,7 +33,7 @@ HELD_S = 0.2  # before the kill
 READY_S = 60.0
 
 
-class Held(NamedTuple):
+class Acquired(NamedTuple):
     """The report of a process that has acquired the lock."""
 
     process: int
@@ -48,13 +48,13 @@ class Contender:
         self._kv = cluster.kv()
         self._lock = cluster.lock(LOCK)
 
-    def hold(self) -> Held:
+    def hold(self) -> Acquired:
         """Wait for the lock."""
         self._lock.acquire()
         at = boottime()
         token = str(self._lock.token).encode()
         threading.Thread(target=self._show, args=(token,), daemon=True).start()
-        return Held(os.getpid(), at)
+        return Acquired(os.getpid(), at)
 
     def _show(self, token: bytes) -> None:
         while True:

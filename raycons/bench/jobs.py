@@ -138,7 +138,7 @@ def begin(dashboard: Dashboard, profile: str) -> str:
         ) from error
 
 
-def follow(dashboard: Dashboard, job: str, told: Log) -> JobDetails:
+def follow(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
     """Wait for the end of a job.
 
     Raises BadArgument if there is no such job, and ClusterError if the dashboard stops answering.
@@ -158,7 +158,7 @@ def follow(dashboard: Dashboard, job: str, told: Log) -> JobDetails:
                 ) from error
         else:
             heard_at = time.monotonic()
-            told(log[seen:])
+            show(log[seen:])
             seen = len(log)
             if details.status.is_terminal():
                 return details

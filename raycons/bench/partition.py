@@ -23,6 +23,7 @@ import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
 from raycons.bench.reading import Freshness
+from raycons.bench.severed import SeveredClientTransport
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find, serving, transport_to
@@ -31,7 +32,6 @@ from raycons.errors import ClusterError, RayconsError
 from raycons.member.clock import boottime
 from raycons.member.rediscovery import addresses
 from raycons.transport.contract import ClientHandler, PeerId
-from raycons.transport.severed import SeveredClientTransport
 
 KEY = "bench/cap"
 WRITES = "write"

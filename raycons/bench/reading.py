@@ -60,12 +60,12 @@ async def read_load(
         read = reads(cluster, fresh)
         return await closed_loop(read, clients=clients, seconds=seconds, warm_up_s=WARM_UP_S)
     part = partial(_read, fresh=fresh)
-    async with crowd(cluster, part, clients=clients, processes=processes) as told:
+    async with crowd(cluster, part, clients=clients, processes=processes) as parts:
         await asyncio.sleep(WARM_UP_S)
         begin = time.monotonic()
         await asyncio.sleep(seconds)
         end = time.monotonic()
-    ended, latencies = np.concatenate(told, axis=1)
+    ended, latencies = np.concatenate(parts, axis=1)
     inside = latencies[(begin <= ended) & (ended < end)]
     return Load(clients, len(inside), end - begin, inside)
 

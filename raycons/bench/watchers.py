@@ -100,7 +100,7 @@ async def deliver(
     """Change one key repeatedly while many clients watch it."""
     kv = cluster.kv()
     writes_s = []
-    async with crowd(cluster, _watch, clients=watchers, processes=processes) as told:
+    async with crowd(cluster, _watch, clients=watchers, processes=processes) as arrivals:
         for number in range(WARM_UP + changes):
             await asyncio.sleep(PAUSE_S)
             begun = boottime()
@@ -108,7 +108,7 @@ async def deliver(
             writes_s.append(boottime() - begun)
             progress(max(0, number + 1 - WARM_UP))
         await kv.put(KEY, b"")
-    return Deliveries(np.array(told)[:, WARM_UP:], np.array(writes_s[WARM_UP:]))
+    return Deliveries(np.array(arrivals)[:, WARM_UP:], np.array(writes_s[WARM_UP:]))
 
 
 def _milliseconds(seconds: npt.NDArray[np.float64]) -> Spread:

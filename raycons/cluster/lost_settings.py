@@ -132,8 +132,8 @@ def settings_of(origin: Origin, asked: ClusterSettings) -> ClusterSettings:
     known: dict[str, Any] = {"storage": "disk", "protocol": origin.protocol}
     if configuration.peers:
         known["reads"] = "lease" if configuration.lease_s else "read-index"
-        known["roles"] = _roles(configuration) if configuration.apart else None
-        if not configuration.apart:
+        known["roles"] = _roles(configuration) if configuration.has_separate_roles else None
+        if not configuration.has_separate_roles:
             known["replicas"] = len(configuration.voters)
         # Replacements have other ids, which a user cannot name in a new start.
         replaced = configuration.ids != frozenset(range(1, configuration.next_id))

@@ -151,7 +151,11 @@ def _change(
         return None
     # With separate roles, each role is repaired separately, and keeps its members on different
     # hosts.
-    kept = [peer for peer in configuration.peers if configuration.apart or peer.role == Role.VOTER]
+    kept = [
+        peer
+        for peer in configuration.peers
+        if configuration.has_separate_roles or peer.role == Role.VOTER
+    ]
     serving = frozenset(peer.id for peer in kept if peer.id not in lost_since)
     lost = [peer for peer in kept if peer.id in lost_since]
     lost.sort(key=lambda peer: -tolerated_in(configuration, serving | {peer.id}))
@@ -164,7 +168,7 @@ def _change(
         alike = [other.host for other in kept if other.duty == peer.duty]
         host = home_for_replacement(sorted(alive), alike, peer.host)
         if host is None:
-            others = "others like it" if configuration.apart else "other voters"
+            others = "others like it" if configuration.has_separate_roles else "other voters"
             notes.append(f"{why}; no host is free of {others}: waiting for one")
             continue
         return Replace(peer.id, host, why)
@@ -179,7 +183,7 @@ def spreading(
         homes = {
             peer.id: peer.host
             for peer in configuration.peers
-            if peer.duty == duty and (configuration.apart or peer.role == Role.VOTER)
+            if peer.duty == duty and (configuration.has_separate_roles or peer.role == Role.VOTER)
         }
         move = home_for_spreading(alive, homes, leader)
         if move is not None:

@@ -236,7 +236,7 @@ def _tolerated(configuration: Configuration, groups: Sequence[Set[PeerId]]) -> i
 def tolerated_in(configuration: Configuration, healthy: frozenset[PeerId]) -> int:
     """As `tolerated_losses`, but with separate roles the minimum over all roles."""
     spare = tolerated_losses(configuration, healthy)
-    if configuration.apart:
+    if configuration.has_separate_roles:
         for duty in NEEDED:
             spare = min(spare, len(configuration.playing(duty) & healthy) - 1)
     return spare
@@ -255,7 +255,7 @@ def tolerated_machines(configuration: Configuration, healthy: frozenset[PeerId])
     (1, 0, 0)
     """
     spare = _tolerated(configuration, _by_machine(configuration, healthy & configuration.electors))
-    if configuration.apart:
+    if configuration.has_separate_roles:
         for duty in NEEDED:
             players = configuration.playing(duty) & healthy
             spare = min(spare, len(_by_machine(configuration, players)) - 1)
@@ -278,7 +278,7 @@ def machines(configuration: Configuration) -> int:
 
 def _counted(configuration: Configuration) -> frozenset[PeerId]:
     """The voters; with separate roles, all members that play one."""
-    if configuration.apart:
+    if configuration.has_separate_roles:
         return configuration.ids - configuration.joining
     return configuration.voters
 
@@ -351,7 +351,7 @@ def lost_with_memory(members: Mapping[int, Mapping[str, Any]]) -> bool:
     configuration = newest_configuration(members)
     if configuration is None:
         return not remembering
-    if configuration.apart and tolerated_in(configuration, remembering) < 0:
+    if configuration.has_separate_roles and tolerated_in(configuration, remembering) < 0:
         return True
     return bool(configuration.voters) and not configuration.quorums.chooses(remembering)
 

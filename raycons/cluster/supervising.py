@@ -355,7 +355,7 @@ class Supervising(Upkeep):
 
 def _check_together(name: str, configuration: Configuration) -> None:
     """Raise BadArgument if the number of members is fixed."""
-    if configuration.apart:
+    if configuration.has_separate_roles:
         raise BadArgument(
             f"cluster {name!r} was started with roles=, which fixed the number of members in each "
             "role: lost ones are replaced, but none can be added or removed; start another cluster "

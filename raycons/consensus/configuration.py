@@ -153,7 +153,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return frozenset(peer.id for peer in self.peers if peer.role == Role.JOINING)
 
     @cached_property
-    def apart(self) -> bool:
+    def has_separate_roles(self) -> bool:
         """Whether each role has its own members (MultiPaxos)."""
         return any(peer.duty != Duty.ALL for peer in self.peers)
 
@@ -164,7 +164,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True, dict=True):
         This includes joining proposers: one of them may be the only proposer left, before it learns
         that it has caught up.
         """
-        if not self.apart:
+        if not self.has_separate_roles:
             return self.voters
         return frozenset(peer.id for peer in self.peers if peer.duty == Duty.PROPOSER)
 

@@ -40,7 +40,7 @@ def add(configuration: Configuration, joiner: Peer) -> Configuration:
         raise BadChange("invalid", f"replica {joiner.id} was not reserved; reserve an id first")
     if joiner.role == Role.VOTER or joiner.leaving:
         raise BadChange("invalid", f"replica {joiner.id} must join as a learner, to catch up first")
-    if configuration.apart:
+    if configuration.has_separate_roles:
         return _succeed(configuration, joiner)
     if joiner.replaces and joiner.replaces not in configuration.voters:
         raise BadChange("no-such-member", f"replica {joiner.replaces} is not a voter to replace")
@@ -86,7 +86,7 @@ def remove(configuration: Configuration, id: ReplicaId) -> Configuration:
         raise BadChange(
             "no-such-member", f"replica {id} is not a member: {sorted_ids(configuration)}"
         )
-    if configuration.apart and peer.role != Role.JOINING:
+    if configuration.has_separate_roles and peer.role != Role.JOINING:
         raise BadChange(
             "invalid",
             f"replica {id} can be replaced, not removed: this group has separate roles, and "
@@ -109,7 +109,7 @@ def promote(configuration: Configuration, id: ReplicaId) -> Configuration:
     """
     peer = configuration.peer(id)
     assert peer is not None and peer.role == Role.JOINING
-    if configuration.apart and peer.duty != Duty.ACCEPTOR:
+    if configuration.has_separate_roles and peer.duty != Duty.ACCEPTOR:
         promoted = msgspec.structs.replace(peer, role=Role.LEARNER, replaces=0)
         rest = tuple(each for each in configuration.peers if each.id not in (id, peer.replaces))
         return msgspec.structs.replace(configuration, peers=(*rest, promoted))

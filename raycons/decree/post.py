@@ -8,7 +8,7 @@ from random import SystemRandom
 from typing import Any
 
 from raycons.charts.events import Kind
-from raycons.consensus.paxos.messages import shortened, told
+from raycons.consensus.paxos.messages import describe, shortened
 from raycons.decree.recording import Recording
 from raycons.decree.spec import Letter, SynodSpec
 from raycons.errors import Unavailable
@@ -42,7 +42,7 @@ class Post:
     def write(self, what: Any, to: str) -> Letter:
         """Create and record a message to send now."""
         letter = Letter(self.recording.next_message(), self._id, what)
-        self.recording.write(Kind.SENT, told(what), letter.id, to)
+        self.recording.write(Kind.SENT, describe(what), letter.id, to)
         return letter
 
     async def arrives(self) -> bool:
@@ -54,7 +54,7 @@ class Post:
 
     def read(self, letter: Letter, sender: str) -> Any:
         """Record and decode a received message."""
-        self.recording.write(Kind.RECEIVED, told(letter.what), letter.id, sender)
+        self.recording.write(Kind.RECEIVED, describe(letter.what), letter.id, sender)
         return letter.what
 
     async def actor(self, name: str) -> Any:

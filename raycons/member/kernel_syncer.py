@@ -255,7 +255,7 @@ class KernelSyncer:
             return
         self._settling = True
         try:
-            self._store.settle()
+            self._store.sync_deferred()
         except BaseException as error:  # noqa: BLE001  see `_begin`
             self._fail(error)
         else:

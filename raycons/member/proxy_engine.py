@@ -11,7 +11,7 @@ import msgspec
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER
-from raycons.consensus.paxos.multipaxos.ballots import owner_of, told
+from raycons.consensus.paxos.multipaxos.ballots import ballot_text, owner_of
 from raycons.consensus.paxos.multipaxos.messages import Accepted, Heartbeat, Relay
 from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
 from raycons.consensus.quorum import ReplicaId
@@ -135,7 +135,7 @@ class ProxyEngine:
             "id": self.identity.id,
             "role": "proxy",
             "term": proxy.ballot,
-            "ballot": told(proxy.ballot),
+            "ballot": ballot_text(proxy.ballot),
             "leader": owner_of(proxy.ballot),
             "unsettled": len(proxy.proposed),
             "configuration_index": proxy.era.slot,

@@ -127,10 +127,10 @@ class ReplicaService(Service):
                 self.due_placed = message.index
             return True
         if type(message) is not Placed:
-            told = replace(message, request=forwarded.request)
+            answer = replace(message, request=forwarded.request)
             if type(message) is Refused:
-                told = replace(told, leader=0)
-            self._ports.respond(forwarded.client, told)
+                answer = replace(answer, leader=0)
+            self._ports.respond(forwarded.client, answer)
         elif message.index > self._state.applied[0]:
             waiting = Waiting(message.term, forwarded.client, forwarded.request)
             self._requests.commands[message.index] = waiting

@@ -185,7 +185,7 @@ class Shell:
         """See Ports: log and count the event."""
         self.meter.count_event(name, fields)
         if self._recorder is not None:
-            self._recorder.told(name, fields)
+            self._recorder.event(name, fields)
         details = " ".join(f"{key}={value!r}" for key, value in fields.items())
         log.info("event=%s replica=%d %s", name, self._greeting.id, details)
         if name == "retired":
@@ -386,8 +386,8 @@ class Shell:
         self._room.look(configuration, now, None if left.room is Room.NONE else own)
         self.engine.press(scarce=left.room is not Room.ENOUGH)
         if self._room.full != before:
-            told = "refused" if self._room.full else "taken"
-            log.warning("event=room replica=%d data=%s", self._greeting.id, told)
+            data = "refused" if self._room.full else "taken"
+            log.warning("event=room replica=%d data=%s", self._greeting.id, data)
 
     def may_delete(self, size_bytes: int) -> bool:
         """Whether the disks have room to delete values of this size now; the caller then does."""

@@ -42,7 +42,7 @@ MakeHeader = Callable[[int, int, int], bytes]
 class _Chunk:
     """The changes of some entries up to `index`, with the last value of each key; None: deleted."""
 
-    __slots__ = ("cleared", "index", "size_bytes", "sorted_keys", "tables", "term", "time_us")
+    __slots__ = ("cleared", "index", "sorted_keys", "tables", "term", "time_us")
 
     def __init__(self) -> None:
         self.tables: tuple[dict[bytes, bytes | None], ...] = ({}, {})
@@ -52,7 +52,6 @@ class _Chunk:
         self.index = 0
         self.term = 0
         self.time_us = 0
-        self.size_bytes = 0
 
     def __len__(self) -> int:
         return len(self.tables[0]) + len(self.tables[1])
@@ -237,16 +236,6 @@ class WriteBehindState:
         """The number of sealed chunks, which can be written without a loss of efficiency."""
         return len(self._sealed)
 
-    @property
-    def pending_operations(self) -> int:
-        """The number of changes that are not written."""
-        return sum(map(len, self._sealed)) + len(self._open)
-
-    @property
-    def pending_bytes(self) -> int:
-        """The approximate size of the changes that are not written."""
-        return sum(chunk.size_bytes for chunk in self._sealed) + self._open_bytes
-
     def write_out(self, make_header: MakeHeader) -> tuple[int, int] | None:
         """Write the oldest chunk and its header to the store in one batch, without a sync.
 
@@ -296,8 +285,6 @@ class WriteBehindState:
     def _seal(self) -> None:
         chunk = self._open
         (chunk.index, chunk.term), chunk.time_us = self._applied, self._time_us
-        key_bytes = sum(map(len, chunk.tables[0])) + sum(map(len, chunk.tables[1]))
-        chunk.size_bytes = key_bytes + self._open_bytes
         self._sealed.append(chunk)
         self._open = _Chunk()
         self._current, self._history = self._open.tables

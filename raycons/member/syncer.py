@@ -122,7 +122,7 @@ class ThreadSyncer:
         try:
             return self._requests.get(timeout=SETTLE_AFTER_S)
         except Empty:
-            self._store.settle()
+            self._store.sync_deferred()
             self._store.sync()
             return self._requests.get()
 

@@ -51,7 +51,7 @@ class TraceRecorder:
             words = words_of(message)
             self._events.append(Event(self._clock(), self._name, kind, words, "", name_of(peer)))
 
-    def told(self, name: str, fields: Mapping[str, Any]) -> None:
+    def event(self, name: str, fields: Mapping[str, Any]) -> None:
         """Record an event of the engine, if it is a change of role."""
         if name == "role-changed":
             self.became(fields["role"], fields["term"], fields["reason"])

@@ -21,7 +21,7 @@ MISSING_S = 2.0  # otherwise, because the previous call was sent to this process
 _MOST_CALLERS = 10_000
 
 
-class _Held(NamedTuple, Generic[C]):
+class _Early(NamedTuple, Generic[C]):
     number: int
     call: C
 
@@ -33,7 +33,7 @@ class Order(Generic[C]):
         self._restarted = restarted
         self._last: OrderedDict[str, int] = OrderedDict()  # the last call of each caller that ran
         self._held: dict[
-            str, dict[int, _Held[C]]
+            str, dict[int, _Early[C]]
         ] = {}  # by the number of the call that each waits for
         self._newest: dict[str, int] = {}  # the newest call of each caller in `_held`
         self._gaps: dict[str, bool] = {}  # the results of `has_gaps` since the last change
@@ -56,7 +56,7 @@ class Order(Generic[C]):
         last = self._last.get(id.caller)
         if previous > (last or 0):
             held = self._held.setdefault(id.caller, {})
-            held.setdefault(previous, _Held(id.number, call))  # a repeated call changes nothing
+            held.setdefault(previous, _Early(id.number, call))  # a repeated call changes nothing
             self._newest[id.caller] = max(id.number, self._newest.get(id.caller, 0))
             return [], STRANGER_S if last is None and self._restarted else MISSING_S
         return [call, *self._after(id.caller, id.number)], 0.0

@@ -275,10 +275,10 @@ def _task_of(request: Request) -> str:
 def _answer(answers: Answers) -> None:
     """Set the answers of some requests, on Ray's event loop."""
     if answers:
-        answers[0][0].answer.get_loop().call_soon_threadsafe(_settle, answers)
+        answers[0][0].answer.get_loop().call_soon_threadsafe(_deliver, answers)
 
 
-def _settle(answers: Answers) -> None:
+def _deliver(answers: Answers) -> None:
     for request, result, error in answers:
         if request.answer.done():
             continue  # the call was cancelled

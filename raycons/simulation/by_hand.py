@@ -20,8 +20,8 @@ from raycons.consensus.paxos.messages import (
     Prepare,
     Promise,
     Refusal,
+    describe,
     shortened,
-    told,
 )
 from raycons.consensus.paxos.synod import Acceptor, AcceptorState, Chosen, Effect, Proposer
 from raycons.consensus.quorum import Majority
@@ -75,7 +75,7 @@ class PaxosByHand:
         arrived = []
         for kind in kinds:
             for letter in self._take(kind, of):
-                arrived.append(f"{letter.source} to {letter.target}: {told(letter.message)}")
+                arrived.append(f"{letter.source} to {letter.target}: {describe(letter.message)}")
                 self._receive(letter)
         return arrived
 
@@ -110,7 +110,7 @@ class PaxosByHand:
 
     def _receive(self, letter: _Letter) -> None:
         source, target, message, number = letter
-        self._tell(target, Kind.RECEIVED, told(message), number, source)
+        self._tell(target, Kind.RECEIVED, describe(message), number, source)
         sender = int(source[1:])
         if target in self.acceptors:
             self._carry_out(target, self.acceptors[target].receive(sender, message))
@@ -123,7 +123,7 @@ class PaxosByHand:
                 self._sent += 1
                 target = f"{'p' if actor in self.acceptors else 'a'}{effect.to}"
                 self._under_way.append(_Letter(actor, target, effect.message, str(self._sent)))
-                self._tell(actor, Kind.SENT, told(effect.message), str(self._sent), target)
+                self._tell(actor, Kind.SENT, describe(effect.message), str(self._sent), target)
             elif isinstance(effect, Chosen):
                 self._tell(actor, Kind.CHOSEN, f"{shortened(effect.value)} is chosen")
 

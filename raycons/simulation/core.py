@@ -42,7 +42,7 @@ def choose_core(
 def _can_progress(replicas: Collection[ReplicaId], configurations: Iterable[Configuration]) -> bool:
     present = set(replicas)
     return all(
-        decides(each, present) and (not each.apart or _plays_all_roles(present, each))
+        decides(each, present) and (not each.has_separate_roles or _plays_all_roles(present, each))
         for each in configurations
     )
 

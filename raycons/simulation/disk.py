@@ -100,7 +100,7 @@ class Disk:
         self._reported.clear()
         self.batches_durable = self.batches_written
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         """See Store; there is nothing to wait for here."""
 
     def view(self) -> View:

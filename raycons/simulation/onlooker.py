@@ -139,7 +139,7 @@ class _Watched:
 
     def event(self, event: Callable[..., None], name: str, fields: dict[str, Any]) -> None:
         """The engine reports an event."""
-        self.witness.told(name, fields)
+        self.witness.event(name, fields)
         event(name, fields)
 
     def _end_turn(self, end_turn: Callable[[float], None], now: float) -> None:

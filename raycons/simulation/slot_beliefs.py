@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from raycons.consensus.contract import Effect, ReadContext, ReadFailed, ReadReady, RoleChanged
-from raycons.consensus.paxos.multipaxos.ballots import told
+from raycons.consensus.paxos.multipaxos.ballots import ballot_text
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.simulation.slot_mirror import SlotMirror
@@ -65,8 +65,8 @@ class SlotBeliefs:
             if other.role == "leader" and other.term < ballot and other.lease_holds(clock()):
                 raise Violation(
                     "lease-exclusivity",
-                    f"replica {replica.id} leads {told(ballot)}, while leader {other.id} of "
-                    f"{told(other.term)} holds a lease",
+                    f"replica {replica.id} leads {ballot_text(ballot)}, while leader {other.id} of "
+                    f"{ballot_text(other.term)} holds a lease",
                 )
 
     # --- reads ------------------------------------------------------------------------------------

@@ -46,7 +46,7 @@ from raycons.consensus.contract import (
     Send,
 )
 from raycons.consensus.messages import Retire, SnapshotChunk, SnapshotReply
-from raycons.consensus.paxos.multipaxos.ballots import DECIDED, owner_of, told
+from raycons.consensus.paxos.multipaxos.ballots import DECIDED, ballot_text, owner_of
 from raycons.consensus.paxos.multipaxos.messages import (
     Accept,
     Accepted,
@@ -61,7 +61,7 @@ from raycons.simulation.mirror import decode_configuration
 from raycons.simulation.quorums import chooses, prepares
 from raycons.simulation.slot_beliefs import SlotBeliefs
 from raycons.simulation.slot_eras import Eras
-from raycons.simulation.slot_mirror import Ballot, Held, SlotMirror
+from raycons.simulation.slot_mirror import Acceptance, Ballot, SlotMirror
 from raycons.simulation.world import Violation
 
 
@@ -123,8 +123,8 @@ class SlotInvariants(Agreement):
         if replica.term < mirror.durable_promised:
             raise Violation(
                 "recovery",
-                f"replica {replica.id} had promised {told(mirror.durable_promised)}, but restarts "
-                f"with {told(replica.term)}",
+                f"replica {replica.id} had promised {ballot_text(mirror.durable_promised)}, but "
+                f"restarts with {ballot_text(replica.term)}",
             )
         for one in held.values():
             self._check_name(replica.id, one.entry)
@@ -160,8 +160,8 @@ class SlotInvariants(Agreement):
         if replica.role == "leader" and replica.term < self._last_led and replica.lease_holds(now):
             raise Violation(
                 "lease-exclusivity",
-                f"leader {replica.id} of {told(replica.term)} holds a lease, but "
-                f"{told(self._last_led)} leads",
+                f"leader {replica.id} of {ballot_text(replica.term)} holds a lease, but "
+                f"{ballot_text(self._last_led)} leads",
             )
         for effect in effects:
             if isinstance(effect, Send):
@@ -177,8 +177,9 @@ class SlotInvariants(Agreement):
         if replica.term < self._ballots[replica.id] or replica.commit < self._commit[replica.id]:
             raise Violation(
                 "monotony",
-                f"replica {replica.id} falls from {told(self._ballots[replica.id])}, commit "
-                f"{self._commit[replica.id]} to {told(replica.term)}, commit {replica.commit}",
+                f"replica {replica.id} falls from {ballot_text(self._ballots[replica.id])}, commit "
+                f"{self._commit[replica.id]} to {ballot_text(replica.term)}, "
+                f"commit {replica.commit}",
             )
         self._ballots[replica.id], self._commit[replica.id] = replica.term, replica.commit
 
@@ -188,8 +189,8 @@ class SlotInvariants(Agreement):
         if write.hard_state is not None and write.hard_state.term < mirror.promised:
             raise Violation(
                 "promises-kept",
-                f"replica {replica.id} promised {told(mirror.promised)}, and now writes "
-                f"{told(write.hard_state.term)}",
+                f"replica {replica.id} promised {ballot_text(mirror.promised)}, and now writes "
+                f"{ballot_text(write.hard_state.term)}",
             )
         promised = mirror.promised
         mirror.persist(write)
@@ -213,8 +214,8 @@ class SlotInvariants(Agreement):
             if ballot < promised:
                 raise Violation(
                     "promises-kept",
-                    f"replica {replica.id} accepts {entry.id} in {told(ballot)}, but promised "
-                    f"{told(promised)}",
+                    f"replica {replica.id} accepts {entry.id} in {ballot_text(ballot)}, but "
+                    f"promised {ballot_text(promised)}",
                 )
             self._check_proposal(slot, ballot, entry.id)
             if entry.kind == EntryKind.CONFIGURATION and entry.term == ballot:
@@ -251,7 +252,8 @@ class SlotInvariants(Agreement):
             if earlier != entry:
                 raise Violation(
                     "one-value-a-ballot",
-                    f"{told(ballot)} proposes {entry} in a slot in which it proposed {earlier}",
+                    f"{ballot_text(ballot)} proposes {entry} in a slot in which it proposed "
+                    f"{earlier}",
                 )
             return
         self._proposed[slot, ballot] = entry
@@ -261,7 +263,7 @@ class SlotInvariants(Agreement):
             # A deposed leader may still propose, without effect.
             if chosen != entry and self._chosen_in[slot] < ballot:
                 raise Violation(
-                    "chosen-once", f"{told(ballot)} proposes {entry}, but {chosen} is chosen"
+                    "chosen-once", f"{ballot_text(ballot)} proposes {entry}, but {chosen} is chosen"
                 )
             return
         self._check_safe(slot, ballot, entry)
@@ -306,11 +308,11 @@ class SlotInvariants(Agreement):
                 return
         raise Violation(
             "safe-value",
-            f"{told(ballot)} proposes {entry} in era {sorted(configuration.voters)}, where those "
-            f"who promised had accepted {promised}",
+            f"{ballot_text(ballot)} proposes {entry} in era {sorted(configuration.voters)}, where "
+            f"those who promised had accepted {promised}",
         )
 
-    def _durable(self, id: ReplicaId, slot: Index, held: Held) -> None:
+    def _durable(self, id: ReplicaId, slot: Index, held: Acceptance) -> None:
         """A replica holds this value on its disk, which may make it chosen."""
         if held.ballot == DECIDED:
             return
@@ -381,7 +383,9 @@ class SlotInvariants(Agreement):
             self._check_promise_on_disk(mirror, message.ballot)
             life = self._campaigns.setdefault(message.ballot, self._lives[id])
             if life != self._lives[id] or owner_of(message.ballot) != id:
-                raise Violation("one-value-a-ballot", f"{told(message.ballot)} is used again")
+                raise Violation(
+                    "one-value-a-ballot", f"{ballot_text(message.ballot)} is used again"
+                )
         elif kind is Retire:
             if not self._mirrors[to].lost:
                 raise Violation(
@@ -397,8 +401,8 @@ class SlotInvariants(Agreement):
         if mirror.durable_promised < ballot:
             raise Violation(
                 "acknowledged-is-durable",
-                f"replica {mirror.id} sends a message in {told(ballot)}, but only "
-                f"{told(mirror.durable_promised)} is promised on its disk",
+                f"replica {mirror.id} sends a message in {ballot_text(ballot)}, but only "
+                f"{ballot_text(mirror.durable_promised)} is promised on its disk",
             )
 
     def _check_acknowledged(self, mirror: SlotMirror, message: Accepted) -> None:
@@ -409,8 +413,9 @@ class SlotInvariants(Agreement):
                 ):
                     raise Violation(
                         "acknowledged-is-durable",
-                        f"replica {mirror.id} acknowledges slot {slot} in {told(message.ballot)}, "
-                        f"but holds {mirror.slots.get(slot)} on disk",
+                        f"replica {mirror.id} acknowledges slot {slot} in "
+                        f"{ballot_text(message.ballot)}, but holds {mirror.slots.get(slot)} "
+                        "on disk",
                     )
         self._check_known(mirror, message.decided)
 
@@ -439,7 +444,7 @@ class SlotInvariants(Agreement):
             if proposal is None or proposal.ballot < held.ballot:
                 raise Violation(
                     "promise-is-whole",
-                    f"replica {mirror.id} promises {told(message.ballot)} without reporting "
+                    f"replica {mirror.id} promises {ballot_text(message.ballot)} without reporting "
                     f"{held}: it reports {proposal}",
                 )
 
@@ -460,7 +465,9 @@ class SlotInvariants(Agreement):
                 )
             if self._chosen.get(slot) != entry.id:
                 holders = {
-                    told(ballot): ids for (at, ballot), ids in self._holders.items() if at == slot
+                    ballot_text(ballot): ids
+                    for (at, ballot), ids in self._holders.items()
+                    if at == slot
                 }
                 raise Violation(
                     "decided-is-durable",

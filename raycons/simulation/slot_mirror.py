@@ -27,14 +27,14 @@ from raycons.simulation.mirror import decode_configuration
 Ballot = Term
 
 
-class Held(NamedTuple):
+class Acceptance(NamedTuple):
     """What a replica has accepted in a slot."""
 
     ballot: Ballot
     entry: EntryId
 
 
-Durable = Callable[[ReplicaId, Index, Held], None]
+Durable = Callable[[ReplicaId, Index, Acceptance], None]
 
 
 class Write:
@@ -42,7 +42,9 @@ class Write:
 
     __slots__ = ("accepted", "base", "number", "position", "promised")
 
-    def __init__(self, number: int, accepted: list[Held], promised: Ballot, base: Index) -> None:
+    def __init__(
+        self, number: int, accepted: list[Acceptance], promised: Ballot, base: Index
+    ) -> None:
         self.number = number  # the replica's number of the write
         self.accepted = accepted
         self.promised = promised  # 0: unchanged
@@ -61,8 +63,10 @@ class SlotMirror:
         self.proposed: dict[Index, Configuration] = {}
         self.promised: Ballot = 0  # as written
         self.durable_promised: Ballot = 0
-        self.slots: dict[Index, Held] = {}  # the durable ones
-        self.earlier: dict[Index, list[Held]] = {}  # all values that were ever durable, by ballot
+        self.slots: dict[Index, Acceptance] = {}  # the durable ones
+        self.earlier: dict[
+            Index, list[Acceptance]
+        ] = {}  # all values that were ever durable, by ballot
         self.known: Index = 0  # up to this slot, its disk holds all chosen values
         self.vouched_for: Index = 0  # the highest such slot that it has reported to others
         self.lost = False  # whether the disk has lost what it reported as durable
@@ -80,11 +84,11 @@ class SlotMirror:
         return [*self.configurations[-2:], *self.proposed.items()]
 
     @property
-    def vouched(self) -> tuple[Index, Mapping[Index, Held]]:
+    def vouched(self) -> tuple[Index, Mapping[Index, Acceptance]]:
         """What the disk has reported as durable: its base, and the slots above."""
         return self.base.index, dict(self.slots)
 
-    def holds(self, vouched: tuple[Index, Mapping[Index, Held]]) -> bool:
+    def holds(self, vouched: tuple[Index, Mapping[Index, Acceptance]]) -> bool:
         """Whether this disk durably holds all of that, in the same or higher ballots."""
         base, slots = vouched
         return max(self.known, self.base.index) >= base and all(
@@ -100,7 +104,7 @@ class SlotMirror:
             return False
         return held.ballot >= ballot or slot <= self.known
 
-    def accepted_below(self, slot: Index, ballot: Ballot) -> Held | None:
+    def accepted_below(self, slot: Index, ballot: Ballot) -> Acceptance | None:
         """The durable value with the highest ballot below `ballot`."""
         found = None
         for held in self.earlier.get(slot, ()):
@@ -124,7 +128,7 @@ class SlotMirror:
         promised = 0
         if write.hard_state is not None:
             promised = self.promised = write.hard_state.term
-        accepted = [Held(proposal.ballot, proposal.entry.id) for proposal in write.accepted]
+        accepted = [Acceptance(proposal.ballot, proposal.entry.id) for proposal in write.accepted]
         for proposal in write.accepted:
             self._note_proposed(proposal.entry)
         self._writes.append(Write(write.number, accepted, promised, 0))
@@ -189,7 +193,7 @@ class SlotMirror:
             for held in write.accepted:
                 self._survives(held)
 
-    def _survives(self, held: Held) -> None:
+    def _survives(self, held: Acceptance) -> None:
         slot = held.entry.index
         if slot > self.base.index:
             self.slots[slot] = held
@@ -222,7 +226,7 @@ class SlotMirror:
         self.known = base.index
         for proposal in accepted:
             self._note_proposed(proposal.entry)
-            held = Held(proposal.ballot, proposal.entry.id)
+            held = Acceptance(proposal.ballot, proposal.entry.id)
             if before.get(proposal.entry.index) == held:
                 self.slots[proposal.entry.index] = held
             else:

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.consensus.contract import Send
-from raycons.consensus.paxos.messages import Accepted, Proposal, Refusal, told
+from raycons.consensus.paxos.messages import Accepted, Proposal, Refusal, describe
 from raycons.consensus.paxos.synod import (
     Acceptor,
     AcceptorState,
@@ -294,7 +294,7 @@ class SynodScope:
 
 
 def _words(message: Message) -> str:
-    return f"{_name(message.source)} -> {_name(message.target)}: {told(message.what)}"
+    return f"{_name(message.source)} -> {_name(message.target)}: {describe(message.what)}"
 
 
 def _name(id: int) -> str:

@@ -87,7 +87,7 @@ class Store(Protocol):
         accepts no more writes.
         """
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         """Write and sync what can wait until the disk is idle; raises as `sync` does."""
 
     def view(self) -> View:

@@ -25,7 +25,7 @@ class FaultyStore:
         self.get = store.get
         self.scan = store.scan
         self.write = store.write
-        self.settle = store.settle
+        self.sync_deferred = store.sync_deferred
         self.view = store.view
         self.size_bytes = store.size_bytes
         self.close = store.close

@@ -69,7 +69,7 @@ class MemoryStore:
     def sync(self) -> None:
         """Do nothing, because there is no disk."""
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         """Do nothing, because there is no log."""
 
     def view(self) -> MemoryView:

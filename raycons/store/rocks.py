@@ -206,11 +206,11 @@ class RocksStore:
             raise self._fail(error) from error
         self._log.end_sync()
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         """Mark the synced end of the log as complete."""
         if self._failure is None:
             try:
-                self._log.settle()
+                self._log.sync_deferred()
             except Exception as error:
                 raise self._fail(error) from error
 

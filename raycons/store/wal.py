@@ -28,8 +28,8 @@ Rules of this file:
   the disk is idle. What remains undetected is damage to the records of the very last sync before a
   power failure, if the power failed before the mark was on disk.
 - A segment is overwritten only when the tables on disk hold its last record.
-- `append` and `trim` run on one thread; syncs, one at a time, and `settle` may run on another.
-  After a failed call the log cannot be used.
+- `append` and `trim` run on one thread; syncs, one at a time, and `sync_deferred` may run on
+  another. After a failed call the log cannot be used.
 """
 
 from __future__ import annotations
@@ -157,7 +157,7 @@ class WriteAheadLog:
         """The sync that `begin_sync` started has completed."""
         self._durable, self._segments_durable = self._covered
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         """Record what the last sync covered, unless a record already says so; then sync."""
         with self._lock:
             if self._claimed != self._durable:

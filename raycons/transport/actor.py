@@ -137,11 +137,6 @@ class ActorMemberTransport:
         self._senders.clear()
         self.clients.close()
 
-    def connected_peers(self) -> dict[PeerId, Greeting]:
-        """The connected peers, with the greeting of their present incarnation."""
-        lines = self._lines.items()
-        return {id: line.greeting for id, line in lines if line.greeting is not None}
-
     # --- called by the actor's methods ------------------------------------------------------------
 
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:

@@ -48,13 +48,13 @@ class PeerLink:
     def attach_dialed(self, connection: Connection) -> Connection | None:
         """Add a connection that this side dialed; return the one that it replaces, if any."""
         former, self.dialed = self.dialed, connection
-        self._settle(connection)
+        self._choose_pipe(connection)
         return former
 
     def attach_accepted(self, connection: Connection) -> Connection | None:
         """Add a connection that the peer dialed; return the one that it replaces, if any."""
         former, self.accepted = self.accepted, connection
-        self._settle(connection)
+        self._choose_pipe(connection)
         return former
 
     def detach(self, connection: Connection) -> bool:
@@ -82,6 +82,6 @@ class PeerLink:
             self.grip.release()
             self.grip = None
 
-    def _settle(self, connection: Connection) -> None:
+    def _choose_pipe(self, connection: Connection) -> None:
         self.greeting = connection.peer
         self.pipe = self.dialed or self.accepted

@@ -207,22 +207,6 @@ class TcpMemberTransport:
         if self._lifeline is not None:
             self._lifeline.close()
 
-    def has_client(self, client: ClientId) -> bool:
-        """Whether `client` belongs to this transport, and is still connected."""
-        return client in self._clients
-
-    def connected_peers(self) -> dict[PeerId, Greeting]:
-        """The connected peers, with the greeting of their present incarnation."""
-        return {
-            id: link.greeting
-            for id, link in self._links.items()
-            if link.pipe is not None and link.greeting is not None
-        }
-
-    def client_count(self) -> int:
-        """The number of connected clients."""
-        return len(self._clients)
-
     # --- connections ------------------------------------------------------------------------------
 
     async def _listen(

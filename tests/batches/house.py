@@ -74,7 +74,7 @@ def make(
             for first in range(0, len(inputs), per_key):
                 await intake.take(map(recognition.input, inputs[first : first + per_key]))
                 await intake.end()
-            packed = await draft.packed_apart(code)
+            packed = await draft.packed_separately(code)
             description = Description(name, len(inputs), attempts, function=packed)
             assert await batches.make(draft, description)
             return draft.id

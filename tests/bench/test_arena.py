@@ -45,7 +45,7 @@ def test_what_an_interrupted_start_has_made_is_destroyed(monkeypatch: pytest.Mon
     assert stopped == started != []
 
 
-def test_a_node_that_cannot_run_the_job_is_told_of(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_cannot_run_the_job_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def get(ready: list[object], timeout: float) -> None:
         assert (ready, timeout) == (["a" * 56, "b" * 56], arena.READY_S)
         raise ray.exceptions.RuntimeEnvSetupError("no route to\nthe packages.")

@@ -14,7 +14,7 @@ HASTY = RaftSettings(election_timeout_s=2e-5, heartbeat_interval_s=1e-5)
 
 @pytest.mark.long
 @pytest.mark.usefixtures("ray_session")
-def test_they_are_told_of_without_advice_for_a_cluster_that_stays() -> None:
+def test_a_bench_warns_of_slow_disks_once_and_names_tmpdir() -> None:
     async def start(shape: Shape) -> None:
         async with throwaway_cluster(shape):
             pass

@@ -59,7 +59,7 @@ def test_the_revision_is_that_of_the_checkout_that_tracks_the_package(tmp_path: 
     assert len(seen) == 2
 
 
-def test_a_copy_has_the_revision_that_it_is_told_and_an_installed_package_its_version(
+def test_a_copy_reports_the_given_revision_and_an_installed_package_its_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     package = tmp_path / "raycons"

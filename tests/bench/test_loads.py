@@ -13,7 +13,7 @@ import uvloop
 from raycons.bench.arena import Shape
 from raycons.bench.suite.environment import observe
 from raycons.bench.suite.instruments import instruments
-from raycons.bench.suite.loads.cases import apart, at_rate, closed, lasting, mixed
+from raycons.bench.suite.loads.cases import at_rate, closed, from_processes, lasting, mixed
 from raycons.bench.suite.loads.table import DRAWS, RECORDS, Table
 from raycons.bench.suite.loads.ycsb import CORE, Mix, draw
 from raycons.bench.suite.plan import Plan
@@ -32,7 +32,7 @@ CASES = (
     mixed("e", CORE["e"]),
     mixed("f", CORE["f"]),
     at_rate(100),
-    apart(2),
+    from_processes(2),
 )
 PLAN = Plan(
     profile="quick",
@@ -41,7 +41,7 @@ PLAN = Plan(
 )
 
 
-def test_roles_apart_are_told_and_name_a_file(tmp_path: Path) -> None:
+def test_separate_roles_appear_in_the_report_and_in_its_file_name(tmp_path: Path) -> None:
     roles = Roles(proposers=2, acceptors=5, replicas=3)
     case = closed("write", shape=Shape(protocol="multipaxos", roles=roles)).case
     assert Records(tmp_path).result(case.name) is None

@@ -129,7 +129,7 @@ def test_a_refused_call_and_a_lost_connection_are_errors() -> None:
     on_a_wire(test)
 
 
-def test_a_session_tells_answers_from_pings() -> None:
+def test_a_session_distinguishes_answers_from_pings() -> None:
     def reply(number: int, error: int, payload: bytes = b"") -> bytes:
         message = struct.pack(">iqi", number, 7, error) + payload
         return len(message).to_bytes(4, "big") + message
@@ -151,7 +151,7 @@ def test_a_session_tells_answers_from_pings() -> None:
     asyncio.run(run())
 
 
-def test_a_lost_pipeline_fails_those_who_ask_later_too() -> None:
+def test_a_lost_pipeline_also_fails_later_requests() -> None:
     async def run() -> None:
         connection = Connection()
         connection.connection_made(Wire())

@@ -69,5 +69,5 @@ ELECTION = (change(10.1, "candidate"), change(10.2, "leader", 2))
         status((), ()),  # a protocol without roles
     ],
 )
-def test_what_members_do_not_tell_is_not_guessed(after: ClusterStatus) -> None:
+def test_phases_that_no_member_reports_are_not_guessed(after: ClusterStatus) -> None:
     assert phases(OUTAGE, LOST, after) is None

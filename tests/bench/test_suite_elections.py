@@ -49,7 +49,7 @@ def test_a_round_has_the_median_of_each_part() -> None:
     }
 
 
-def test_parts_of_which_nobody_told_are_left_out() -> None:
+def test_parts_that_no_member_reported_are_left_out() -> None:
     figures = summed_up(report(failover=[0.2, 0.3])).figures
     assert set(figures) == {"p50_ms", "max_ms", "restless_percent"}
 

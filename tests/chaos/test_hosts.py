@@ -98,7 +98,7 @@ def test_the_host_of_the_head_stays_and_gives_the_lead_away() -> None:
     assert target.hosts.done[:2] == [f"lead to {victim}", f"cut 10.0.0.{victim} INPUT OUTPUT"]
 
 
-def test_a_cut_that_dropped_nothing_is_told() -> None:
+def test_a_cut_that_dropped_no_packet_is_reported() -> None:
     cut = Cut(FakeHosts(dropped=0), "10.0.0.2")
     asyncio.run(cut.inject())
     with pytest.raises(ClusterError, match="dropped nothing in INPUT, OUTPUT"):

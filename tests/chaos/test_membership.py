@@ -71,11 +71,13 @@ def test_one_comes_and_one_goes_once_it_may(monkeypatch: pytest.MonkeyPatch) -> 
     assert churned(FakeCluster(removals_fail=2), monkeypatch) == [2, 3, 4]
 
 
-def test_nobody_goes_where_nobody_came(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_member_is_removed_if_none_was_added(monkeypatch: pytest.MonkeyPatch) -> None:
     assert churned(FakeCluster(adding_fails=True), monkeypatch) == [1, 2, 3]
 
 
-def test_one_that_came_unnoticed_is_made_up_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_member_added_despite_an_error_is_balanced_by_a_removal(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     assert churned(FakeCluster(is_lost=True), monkeypatch) == [2, 3, 4]
     assert churned(FakeCluster(is_lost=False), monkeypatch) == [1, 2, 3]
 

@@ -39,7 +39,7 @@ OLD, NEW = Ballot(1, 1, 7), Ballot(2, 3, 7)
         ([5, 3], 1, 2, "do not rise"),
     ],
 )
-def test_a_tally_tells_of_lost_repeated_and_disordered_puts(
+def test_a_tally_reveals_lost_repeated_and_disordered_puts(
     told: list[int], number: int, version: int, finding: str
 ) -> None:
     proof = tally_proof([told], {0: Tally(number, version)} if version else {})

@@ -138,7 +138,7 @@ def test_a_fault_that_cannot_be_had_is_not_counted(monkeypatch: pytest.MonkeyPat
     assert incident.note == "deaf did not begin: not here"
 
 
-def test_one_that_cannot_be_lifted_does_not_keep_the_others(
+def test_a_fault_that_cannot_be_lifted_does_not_keep_the_others_in_place(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     incident, done = carried_out(monkeypatch, FakeTarget(1, 2, 3), {"kill": "lift"})
@@ -154,7 +154,7 @@ def test_a_round_does_not_end_well_without_the_gateways(monkeypatch: pytest.Monk
     assert incident.note.endswith("a gateway does not serve")
 
 
-def test_a_cluster_that_does_not_come_back_is_told_with_its_state(
+def test_a_cluster_that_does_not_recover_is_reported_with_its_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     incident, _ = carried_out(monkeypatch, FakeTarget(1, 2), {})
@@ -207,7 +207,7 @@ def test_what_a_cluster_cannot_have_is_refused_by_name_and_left_out_otherwise() 
         chosen(("transfer",), registers)
 
 
-def test_without_a_leader_faults_aim_at_whom_the_clients_ask() -> None:
+def test_without_a_leader_faults_hit_the_member_that_clients_use() -> None:
     led = status(1, 2, 3)
     replicas = tuple(msgspec.structs.replace(one, leader=0, term=0) for one in led.replicas)
     registers = msgspec.structs.replace(

@@ -41,7 +41,7 @@ def test_each_proof_fails_where_its_claim_is_not_true() -> None:
     assert failing(a=Reply.UNEXPECTED) == {"programs got only the documented errors": "a"}
 
 
-def test_what_errors_promise() -> None:
+def test_each_error_is_classified_by_its_guarantee() -> None:
     assert reply_of(errors.CommitUnfinished()) is Reply.COMMITTED
     assert reply_of(errors.OutcomeUnknown()) is Reply.UNKNOWN
     assert reply_of(errors.Unavailable()) is reply_of(psycopg.OperationalError()) is Reply.UNDONE

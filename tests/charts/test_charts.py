@@ -53,7 +53,7 @@ def test_each_actor_keeps_its_own_order() -> None:
     assert ordered([history, [Event(1.5, "b", Kind.NOTE)]])[-3:] == history
 
 
-def test_a_sending_that_nobody_tells_of_is_made_up_for() -> None:
+def test_a_missing_send_event_is_reconstructed() -> None:
     order = ordered([[received(1.0, "b", "a", "1")]])
     assert [(event.actor, event.kind, event.peer) for event in order] == [
         ("a", Kind.SENT, "b"),

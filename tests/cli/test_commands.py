@@ -110,7 +110,7 @@ def test_an_absent_key_is_exit_code_one(console: Console) -> None:
     assert console.json("kv", "get", "nothing", code=1) == {"key": "nothing", "found": False}
 
 
-def test_a_stale_read_tells_its_age(console: Console) -> None:
+def test_a_stale_read_reports_its_age(console: Console) -> None:
     console.json("kv", "put", "stale/1", "one")
     got = console.json("kv", "get", "stale/1", "--stale")
     assert (got["value"], got["version"]) == ("one", 1)
@@ -124,14 +124,14 @@ def test_a_stale_read_tells_its_age(console: Console) -> None:
     assert b" s old" in console.run("kv", "range", "stale/", "--stale").stdout
 
 
-def test_a_stale_read_of_an_absent_key_tells_its_age(console: Console) -> None:
+def test_a_stale_read_of_an_absent_key_reports_its_age(console: Console) -> None:
     console.json("kv", "put", "stale/10", "ten")
     absent = console.json("kv", "get", "stale/", "--stale", code=1)
     assert (absent["key"], absent["found"]) == ("stale/", False)
     assert 0 <= absent["lag_s"] < 60
 
 
-def test_a_fresh_read_tells_no_age(console: Console) -> None:
+def test_a_fresh_read_reports_no_age(console: Console) -> None:
     console.json("kv", "put", "fresh", "one")
     assert "lag_s" not in console.json("kv", "get", "fresh")
     assert "lag_s" not in console.json("kv", "range", "fresh")
@@ -241,7 +241,9 @@ def test_a_command_runs_while_its_lock_is_held(running: Sandbox, console: Consol
     assert console.json("locks") == []
 
 
-def test_a_command_ends_with_whoever_holds_its_lock(running: Sandbox, console: Console) -> None:
+def test_a_command_ends_when_the_process_with_its_lock_is_killed(
+    running: Sandbox, console: Console
+) -> None:
     first = running.begin(
         "elect", "boss", "--", "sh", "-c", "echo elected; exec sleep 600", stdout=PIPE
     )
@@ -378,7 +380,7 @@ def test_the_bench_of_locks_compares_them_with_writes(console: Console) -> None:
     assert report["handover_ms"] is None
 
 
-def test_the_bench_of_watches_hears_from_every_process(console: Console) -> None:
+def test_the_bench_of_watches_collects_figures_from_every_process(console: Console) -> None:
     asked = ("--name", "default", "--watchers", "5", "--processes", "2")
     report = console.json("bench", "watch", *asked, "--rounds", "2", "--changes", "3")
     assert (report["watchers"], report["processes"], report["changes"]) == (5, 2, 3)

@@ -29,7 +29,7 @@ def test_a_table_for_people(capsys: pytest.CaptureFixture[str], tmp_path: Path) 
     assert "No two values are chosen" in out
 
 
-def test_a_mistake_is_found_told_and_drawn(
+def test_a_mistake_is_found_explained_and_drawn(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     planted = ["explore", "synod", "--mistake", "one-acceptance-is-enough"]

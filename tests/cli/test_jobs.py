@@ -146,7 +146,7 @@ def test_what_cannot_begin_says_what_to_do(submit: Submit, head: Head, tmp_path:
     assert "out is not empty: name a new directory" in error
 
 
-def test_a_job_is_told_which_code_it_runs(submit: Submit, head: Head) -> None:
+def test_a_job_receives_the_revision_of_its_code(submit: Submit, head: Head) -> None:
     head.job = {"status": "FAILED"}
     code, error = submit("--address", head.address)
     assert code == 1
@@ -166,7 +166,7 @@ def test_a_dashboard_that_does_not_answer_is_not_waited_for(
     assert "Read timed out" in error
 
 
-def test_what_a_job_measured_before_it_failed_comes_home(
+def test_the_figures_of_a_failed_job_are_fetched(
     submit: Submit, head: Head, tmp_path: Path
 ) -> None:
     there = Records(head.logs / "raycons-suites" / "02000000")

@@ -79,7 +79,7 @@ def test_an_error_is_one_line_and_a_code(
     assert (captured.out, captured.err) == ("", line)
 
 
-def test_a_ray_that_does_not_let_go_does_not_change_the_code(
+def test_a_ray_that_hangs_at_exit_does_not_change_the_exit_code(
     failing: list[Exception],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],

@@ -13,7 +13,7 @@ FAST = ["mutants", "--campaigns", "2", "--seeds", "3"]
 BEGIN, END = "<!-- mutants of identity: begin -->", "<!-- mutants of identity: end -->"
 
 
-def test_a_mutant_is_told_with_its_seeds_its_check_and_its_replay(
+def test_a_mutant_is_reported_with_its_seeds_its_check_and_its_replay(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main.run([*FAST, "vote-forgotten-at-once", "--format", "json", "--jobs", "2"]) == 0

@@ -245,7 +245,9 @@ def test_commands_bring_raycons_to_machines_that_have_only_ray(
     assert not list(Path(path).glob("brought/*"))
 
 
-def test_who_has_no_token_is_told_what_to_set(cluster: BareCluster, sandbox: Sandbox) -> None:
+def test_a_missing_or_wrong_token_names_the_variable_to_set(
+    cluster: BareCluster, sandbox: Sandbox
+) -> None:
     asked = ("bench", "submit", "--address", cluster.address, "--out", str(sandbox.root / "out"))
     for wrong in ({}, {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": "f" * 32}):
         sandbox.environment |= wrong

@@ -235,7 +235,7 @@ def test_an_unknown_session_ends_what_an_earlier_attempt_may_have_done(driver: D
     assert (command(moved).session, operations(moved)[0].key) == (78, b"b")
 
 
-def test_a_crowded_session_is_told_what_it_may_forget_and_tries_again(driver: Driver) -> None:
+def test_a_crowded_session_acknowledges_its_answers_and_retries(driver: Driver) -> None:
     driver.put("a")
     [(_, frame)] = driver.turn()
     driver.reply(1, frame, sessions.Crowded("full"))
@@ -474,7 +474,7 @@ def test_reads_share_a_frame_and_are_asked_again(driver: Driver) -> None:
     assert driver.results["b"] == commands.RangeDone(9, (), 0, False)
 
 
-def test_a_stale_read_needs_no_leader_and_tells_its_age() -> None:
+def test_a_stale_read_needs_no_leader_and_reports_its_age() -> None:
     driver = Driver()
     driver.connect(2)
     driver.get("a", level=ReadLevel.STALE)
@@ -581,7 +581,7 @@ def test_sent_without_an_answer_is_unknown(driver: Driver) -> None:
         (Code.INVALID, errors.Refused),
     ],
 )
-def test_a_refusal_tells_what_is_certain(
+def test_the_error_of_a_refusal_says_whether_the_outcome_is_known(
     driver: Driver, code: Code, error: type[Exception]
 ) -> None:
     driver.put("a", deadline=driver.now + 0.005)
@@ -591,7 +591,7 @@ def test_a_refusal_tells_what_is_certain(
     assert type(driver.results["a"]) is error
 
 
-def test_an_operation_is_told_of_its_own_refusal(driver: Driver) -> None:
+def test_the_error_of_an_operation_names_its_own_refusal(driver: Driver) -> None:
     driver.put("a", deadline=driver.now + 0.005)
     driver.put("c", deadline=driver.now + 0.005)
     driver.get("b", deadline=driver.now + 0.005)
@@ -676,7 +676,7 @@ def test_more_operations_than_the_bound_are_refused_at_once() -> None:
     driver.put("c")
 
 
-def test_who_is_answered_may_ask_again_at_the_bound() -> None:
+def test_a_callback_can_submit_again_when_the_client_is_at_its_limit() -> None:
     driver = Driver(ClientSettings(max_in_flight_operations=2))
     driver.open()
     query = commands.Range(b"k")
@@ -902,7 +902,7 @@ def manage(driver: Driver, deadline: float = FAR) -> None:
     driver.core.manage(action, 5, deadline, lambda result: driver.results.update(m=result))
 
 
-def test_nobody_waits_while_searches_are_in_vain(driver: Driver) -> None:
+def test_operations_fail_at_once_while_no_member_can_be_found(driver: Driver) -> None:
     driver.put("sent")
     driver.turn()
     driver.core.search_in_vain(driver.now)
@@ -930,7 +930,7 @@ def test_nobody_waits_while_searches_are_in_vain(driver: Driver) -> None:
     assert isinstance(driver.results["later"], commands.PutDone)
 
 
-def test_a_search_in_vain_counts_more_than_an_earlier_refusal(driver: Driver) -> None:
+def test_a_failed_search_overrides_an_earlier_refusal_in_the_error(driver: Driver) -> None:
     driver.put("a")
     [(member, request)] = driver.turn()
     driver.refuse(member, request, Code.OVERLOADED)

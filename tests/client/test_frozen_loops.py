@@ -25,7 +25,7 @@ def acquired(lock: Lock) -> Callable[[], object]:
 
 
 @pytest.mark.parametrize("take", [entered, acquired])
-def test_whoever_waits_while_another_coroutine_holds_a_lock_is_warned(
+def test_blocking_on_a_lock_that_another_coroutine_holds_gives_a_warning(
     take: Callable[[Lock], Callable[[], object]],
 ) -> None:
     town = Town()
@@ -59,7 +59,7 @@ def two_seats(town: Town) -> list[Lock]:
 
 
 @pytest.mark.parametrize("two", [two_locks, two_seats])
-def test_whoever_takes_what_is_free_is_not_warned(two: Callable[[Town], list[Lock]]) -> None:
+def test_taking_a_free_lock_gives_no_warning(two: Callable[[Town], list[Lock]]) -> None:
     town = Town()
 
     async def main() -> None:

@@ -90,7 +90,7 @@ async def test_work_counts_if_its_end_reaches_the_cluster_after_the_lease() -> N
 
 
 @on_a_loop
-async def test_it_does_not_count_if_another_program_has_the_item() -> None:
+async def test_a_late_result_does_not_count_if_another_program_has_the_item() -> None:
     town = Town()
     client, taking = await take(town)
     client.cut_off = True
@@ -112,7 +112,7 @@ async def test_an_end_that_is_never_answered_is_unknown() -> None:
 
 
 @on_a_loop
-async def test_whoever_did_not_wait_can_ask_again() -> None:
+async def test_a_call_that_timed_out_can_be_repeated() -> None:
     town = Town()
     client, taking = await take(town)
     client.deaf = True
@@ -127,7 +127,7 @@ async def test_whoever_did_not_wait_can_ask_again() -> None:
 
 
 @on_a_loop
-async def test_whoever_did_not_wait_for_the_ends_of_many_items_can_ask_again() -> None:
+async def test_ending_many_items_can_be_repeated_after_a_timeout() -> None:
     town = Town()
     client, taking = await take(town)
     builder = QueueBuilder("jobs", codec_named("bytes"), ClientSettings())

@@ -70,7 +70,7 @@ async def test_one_at_a_time_and_each_with_a_higher_token() -> None:
 
 
 @on_a_loop
-async def test_whoever_does_not_wait_or_waited_enough_leaves_no_trace() -> None:
+async def test_a_failed_or_timed_out_acquire_leaves_no_claim() -> None:
     town = Town()
     first, second, third = town.lock(), town.lock(), town.lock()
     await town.until(first.acquire())

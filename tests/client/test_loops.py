@@ -100,7 +100,7 @@ class Coordinated(NamedTuple):
     ids=["acquire", "locked", "release", "begin", "end"],
 )
 @pytest.mark.parametrize("still_runs", [True, False])
-def test_what_coordinates_does_not_wait_on_another_loop(
+def test_coordination_does_not_wait_on_another_event_loop(
     use: Callable[[Coordinated], Coroutine[Any, Any, Any]], still_runs: bool
 ) -> None:
     async def made() -> Coordinated:

@@ -329,7 +329,7 @@ def test_the_error_says_how_far_each_member_was_behind(driver: Driver) -> None:
     assert "member 1: 1 s old; member 2: 2 s old; member 3: 3 s old" in str(error)
 
 
-def test_what_an_answer_tells_of_the_newest_revision() -> None:
+def test_the_newest_revision_is_read_from_each_kind_of_answer() -> None:
     failed = commands.Failed(commands.Failure.INVALID, 0, "")
     assert newest_revision((commands.PutDone(3), commands.PutDone(4), failed)) == 4
     assert newest_revision((Claimed(9, False),)) == 9  # whoever gets a lock reads what it guards

@@ -231,7 +231,7 @@ def test_a_waiter_that_gave_up_or_died_blocks_nobody(world: World) -> None:
     assert not quitter.tokens
 
 
-def test_a_waiter_that_was_told_to_give_up_blocks_nobody(world: World) -> None:
+def test_a_cancelled_waiter_blocks_nobody(world: World) -> None:
     """No member was there for a moment, and then the lease lasts."""
     first, waiter, last = lockers(world, 3)
     question = max(waiter.questions)
@@ -243,7 +243,7 @@ def test_a_waiter_that_was_told_to_give_up_blocks_nobody(world: World) -> None:
     assert last.tokens
 
 
-def test_a_holder_that_is_cut_off_hears_of_its_loss_before_the_next_one_holds(
+def test_a_cut_off_holder_notices_its_loss_before_the_next_one_holds(
     world: World,
 ) -> None:
     first, second = lockers(world, 2)
@@ -269,7 +269,7 @@ def test_a_holder_that_is_busy_for_long_keeps_its_lock(world: World) -> None:
     assert second.tokens
 
 
-def test_a_busy_holder_that_is_cut_off_is_followed_and_hears_of_it(world: World) -> None:
+def test_a_busy_holder_that_is_cut_off_is_replaced_and_notified(world: World) -> None:
     first, second = lockers(world, 2)
     first.cut_off = True
     first.work(2 * TTL_S)
@@ -307,7 +307,7 @@ def test_an_older_renewal_that_is_answered_later_shortens_no_lease() -> None:
     assert lease.expires_at == 5.0 + TTL_S
 
 
-def test_whoever_lost_its_lease_while_waiting_is_put_into_the_queue_again(world: World) -> None:
+def test_a_waiter_that_lost_its_lease_queues_again(world: World) -> None:
     first, second = lockers(world, 2)
     assert second.holder is not None
     world.group.do(End(second.holder.claim[0]))
@@ -318,7 +318,7 @@ def test_whoever_lost_its_lease_while_waiting_is_put_into_the_queue_again(world:
     assert not second.losses
 
 
-def test_a_stuck_holder_hears_that_its_time_is_over(world: World) -> None:
+def test_a_stuck_holder_is_notified_when_its_time_limit_ends(world: World) -> None:
     first, second = Locker(world, 1), Locker(world, 2)
     first.acquire(at_most_s=2.0)
     world.run(0.5)
@@ -341,7 +341,7 @@ def test_a_lock_for_a_long_time_is_not_lost_because_nothing_happens(world: World
     assert len(first.losses) == 1
 
 
-def test_a_release_tells_that_the_time_was_over_before(world: World) -> None:
+def test_a_late_release_reports_that_the_time_limit_had_ended(world: World) -> None:
     locker = Locker(world, 1)
     locker.acquire(at_most_s=1.0)
     world.run(0.5)
@@ -353,7 +353,7 @@ def test_a_release_tells_that_the_time_was_over_before(world: World) -> None:
     assert locker.held == [False]
 
 
-def test_whose_time_is_over_before_it_hears_of_its_turn_waits_again(world: World) -> None:
+def test_a_waiter_queues_again_if_its_grant_expired_before_it_arrived(world: World) -> None:
     first, second = Locker(world, 1), Locker(world, 2)
     first.acquire()
     world.run(0.5)
@@ -366,7 +366,7 @@ def test_whose_time_is_over_before_it_hears_of_its_turn_waits_again(world: World
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_whoever_gives_up_between_two_attempts_leaves_no_claim_behind(seed: int) -> None:
+def test_giving_up_between_two_attempts_leaves_no_claim(seed: int) -> None:
     world = World(seed)
     first, second = Locker(world, 1), Locker(world, 2)
     first.presence.claim(Wanted(b"another"), lambda token: None, lambda reason: None)
@@ -383,7 +383,7 @@ def test_whoever_gives_up_between_two_attempts_leaves_no_claim_behind(seed: int)
     assert second.tokens
 
 
-def test_a_try_tells_at_once(world: World) -> None:
+def test_acquire_without_waiting_gets_a_free_lock_and_fails_on_a_held_one(world: World) -> None:
     first, second = Locker(world, 1), Locker(world, 2)
     first.acquire(waits=False)
     world.run(0.5)

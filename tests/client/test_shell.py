@@ -269,7 +269,7 @@ async def test_each_operation_keeps_its_own_timeout(kv: AsyncKv[bytes], cluster:
     assert await asyncio.gather(*patient, unnamed) == [2, 3, 4, 6]
 
 
-def test_close_tells_thousands_of_callers() -> None:
+def test_close_fails_thousands_of_waiting_calls() -> None:
     async def main() -> None:
         cluster = Cluster()
         async with connected(cluster) as client:
@@ -540,7 +540,7 @@ def test_work_between_two_operations_takes_no_time_from_the_second(
     asyncio.run(main())
 
 
-def test_who_was_answered_asks_again_within_the_same_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_caller_submits_again_in_the_turn_of_its_answer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Else every answer would cost a turn in which nothing is to be done."""
 
     async def main() -> None:

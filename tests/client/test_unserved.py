@@ -73,7 +73,7 @@ def test_a_client_that_knows_only_a_silent_member_searches_for_others() -> None:
     assert len(driver.searches) == 1
 
 
-def test_who_only_keeps_the_session_alive_does_not_serve() -> None:
+def test_a_member_that_answers_only_keep_alives_does_not_count_as_serving() -> None:
     driver = Driver()
     driver.connect(2)
     driver.lead(2, term=0)

@@ -46,7 +46,7 @@ def test_a_client_stays_with_the_member_that_serves_it() -> None:
     assert driver.turn() == []
 
 
-def test_it_goes_to_another_when_that_one_is_lost_or_sends_it_away() -> None:
+def test_the_client_changes_members_after_a_loss_or_a_redirect() -> None:
     driver = opened()
     driver.put("a")
     [(_, frame)] = driver.turn()
@@ -59,7 +59,7 @@ def test_it_goes_to_another_when_that_one_is_lost_or_sends_it_away() -> None:
     assert member == 1
 
 
-def test_it_goes_to_another_when_that_one_cannot_serve() -> None:
+def test_the_client_changes_members_if_its_member_cannot_serve() -> None:
     driver = opened()
     driver.put("a")
     asked = []
@@ -84,7 +84,7 @@ def test_another_member_is_asked_soon_when_the_one_that_serves_is_silent() -> No
     assert driver.results["a"] == commands.PutDone(5)  # a late answer is as good
 
 
-def test_who_answers_others_is_not_silent() -> None:
+def test_a_member_that_answers_other_calls_is_not_silent() -> None:
     driver = opened()
     driver.put("slow")
     driver.turn()
@@ -165,7 +165,7 @@ def test_what_the_protocol_cannot_do_is_refused_by_name() -> None:
     assert "a transaction" in str(error)
 
 
-def test_who_serves_others_is_not_left_for_an_answer_that_was_lost_before() -> None:
+def test_a_lost_answer_does_not_drive_the_client_from_a_serving_member() -> None:
     driver = Driver()
     driver.connect(1, 2, 3)
     driver.lead(2, term=0)

@@ -129,7 +129,7 @@ def test_the_timeout_of_a_start_does_not_limit_later_ones(cluster: Cluster) -> N
     assert loads(stored.value).__self__.__durable__[1].keys().isdisjoint({"timeout"})
 
 
-def test_it_starts_again_where_restore_fails_after_a_call_that_raised(
+def test_an_actor_restarts_if_restore_fails_after_a_call_that_raised(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     @raycons.durable(num_cpus=0)
@@ -353,7 +353,7 @@ def test_a_replaced_copy_ends_for_good_even_if_its_process_takes_long_to_end(
     ray.kill(copies[1])
 
 
-def test_it_restarts_again_if_the_cluster_fails_while_it_loads(
+def test_an_actor_restarts_again_if_the_cluster_fails_while_it_loads(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     class Unlucky(Host):

@@ -91,7 +91,7 @@ def test_an_instance_ends_that_has_no_work(monkeypatch: pytest.MonkeyPatch) -> N
     played(room, story)
 
 
-def test_a_failed_start_is_told_only_if_no_instance_works() -> None:
+def test_a_failed_start_is_reported_only_if_no_instance_works() -> None:
     room = Room(2, faults=(MemoryError("too large"),))
 
     async def story(instances: Instances) -> None:

@@ -209,7 +209,7 @@ FORKED: dict[str, Callable[[Cluster], Any]] = {
 
 
 @pytest.mark.parametrize("call", FORKED.values(), ids=FORKED)
-def test_a_forked_child_is_told_at_once_that_ray_does_not_work_there(
+def test_a_call_that_needs_ray_fails_at_once_in_a_forked_child(
     call: Callable[[Cluster], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ray, "is_initialized", lambda: True)

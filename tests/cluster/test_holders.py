@@ -254,7 +254,7 @@ def test_a_cluster_starts_where_nothing_can_be_locked(
     assert ray_of("prod") == ""
 
 
-def test_who_only_has_the_holders_number_is_let_alone(start: Start, store: Path) -> None:
+def test_another_process_with_the_holders_pid_is_not_killed(start: Start, store: Path) -> None:
     """In a container, processes have other numbers than outside."""
     stranger = start(WAIT)
     held = directory.open(store.parent.parent, "prod", 1)

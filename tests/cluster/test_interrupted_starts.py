@@ -70,7 +70,7 @@ def test_only_what_cannot_have_served_is_begun_anew(
 @pytest.mark.parametrize(
     ("host", "begins"), [(UNTOLD, False), (UNABLE, True)], ids=["full-disk", "unable"]
 )
-def test_nobody_begins_while_a_founders_host_could_be_told_and_was_not(
+def test_no_founder_begins_if_a_reachable_host_could_not_be_marked(
     monkeypatch: pytest.MonkeyPatch, host: HostReport, begins: bool
 ) -> None:
     # Its member may never begin, while the others serve: alone, it would tell of no cluster.

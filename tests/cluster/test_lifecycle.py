@@ -364,7 +364,7 @@ def test_a_place_that_cannot_hold_data_is_named(ray_session: None) -> None:
 
 
 @pytest.mark.long
-def test_stores_outside_the_configuration_are_kept_and_told_of(
+def test_stores_outside_the_configuration_are_kept_and_reported(
     yard: Yard, transport: TransportKind
 ) -> None:
     cluster = yard.start(transport=transport)

@@ -57,7 +57,7 @@ def slow_down(cluster: Cluster, delay_s: float) -> None:
 
 
 @pytest.mark.long
-def test_start_tells_of_slow_disks_and_of_another_release(
+def test_start_warns_of_slow_disks_and_of_another_release(
     yard: Yard, recordings: Recordings
 ) -> None:
     cluster = yard.start(fault_injection=True)

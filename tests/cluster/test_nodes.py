@@ -492,7 +492,7 @@ def test_members_move_to_machines_that_join_later(tmp_path: Path) -> None:
     )
 
 
-def test_a_new_cluster_waits_for_as_many_machines_as_it_is_told(tmp_path: Path) -> None:
+def test_a_new_cluster_waits_for_the_requested_number_of_machines(tmp_path: Path) -> None:
     run(
         tmp_path,
         """

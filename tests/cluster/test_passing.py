@@ -107,7 +107,7 @@ def test_handles_for_asyncio_serve_in_an_actor(cluster: Cluster) -> None:
     asyncio.run(main())
 
 
-def test_what_has_arrived_can_travel_on(cluster: Cluster) -> None:
+def test_a_received_handle_can_be_passed_on(cluster: Cluster) -> None:
     @ray.remote(num_cpus=0)
     def relay(kv: Any) -> Any:
         return ray.get(read.remote(kv, "on", level="session"))[1]  # before it was used here
@@ -174,7 +174,7 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
     assert spares == [late]
 
 
-def test_what_cannot_travel_says_why(cluster: Cluster) -> None:
+def test_an_object_that_cannot_be_pickled_says_why(cluster: Cluster) -> None:
     kv = cluster.kv()
     for handle in (cluster.lock("mine"), kv.txn(), cluster.queue("jobs")):
         with pytest.raises(raycons.BadArgument, match=r"raycons\.connect\(name\)"):

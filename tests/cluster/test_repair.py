@@ -99,7 +99,7 @@ def lost_for_most(cycle: list[str], seconds: int) -> float:
     return longest
 
 
-def test_who_fails_again_and_again_was_never_back() -> None:
+def test_a_member_that_fails_repeatedly_stays_counted_as_lost() -> None:
     failing = ["serving"] * 3 + ["failed"] * 10 + ["gone"]
     assert lost_for_most(failing, 60) > GRACE_S
     killed = ["serving"] * 3 + ["gone"] * 10
@@ -126,7 +126,7 @@ def test_on_one_machine_the_machine_is_used_again() -> None:
     assert decided.steps == (Replace(2, "a", "replica 2 is vacant"),)
 
 
-def test_who_says_that_its_store_is_gone_is_replaced_at_once() -> None:
+def test_a_vacant_or_retired_member_is_replaced_at_once() -> None:
     for state in ("vacant", "retired"):
         decided = decide(configuration("a", "b", "c"), HEALTHY | {2: state}, lost_for_s={2: 1.5})
         assert decided.steps == (Replace(2, "b", f"replica 2 is {state}"),)
@@ -144,7 +144,7 @@ def test_one_replacement_at_a_time() -> None:
     assert decided.steps == (Replace(1, "f", "replica 1 is unreachable"),)
 
 
-def test_whose_successor_helps_most_comes_first() -> None:
+def test_the_lost_member_with_the_most_weight_is_replaced_first() -> None:
     weights = Weights(((1, 1), (2, 1), (3, 2), (4, 2), (5, 1)))
     members = msgspec.structs.replace(configuration("a", "b", "c", "d", "e"), shape=weights)
     states = {1: "serving", 2: "unreachable", 3: "unreachable", 4: "serving", 5: "serving"}

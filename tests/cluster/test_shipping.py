@@ -40,7 +40,9 @@ def run_bare(code: str, *places: Path, stdin: bytes = b"") -> str:
 @pytest.mark.parametrize(
     ("task", "answer"), [(shipping.packages_missing(), "False"), (shipping.nothing(), "True")]
 )
-def test_what_asks_a_bare_worker_needs_no_raycons(task: Callable[..., bool], answer: str) -> None:
+def test_the_probe_of_a_bare_worker_needs_no_raycons(
+    task: Callable[..., bool], answer: str
+) -> None:
     ask = "import cloudpickle, sys; print(cloudpickle.load(sys.stdin.buffer)('n1')); "
     ask += "assert 'raycons' not in sys.modules"
     assert run_bare(ask, stdin=cloudpickle.dumps(task)) == answer
@@ -74,7 +76,7 @@ def test_a_call_is_made_again_once_the_workers_have_raycons(
     assert sent == [True]
 
 
-def test_other_failures_are_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_failures_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     async def refuse(*asked: Any) -> None:
         raise ClusterError("the disk is gone")
 

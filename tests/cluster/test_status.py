@@ -80,7 +80,7 @@ def test_a_healthy_cluster() -> None:
     assert status.to_dict()["replicas"][0]["connections"] == (2, 3)
 
 
-def test_losses_are_told_apart() -> None:
+def test_kinds_of_losses_are_distinguished() -> None:
     answers = {1: serving(1, role="leader"), 2: away(2, "unreachable"), 4: away(4, "vacant")}
     status = summarize(CHARTER, answers, ("a note",))
     assert status.tolerates == -1  # one of three
@@ -108,7 +108,7 @@ ONE_EACH = Configuration(
 )
 
 
-def test_who_does_not_propose_cannot_be_handed_the_lead(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_leadership_cannot_be_transferred_to_an_acceptor(monkeypatch: pytest.MonkeyPatch) -> None:
     async def known(*_: object) -> Configuration:
         return ONE_EACH
 
@@ -118,7 +118,7 @@ def test_who_does_not_propose_cannot_be_handed_the_lead(monkeypatch: pytest.Monk
         asyncio.run(AsyncCluster.__new__(AsyncCluster).transfer_leader(3))
 
 
-def test_without_any_proposer_the_others_still_tell() -> None:
+def test_the_status_is_available_without_any_proposer() -> None:
     told = {"configuration": msgspec.to_builtins(ONE_EACH)}
     proxy = {name: serving(2)[name] for name in ("id", "state", "configuration_index")}
     answers = {
@@ -149,13 +149,13 @@ def test_while_nobody_answers_the_last_known_members_are_listed() -> None:
     assert (status.leader, status.voters, status.tolerates) == (0, (3,), -1)
 
 
-def test_of_two_who_believe_in_themselves_the_newer_leads() -> None:
+def test_of_two_members_that_claim_to_lead_the_newer_is_shown() -> None:
     answers = {1: serving(1, role="leader", term=5), 2: serving(2, role="leader", term=6)}
     assert view_of_leader(answers) is answers[2]
     assert view_of_leader({3: serving(3)}) is None
 
 
-def test_without_a_leader_who_knows_the_newest_configuration_speaks_for_a_quorum() -> None:
+def test_without_a_leader_the_status_uses_the_newest_configuration_of_a_quorum() -> None:
     def said(epoch: int) -> dict[str, Any]:
         return {
             "role": "acceptor",
@@ -233,7 +233,7 @@ def test_losses_are_counted_by_the_quorums(shape: Shape, healthy: set[int], loss
     assert tolerated_losses(members, frozenset(healthy)) == losses
 
 
-def test_memory_is_lost_with_those_who_surely_forgot() -> None:
+def test_a_memory_cluster_is_lost_once_a_majority_has_lost_its_data() -> None:
     one = {1: serving(1)}
     assert lost_with_memory(one | {2: away(2, "vacant"), 3: away(3, "vacant")})
     assert lost_with_memory(one | {2: away(2, "vacant")})  # the third has no actor at all

@@ -60,7 +60,7 @@ def test_a_step_that_raises_runs_again(cluster: Cluster) -> None:
     assert cluster.once("fails", step) == 1
 
 
-def test_who_asks_at_the_same_time_waits_for_the_answer(cluster: Cluster, tmp_path: Path) -> None:
+def test_concurrent_callers_share_one_run_of_a_step(cluster: Cluster, tmp_path: Path) -> None:
     def slow() -> object:
         time.sleep(0.2)
         return note(tmp_path / "trace", threading.get_ident())

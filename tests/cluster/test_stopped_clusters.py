@@ -64,7 +64,7 @@ def test_a_stopped_cluster_is_destroyed_without_a_ray(home: Path) -> None:
     assert "start" not in str(told.value)
 
 
-def test_who_stops_what_is_not_there_is_not_told_to_start_it(
+def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def nothing(*_: Any) -> None:

@@ -30,7 +30,9 @@ AT = Address("10.0.0.3", 7000)
         ("unreachable", Door.CLOSED, "unreachable"),  # Ray restarts its process
     ],
 )
-def test_a_silent_host_is_told_from_a_lost_process(state: str, door: Door, shown: str) -> None:
+def test_a_silent_host_is_distinguished_from_a_lost_process(
+    state: str, door: Door, shown: str
+) -> None:
     said = explained({"id": 3, "state": state, "reason": "because"}, door, AT)
     assert said["state"] == shown
     assert ("10.0.0.3" in said["reason"]) == (door is Door.SILENT)

@@ -76,14 +76,16 @@ def test_a_configuration_of_an_earlier_release_decides_by_majorities() -> None:
     ],
     ids=str,
 )
-def test_who_replaces_a_voter_takes_its_place(shape: Shape, after: QuorumSystem) -> None:
+def test_a_successor_takes_the_place_of_its_voter_in_the_quorums(
+    shape: Shape, after: QuorumSystem
+) -> None:
     before = msgspec.structs.replace(group(Majority(FOUR)), shape=shape)
     joint = membership.promote(joined(before, replaces=2), 5)
     assert joint.quorums == Joint([after, before.quorums])
     assert membership.leave_joint(joint).quorums == after
 
 
-def test_a_grid_takes_nobody_beside_its_voters_and_lets_none_go() -> None:
+def test_a_grid_refuses_to_add_or_remove_voters() -> None:
     grid = group(Grid([[1, 2], [3, 4]]))
     for change in (lambda: membership.remove(grid, 4), lambda: joined(grid)):
         with pytest.raises(BadChange, match="grid 1 2 / 3 4, in which each voter has a fixed"):

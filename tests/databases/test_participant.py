@@ -214,7 +214,7 @@ def test_nothing_is_left_of_a_lost_connection_before_the_prepare(server: Postgre
     asyncio.run(order())
 
 
-def test_a_server_that_does_not_tell_the_outcome(server: PostgresServer) -> None:
+def test_a_server_that_does_not_report_the_outcome(server: PostgresServer) -> None:
     """An error of the question says nothing about the commit."""
     with psycopg.connect(server.dsn, autocommit=True) as admin:
         admin.execute("CREATE ROLE app LOGIN")

@@ -59,7 +59,7 @@ def check_order(chart: Chart) -> None:
             assert event.message in sent, event
 
 
-def test_duelling_proposers_get_one_value_and_the_chart_tells_how(start: Start) -> None:
+def test_duelling_proposers_get_one_value_and_the_chart_shows_how(start: Start) -> None:
     synod = start(acceptors=3, proposers=2, learners=1)
     with ThreadPoolExecutor(2) as pool:
         asked = [pool.submit(p.propose, p.name.encode()) for p in synod.proposers]

@@ -52,7 +52,7 @@ def test_a_lock_that_somebody_had_since_is_not_resumed_though_it_is_free(group: 
     assert resumed(group, owner, token) == 0
 
 
-def test_who_waited_when_the_lease_ended_comes_first(group: Queue) -> None:
+def test_an_expired_holder_cannot_resume_ahead_of_a_waiter(group: Queue) -> None:
     owner, other = group.lease(), group.lease()
     token = group.token(owner)
     assert group.token(other) == 0

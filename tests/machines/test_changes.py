@@ -107,7 +107,7 @@ def expected(reference: Reference, question: Changes) -> tuple[Change, ...]:
     st.none() | st.integers(0, 3),
 )
 @settings(max_examples=300, derandomize=True)
-def test_every_change_is_told_once_and_in_order(
+def test_every_change_is_delivered_once_and_in_order(
     batches: list[list[Operation]],
     key: bytes,
     end: bytes | None,

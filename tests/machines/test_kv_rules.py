@@ -92,7 +92,7 @@ def test_each_put_raises_the_revision_and_the_version(store: Store) -> None:
     assert store.ask(Range(b"a")) == (RangeDone(3, (KeyValue(b"a", b"2", 1, 3, 2),), 1, False),)
 
 
-def test_the_answer_to_puts_is_told_before_they_are_carried_out(store: Store) -> None:
+def test_puts_are_answered_before_they_are_carried_out(store: Store) -> None:
     told: list[tuple[bytes, int]] = []
 
     def tell(answer: bytes) -> None:
@@ -146,7 +146,7 @@ def test_operations_behind_a_full_answer_are_not_carried_out() -> None:
     assert counted.pairs[0].value == b".."
 
 
-def test_a_failed_swap_does_not_tell_the_value() -> None:
+def test_a_failed_swap_does_not_return_the_value() -> None:
     store = Store(KeyValueSettings())
     store.do(Put(b"a", bytes(10**6)))
     command = Command(1, 1, 0, 1, msgspec.msgpack.encode([Swap(b"a", b"1", b"2")] * 20))
@@ -581,7 +581,7 @@ def test_a_range_of_the_past_takes_records_in_parts() -> None:
         assert some == RangeDone(201, done.pairs[:33], 100, True)
 
 
-def test_a_gap_in_the_history_is_told(store: Store) -> None:
+def test_a_gap_in_the_history_is_reported(store: Store) -> None:
     store.do(Put(b"a", b"1"), Put(b"a", b"2"))
     store.state.tables[Table.HISTORY].clear()
     with pytest.raises(StoreCorrupt, match=r"the history lacks what the key b'a' held before re"):

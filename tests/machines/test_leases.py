@@ -290,7 +290,7 @@ def test_a_capacity_is_fixed_while_anybody_claims_the_name(group: Group) -> None
     assert group.do(Claim(lease, 3, b"llm", 1, 3)).token  # type: ignore[union-attr]
 
 
-def test_whoever_does_not_wait_leaves_no_claim(group: Group) -> None:
+def test_a_claim_without_waiting_is_not_queued(group: Group) -> None:
     first, second = group.lease(), group.lease()
     group.token(first)
     assert group.do(Claim(second, 1, b"lock", waits=False)) == Claimed(0, False)
@@ -311,7 +311,7 @@ def test_a_counter_counts(group: Group) -> None:
         assert group.get(b"n") == (held or b"1")
 
 
-def test_who_holds_a_lock_and_who_waits_is_told_in_order(group: Group) -> None:
+def test_the_holder_and_the_waiters_of_a_lock_are_listed_in_order(group: Group) -> None:
     leases = []
     for owner in (b"ann", b"bob"):
         granted = group.do(Grant(TTL_US, owner))

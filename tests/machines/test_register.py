@@ -110,7 +110,7 @@ def test_answers_below_the_clients_mark_are_forgotten_and_not_given_again() -> N
     assert told == [FORGOTTEN]
 
 
-def test_a_session_that_had_to_go_for_want_of_room_is_told_from_a_new_one() -> None:
+def test_an_evicted_session_is_distinguished_from_a_new_one() -> None:
     value, _ = carry_out(b"", ask(Put(KEY, b"a"), session=10))
     value, _ = carry_out(value, ask(Put(KEY, b"b"), session=20), max_sessions=1)
     _, told = carry_out(
@@ -138,7 +138,7 @@ def test_swaps_that_fail_leave_no_copies_of_the_value_in_the_record() -> None:
     assert len(value) < 101_000
 
 
-def test_a_register_that_nobody_knows_may_be_one_that_was_erased() -> None:
+def test_an_absent_register_refuses_sessions_from_before_the_last_erasure() -> None:
     _, told = carry_out(b"", ask(Put(KEY, b"a"), session=10), erased=10)
     assert told == [FORGOTTEN]
     _, told = carry_out(b"", ask(Put(KEY, b"a"), session=11), erased=10)
@@ -148,7 +148,7 @@ def test_a_register_that_nobody_knows_may_be_one_that_was_erased() -> None:
     assert one.highest == 10  # the next session is above it
 
 
-def test_settling_changes_nothing_and_tells_what_must_be_known_afterwards() -> None:
+def test_settling_a_tombstone_changes_nothing_and_reports_what_outlives_it() -> None:
     value, _ = carry_out(b"", ask(Put(KEY, b"a"), session=30), round=9)
     same, told = carry_out(value, Settle("collect"))
     assert (same, told) == (value, [Settled(False, 30, 9)])

@@ -57,7 +57,7 @@ def test_a_retried_registration_finds_its_session(group: Group) -> None:
     assert len(group.table) == 1
 
 
-def test_a_time_to_live_is_moved_into_bounds_and_told() -> None:
+def test_a_time_to_live_is_clamped_and_returned() -> None:
     group = Group(SessionSettings(min_ttl_s=2, max_ttl_s=20))
     told = [group.send(Open(b"%016d" % n, ttl)) for n, ttl in enumerate((1e-9, 5, 1e300))]
     assert told == [Opened(1, 2), Opened(2, 5), Opened(3, 20)]
@@ -73,7 +73,7 @@ def test_a_command_is_carried_out_once_and_answered_the_same(group: Group) -> No
     assert group.journal.entries == [b"a", b"b"]
 
 
-def test_what_the_inner_machine_tells_early_is_the_answer_that_is_remembered(group: Group) -> None:
+def test_an_early_answer_of_the_inner_machine_is_the_one_remembered(group: Group) -> None:
     session = group.open()
     told: list[bytes] = []
     body = msgspec.Raw(msgspec.msgpack.encode(b"a"))

@@ -119,7 +119,7 @@ def test_a_replaced_state_wakes_everybody(group: Group) -> None:
     assert group.machine.woken() == [TICKET]
 
 
-def test_whoever_gave_up_is_not_woken(group: Group) -> None:
+def test_a_cancelled_question_is_not_woken(group: Group) -> None:
     assert ask(group, Changes(b"a", None, after=0)) is None
     group.machine.withdraw(TICKET)
     group.do(Put(b"a", b"1"))

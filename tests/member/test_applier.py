@@ -97,7 +97,7 @@ def test_a_change_that_came_with_a_snapshot_begins_in_its_slot(world: World) -> 
     assert world.events == [("configuration", 6), ("removed", 6)]
 
 
-def test_who_waits_for_what_a_snapshot_skips_is_told_to_ask_again(world: World) -> None:
+def test_commands_that_a_snapshot_skips_end_with_an_unknown_outcome(world: World) -> None:
     for index in (7, 8, 9):
         world.requests.commands[index] = Waiting(3, CLIENT, 100 + index)
     world.install(SnapshotMeta((8, 3), 800, FIRST, 0))

@@ -64,7 +64,7 @@ def test_a_copy_shows_one_moment_of_a_group_that_goes_on() -> None:
     assert records(copied(world, member, 8))[b"count"] > b"50"  # another copy, a later moment
 
 
-def test_a_copy_includes_what_its_member_has_not_heard_of_yet() -> None:
+def test_a_copy_includes_writes_that_its_member_had_not_received_yet() -> None:
     world = filled()
     member = next(id for id in world.nodes if id != world.leader())
     world.cut = {(world.leader(), member)}

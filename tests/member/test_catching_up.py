@@ -110,7 +110,7 @@ def test_a_snapshot_gets_to_disk_while_it_arrives() -> None:
     assert max(unsynced) < MIB
 
 
-def test_who_takes_a_snapshot_lets_others_run_in_between() -> None:
+def test_a_follower_yields_the_processor_between_the_batches_of_a_snapshot() -> None:
     world, _, follower = led(log_limit_bytes=20_000)
     store = world.crash(follower)
     write(world, 1000)
@@ -127,7 +127,7 @@ def test_who_takes_a_snapshot_lets_others_run_in_between() -> None:
 
 
 @pytest.mark.parametrize(("delay_s", "pieces"), [(0.0005, 10), (0.02, 3)])
-def test_who_is_far_gets_a_snapshot_in_larger_pieces(delay_s: float, pieces: int) -> None:
+def test_a_distant_follower_gets_a_snapshot_in_larger_pieces(delay_s: float, pieces: int) -> None:
     world, leader, follower = led(log_limit_bytes=20_000, write_behind_s=0.05)
     store = world.crash(follower)
     for _ in range(80):

@@ -139,7 +139,7 @@ def test_a_follower_does_not_wait_for_a_disk_that_stalls() -> None:
     assert follower.machine.count == 20
 
 
-def test_what_gathered_is_applied_in_slices() -> None:
+def test_a_backlog_of_entries_is_applied_in_slices() -> None:
     world, leader = elected()
     follower = world.nodes[next(id for id in world.nodes if id != leader)]
     follower.disk_stalled = True
@@ -536,7 +536,7 @@ def test_a_leader_whose_disk_stalls_steps_down() -> None:
     assert "our disk does not answer" in reasons
 
 
-def test_the_status_tells_when_a_member_campaigned_and_when_it_led() -> None:
+def test_the_status_shows_when_a_member_campaigned_and_when_it_led() -> None:
     world, leader = elected()
     crashed_at = world.now
     world.crash(leader)

@@ -60,8 +60,8 @@ class Files(MemoryStore):
         self.calls.append("sync")
         self.on_disk = self.covered
 
-    def settle(self) -> None:
-        self.calls.append("settle")
+    def sync_deferred(self) -> None:
+        self.calls.append("sync_deferred")
 
 
 class Kernel:
@@ -173,11 +173,11 @@ def test_all_that_was_asked_during_a_sync_shares_the_next() -> None:
         await until(lambda: told == [1, 101])
         assert store.on_disk == 101
         assert store.calls.count("begin") == 2
-        await until(lambda: "settle" in store.calls)
-        assert store.calls.count("settle") == 1
+        await until(lambda: "sync_deferred" in store.calls)
+        assert store.calls.count("sync_deferred") == 1
         kernel.end(count=2)
         await asyncio.sleep(3 * PAUSE_S)
-        assert store.calls.count("settle") == 1  # not once more because it was synced
+        assert store.calls.count("sync_deferred") == 1  # not once more because it was synced
         assert told == [1, 101]
         await syncer.close()
 
@@ -271,7 +271,7 @@ def test_a_kernel_that_does_not_take_the_files_is_a_failed_sync(refusal: Excepti
     asyncio.run(run())
 
 
-def test_what_takes_the_kernel_no_time_is_told_of_in_the_next_turn() -> None:
+def test_an_instant_sync_is_reported_in_the_next_turn() -> None:
     class Quick(Kernel):
         def flush(self) -> int:
             for operation in self.under_way:

@@ -63,7 +63,7 @@ def test_a_refusal_names_the_remedy(refused: None) -> None:
     ],
     ids=["find", "supervisor", "refresh", "connect", "stop", "hosts"],
 )
-def test_whoever_asks_gets_our_own_error(
+def test_every_lookup_raises_an_error_of_raycons(
     refused: None, question: Callable[[], Awaitable[Any]]
 ) -> None:
     async def ask() -> None:

@@ -158,7 +158,7 @@ def test_of_a_frame_with_a_crowded_key_nothing_is_done() -> None:
     assert (group.get(2, b"a"), group.get(2, b"b")) == (b"1", None)
 
 
-def test_a_member_tells_what_it_holds_page_by_page() -> None:
+def test_a_member_lists_its_registers_page_by_page() -> None:
     group = Group()
     keys = sorted(b"%d" % number for number in range(PAGE_REGISTERS + 10))
     group.do(1, *[commands.Put(key, b"v") for key in keys])
@@ -265,7 +265,7 @@ def test_tombstones_are_collected_after_a_restart_too() -> None:
     assert not any(member.engine.acceptor.registers.get(b"a") for member in group.members.values())
 
 
-def test_what_is_left_of_a_collection_is_collected_by_whoever_finds_it() -> None:
+def test_any_member_finishes_an_interrupted_collection() -> None:
     group = Group()
     group.do(1, commands.Put(b"a", b"1"), number=1)
     group.do(1, commands.Delete(b"a"), number=2)
@@ -284,7 +284,7 @@ def test_what_is_left_of_a_collection_is_collected_by_whoever_finds_it() -> None
     assert holders(group, b"a") == []
 
 
-def test_who_is_no_acceptor_and_missed_a_change_of_members_holds_up_no_collection() -> None:
+def test_a_learner_with_an_old_configuration_does_not_block_a_collection() -> None:
     group = Group()
     reserved = group.manage(1, Reserve())
     learner = Member(reserved.value, Configuration((), 0))

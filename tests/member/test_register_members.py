@@ -53,7 +53,7 @@ def test_a_change_needs_the_present_epoch_and_that_none_is_under_way() -> None:
     assert lone.manage(1, Remove(1)).code == Code.LAST_VOTER
 
 
-def test_two_who_ask_for_the_same_change_at_once_are_not_both_told_that_they_made_it() -> None:
+def test_only_one_of_two_equal_concurrent_changes_succeeds() -> None:
     """Or two supervisors would make a replica of one id, and each end the other's."""
     group = Group()
     for id in (1, 2):
@@ -113,7 +113,7 @@ def test_a_member_that_was_removed_sends_its_clients_away_and_proposes_nothing()
     assert removed.told == [Leader(0, 0, (), NO_LOG)]
 
 
-def test_who_was_away_learns_the_configuration_from_whoever_it_talks_to() -> None:
+def test_a_returning_member_learns_the_configuration_from_any_peer() -> None:
     group = Group()
     group.down = {3}
     group.manage(1, Reserve())

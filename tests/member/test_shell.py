@@ -368,7 +368,7 @@ def test_a_confirmation_that_asks_for_nothing_ends_no_turn() -> None:
     asyncio.run(run())
 
 
-def test_who_is_let_in() -> None:
+def test_only_current_incarnations_of_this_clusters_members_are_admitted() -> None:
     async def run() -> None:
         rig = Rig(voters=3)
         shell = rig.shell
@@ -386,7 +386,7 @@ def test_who_is_let_in() -> None:
     asyncio.run(run())
 
 
-def test_the_removed_are_not_let_in() -> None:
+def test_removed_members_are_not_admitted() -> None:
     async def run() -> None:
         rig = Rig(voters=3)
         changed = Configuration(

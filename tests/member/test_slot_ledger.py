@@ -71,7 +71,7 @@ def test_slots_come_back_with_their_gaps_ballots_and_the_promise() -> None:
     assert (start.slots.decided, start.slots.last_index) == (0, 5)
 
 
-def test_a_header_tells_the_time_and_what_is_not_in_force_yet() -> None:
+def test_a_header_holds_the_time_and_the_pending_configurations() -> None:
     store = a_store()
     book = ledger(store)
     later = msgspec.structs.replace(FIRST, next_id=7)

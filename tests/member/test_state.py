@@ -101,13 +101,13 @@ def test_a_chunk_ends_where_an_entry_ends(store: Store) -> None:
     state.end_entry(2, 1)  # far beyond the size of a chunk, and yet in the chunk whole
     state.put(CURRENT, b"c", b"")
     state.end_entry(3, 2)
-    assert (state.pending_chunks(), state.pending_operations) == (2, 34)
+    assert (state.pending_chunks(), state.full_chunks) == (2, 1)
     assert state.write_out(header) == (2, 1)
     assert (state.applied_in_store, stored_header(store)) == ((2, 1), (2, 1))
     assert state.applied == (3, 2)
     assert state.write_out(header) == (3, 2)
     assert state.write_out(header) is None
-    assert (state.pending_chunks(), state.pending_operations, state.pending_bytes) == (0, 0, 0)
+    assert state.pending_chunks() == 0
 
 
 def test_large_values_fill_a_chunk_by_their_bytes() -> None:
@@ -116,7 +116,7 @@ def test_large_values_fill_a_chunk_by_their_bytes() -> None:
         state.put(CURRENT, b"k%d" % index, bytes(64 * 1024))
         state.end_entry(index, 1)
     assert state.pending_chunks() == 2
-    assert state.pending_bytes == sum(64 * 1024 + len(b"k%d" % index) for index in range(1, 65))
+    assert [state.write_out(header) for _ in range(2)] == [(32, 1), (64, 1)]
 
 
 def test_entries_that_change_nothing_move_the_header(store: Store) -> None:
@@ -169,7 +169,7 @@ def test_pending_state_outlives_the_cache() -> None:
         state.end_entry(index, 1)
     for number in range(1000):
         state.get(CURRENT, b"absent%d" % number)
-    assert state.pending_operations == 200
+    assert state.applied_in_store == (0, 0)
     assert state.get(CURRENT, b"020") == b"half of 41"
     assert state.get(CURRENT, b"100") == b"100"
     assert len(list(state.scan(CURRENT, b"000", b"101"))) == 101
@@ -424,7 +424,7 @@ def test_a_slice_of_a_digest_is_small_in_records_and_in_bytes() -> None:
         dead += [b"%05d" % number for number in range(50)]
 
 
-def test_a_digest_tells_where_a_key_ends_and_a_value_begins() -> None:
+def test_a_digest_depends_on_where_a_key_ends_and_its_value_begins() -> None:
     digests = set()
     for table, key, value in (
         (CURRENT, b"ab", b"c"),

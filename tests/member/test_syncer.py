@@ -31,7 +31,7 @@ class SlowDisk:
         if self.error is not None:
             raise self.error
 
-    def settle(self) -> None:
+    def sync_deferred(self) -> None:
         assert self.settled == 0
         self.settled = self.syncs
         self.may_end.release()  # for the sync that follows

@@ -63,7 +63,7 @@ def test_a_question_is_answered_once_when_there_is_news(member: Member) -> None:
     assert not member.watches.in_use
 
 
-def test_whoever_waits_for_long_hears_how_far_nothing_happened(member: Member) -> None:
+def test_an_idle_watch_is_answered_with_the_current_revision(member: Member) -> None:
     member.ask(CLIENT, 1, Changes(b"a", None, 0), now=5.0)
     member.group.do(Put(b"b", b""))
     assert member.watches.next_deadline() == 5.0 + HOLD_S
@@ -72,7 +72,7 @@ def test_whoever_waits_for_long_hears_how_far_nothing_happened(member: Member) -
     assert not member.watches.in_use
 
 
-def test_a_client_that_left_is_told_nothing(member: Member) -> None:
+def test_a_disconnected_client_gets_no_answer(member: Member) -> None:
     member.ask(CLIENT, 1, Changes(b"a", None, 0))
     member.ask(OTHER, 1, Changes(b"a", None, 0))
     member.watches.gone(CLIENT)

@@ -238,7 +238,7 @@ class Cached:
         self.prices[key] = 1
 
 
-def test_what_a_failed_call_did_to_a_map_is_no_more_in_restored_fields() -> None:
+def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None:
     disk = Disk()
     shelf = maps.Shelf(disk, LIMITS.max_value_bytes)
     maps.install(shelf)

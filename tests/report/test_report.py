@@ -89,14 +89,14 @@ def test_a_page_has_a_section_for_each_family_and_nothing_from_elsewhere(full: P
     assert "| 1,000 entries | 3 | " in summary
 
 
-def test_every_picture_is_told_in_words(full: Path) -> None:
+def test_every_picture_has_a_description(full: Path) -> None:
     pictures = [have for tag, have in Outline(written(full)[0]).elements if tag == "svg"]
     assert len(pictures) > 15
     for have in pictures:
         assert have.get("aria-hidden") or len(str(have["aria-label"])) > 40
 
 
-def test_an_interrupted_run_is_told_how_to_go_on(tmp_path: Path) -> None:
+def test_the_report_of_an_interrupted_run_says_how_to_resume_it(tmp_path: Path) -> None:
     maker = Maker(tmp_path / "run")
     for clients in (1, 64):
         maker.load("throughput", "raycons, Raft", 1.0, clients)
@@ -119,13 +119,13 @@ def test_a_family_that_was_not_measured_is_left_out(tmp_path: Path) -> None:
     assert not set(SECTIONS[1:]) & set(names)
 
 
-def test_what_could_not_be_measured_is_told_with_its_remedy(full: Path) -> None:
+def test_an_unmeasured_case_is_listed_with_its_remedy(full: Path) -> None:
     for text in written(full):
         assert "apt-get install zookeeper" in text
         assert re.search(r"\d+ of \d+ planned cases were measured", text)
 
 
-def test_one_round_is_not_told_to_be_several(tmp_path: Path, full: Path) -> None:
+def test_one_round_is_not_described_as_several(tmp_path: Path, full: Path) -> None:
     Maker(tmp_path / "run", rounds=1).load("throughput", "raycons, Raft", 1.0, 64)
     for once, often in zip(written(tmp_path / "run"), written(full), strict=True):
         assert "several rounds" in often
@@ -133,7 +133,7 @@ def test_one_round_is_not_told_to_be_several(tmp_path: Path, full: Path) -> None
         assert "measured once" in once
 
 
-def test_figures_of_a_slow_disk_are_told_to_be_such(full: Path) -> None:
+def test_figures_of_a_slow_disk_are_marked(full: Path) -> None:
     reading = read(full)
     assert reading.suite is not None
     slow = msgspec.structs.replace(reading.suite.environment, sync_ms=430.0)
@@ -142,7 +142,9 @@ def test_figures_of_a_slow_disk_are_told_to_be_such(full: Path) -> None:
     assert "took 430 ms for a sync" in method(reading._replace(suite=suite))[-1]
 
 
-def test_a_cluster_of_several_machines_is_not_told_to_be_one(full: Path, tmp_path: Path) -> None:
+def test_a_cluster_of_several_machines_is_not_described_as_one_machine(
+    full: Path, tmp_path: Path
+) -> None:
     maker = Maker(tmp_path / "run")
     maker.load("throughput", "raycons, Raft", 1.0, 64)
     suite = maker.records.suite()
@@ -183,7 +185,7 @@ def test_names_from_records_cannot_write_html_or_markdown(tmp_path: Path) -> Non
 # --- against another run --------------------------------------------------------------------------
 
 
-def test_against_another_run_it_tells_what_changed(full: Path, tmp_path: Path) -> None:
+def test_a_comparison_with_another_run_lists_the_changes(full: Path, tmp_path: Path) -> None:
     fill(tmp_path / "before", pace=1.0)
     page, summary = written(full, tmp_path / "before")
     assert 'id="against"' in page
@@ -197,7 +199,7 @@ def test_against_another_run_it_tells_what_changed(full: Path, tmp_path: Path) -
     assert f"{better} worse" in backwards
 
 
-def test_rounds_of_another_length_are_told(tmp_path: Path) -> None:
+def test_rounds_of_another_length_are_pointed_out(tmp_path: Path) -> None:
     for name, seconds in (("quick", 1.5), ("full", 5.0)):
         Maker(tmp_path / name, seconds=seconds).load("throughput", "raycons, Raft", 1.0, 64)
     told = "The settings differ, which may explain changes: 1.5 seconds, now 5 seconds."

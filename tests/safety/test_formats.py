@@ -48,13 +48,16 @@ class Listener:
 
     def __init__(self) -> None:
         self.heard: list[int] = []
+        self.peers: set[int] = set()
 
     def admit(self, greeting: Greeting) -> str | None:
         return None
 
-    def connected(self, peer: int, greeting: Greeting) -> None: ...
+    def connected(self, peer: int, greeting: Greeting) -> None:
+        self.peers.add(peer)
 
-    def lost(self, peer: int) -> None: ...
+    def lost(self, peer: int) -> None:
+        self.peers.discard(peer)
 
     def received(self, sender: int, group: int, message: Any) -> None:
         self.heard.append(sender)
@@ -66,13 +69,15 @@ class Listener:
     def turn_over(self) -> None: ...
 
 
-async def impostor(members: Town, id: int, known: dict[int, Address]) -> TcpMemberTransport:
+async def impostor(
+    members: Town, id: int, known: dict[int, Address], listener: Listener
+) -> TcpMemberTransport:
     """A transport that greets as replica `id`, to say what that replica never would."""
     status = members.status(id)
     transport = await TcpMemberTransport.create(
         Greeting(SPOKEN, UUID, id, status["nonce"], status["incarnation"] + 1, 5, None),
         SECRET,
-        Listener(),
+        listener,
         FutureCodec(),
         random=Random(1),
         advertised_host="127.0.0.1",
@@ -90,9 +95,10 @@ async def three_and_an_impostor(members: Town) -> tuple[int, int, TcpMemberTrans
     replaced = next(id for id in members.members if id != leader)
     known = {id: at for id, at in members.addresses().items() if id != replaced}
     # It shows no earlier openings, so it is taken for the store that it claims to be.
-    speaker = await impostor(members, replaced, known)
+    listener = Listener()
+    speaker = await impostor(members, replaced, known, listener)
     await members.stop(replaced)
-    await eventually(lambda: set(speaker.connected_peers()) == set(known))
+    await eventually(lambda: listener.peers == set(known))
     return leader, replaced, speaker
 
 
@@ -155,7 +161,7 @@ def test_the_protocol_rises_with_the_format_of_the_state() -> None:
 
 
 @pytest.mark.parametrize("strange", [PROTOCOL_VERSION - 1, PROTOCOL_VERSION + 1])
-def test_who_speaks_a_strange_version_is_told_ours_and_elects_nobody(
+def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
     tmp_path: Path, strange: int
 ) -> None:
     async def story() -> None:

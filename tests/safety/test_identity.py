@@ -232,7 +232,7 @@ def test_a_store_is_known_by_the_openings_on_the_way() -> None:
     assert book.refusal(greeting(9, 999, 888, 777, 666)) is None
 
 
-def test_the_openings_told_are_bounded() -> None:
+def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
     store = MemoryStore()
     told = [openings.opened(store) for _ in range(openings.REMEMBERED_OPENINGS + 10)]
     before = tuple(each.opening for each in reversed(told[:-1]))

@@ -102,7 +102,7 @@ def try_to_create(path: str | None = None, storage: Any = "disk") -> None:
     asyncio.run(opening.create_or_resume("prod", settings, [here, SEEN]))
 
 
-def test_a_start_that_forgets_its_path_is_told_of_it(home: Path, tmp_path: Path) -> None:
+def test_the_error_of_a_start_without_its_path_names_the_path(home: Path, tmp_path: Path) -> None:
     place = str(tmp_path / "place")
     assert write_marker(Marker(name="prod", uuid="u", path=place)) == ""
     for other in (None, str(tmp_path / "third")):

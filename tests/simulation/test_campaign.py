@@ -125,7 +125,7 @@ def test_json_goes_alone_to_standard_output() -> None:
     assert told["events_per_second"] > 0
 
 
-def test_the_table_tells_what_happened() -> None:
+def test_the_table_lists_violations_and_commits() -> None:
     result = CliRunner().invoke(command, ["--seeds", "1", "--seconds", "2"])
     assert result.exit_code == 0, result.output
     assert "violations" in result.output

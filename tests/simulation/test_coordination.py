@@ -59,7 +59,7 @@ def test_a_second_holder_is_a_wrong_answer() -> None:
         group.told(Claim(LEASE, 2, b"lock"), Claimed(2, False))
 
 
-def test_nobody_is_told_that_it_holds_what_its_clock_says_is_over() -> None:
+def test_no_client_gets_a_grant_that_has_expired_on_its_clock() -> None:
     group = Judged()
     group.told(Claim(LEASE, 1, b"lock"), Claimed(1, False))
     group.referee.holds(Client(), CLAIM, 1)

@@ -201,7 +201,7 @@ def test_an_io_error_comes_between_two_writes_and_lasts_until_the_process_ends()
     put(disk, b"d", b"3")
 
 
-def test_a_failed_sync_is_told_and_makes_nothing_durable() -> None:
+def test_a_failed_sync_is_reported_and_makes_nothing_durable() -> None:
     world, disk = disk_of(1)
     errors: list[StoreError] = []
     told: list[int] = []

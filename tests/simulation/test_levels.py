@@ -63,7 +63,7 @@ def test_after_an_unknown_outcome_everything_committed_is_expected() -> None:
 
 
 @pytest.mark.parametrize(("slowest", "at"), [(1.0, 1.6), (0.6, 1.85)])
-def test_a_limited_age_counts_from_what_any_client_was_told(slowest: float, at: float) -> None:
+def test_a_limited_age_counts_from_the_answers_to_any_client(slowest: float, at: float) -> None:
     judged = Judged(slowest)
     judged.timeline.note(1.0, 3)
     assert judged.session.least(Bound(0.5), at - 0.15) == 0

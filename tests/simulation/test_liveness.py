@@ -40,7 +40,7 @@ def test_a_core_is_any_smallest_quorum_of_the_sound() -> None:
     assert cores([members([1, 2, 3])], [3]) == set()
 
 
-def test_a_core_is_a_quorum_of_both_halves_and_keeps_who_is_joining() -> None:
+def test_a_core_is_a_quorum_of_both_halves_and_includes_joining_members() -> None:
     joint = members([1, 2, 4], leaving=(3,))
     assert all(len(core & {1, 2, 4}) > 1 for core in cores([joint], [1, 2, 3, 4]))
     assert all(5 in core for core in cores([members([1, 2, 3], joining=5)], [1, 2, 3, 5]))
@@ -70,7 +70,7 @@ def test_nobody_keeps_a_slow_disk_while_only_a_quorum_is_healed() -> None:
     assert {member.disk.slowness for member in run.members.values()} == {1.0}
 
 
-def test_whose_disk_has_just_failed_is_not_back_before_all_is_healed() -> None:
+def test_a_member_with_a_failed_disk_restarts_only_when_all_faults_end() -> None:
     scenario = draw(World(0).random("scenario"))
     calm = msgspec.structs.replace(scenario, rates={}, bends={}, voters=3, learners=0)
     run = Run(0, calm)

@@ -13,7 +13,7 @@ from raycons.simulation.world import World
 
 
 @pytest.mark.long
-def test_a_group_bears_a_voter_whose_disk_lied_and_its_leader_retires_it() -> None:
+def test_a_group_survives_a_voter_whose_disk_lied_and_its_leader_retires_it() -> None:
     seen: Counter[str] = Counter()
     for seed in range(5):
         drawn = draw(World(seed).random("scenario"))

@@ -80,7 +80,7 @@ def lab() -> Lab:
     return Lab([1, 2, 3], Weather())
 
 
-def test_who_is_not_let_in_tries_again_until_it_is(lab: Lab) -> None:
+def test_a_refused_peer_reconnects_until_it_is_admitted(lab: Lab) -> None:
     one, two = lab.ends[1], lab.ends[2]
     two.unwelcome.add(1)
     lab.network.reset(1, 2)

@@ -40,7 +40,7 @@ def test_a_message_that_is_held_back_is_not_called_lost() -> None:
     assert {event.message for event in events if event.kind is Kind.SENT} == arrived
 
 
-def test_who_stands_still_is_not_back_when_a_partition_ends() -> None:
+def test_the_outage_of_a_paused_member_outlasts_its_partition() -> None:
     script = [(0.6, "partition", 1), (0.7, "pause", 1), (0.8, "heal"), (0.9, "resume")]
     trace = simulate(script)
     [silent] = outages(trace.events, trace.end_s)

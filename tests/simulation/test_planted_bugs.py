@@ -132,7 +132,7 @@ def code_of_shipped_functions() -> dict[str, object]:
     return found
 
 
-def test_what_is_open_is_a_mutant_and_is_owned_up_to() -> None:
+def test_every_undetected_mutant_exists_and_is_documented() -> None:
     page = (Path(__file__).parents[2] / "docs" / "planted-bugs.md").read_text()
     confessed = page.partition("## Open")[2]
     assert {mutant.name for mutant in all_mutants()} >= OPEN

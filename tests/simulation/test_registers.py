@@ -126,7 +126,7 @@ def test_a_change_of_voters_that_leaves_out_a_proposed_key_is_seen() -> None:
         invariants.adopted(SETTLED, electorate(1, 2, 3))
 
 
-def test_a_proposal_has_to_know_the_clients_of_its_own_erased_key_only() -> None:
+def test_a_proposal_must_cover_the_erasure_of_its_own_key_only() -> None:
     """One order erases several keys, and names the highest stamp of all."""
     invariants = Invariants(max_value_bytes=8)
     invariants.adopted(1, electorate(1, 2, 3))

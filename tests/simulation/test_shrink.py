@@ -71,7 +71,7 @@ def test_json_holds_the_scenario_that_is_left(seed: int) -> None:
     assert msgspec.to_builtins(again) == shrunk["outcome"]
 
 
-def test_what_is_left_is_what_is_drawn(seed: int, tmp_path: Path) -> None:
+def test_the_trace_shows_the_shrunk_scenario(seed: int, tmp_path: Path) -> None:
     file = tmp_path / "seed.html"
     arguments = ["--seed", str(seed), "--seconds", str(SECONDS), "--shrink", "--trace", str(file)]
     assert CliRunner().invoke(command, arguments).exit_code == 1

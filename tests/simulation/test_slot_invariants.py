@@ -44,18 +44,18 @@ def two_promised(first_reached: ReplicaId, second_reached: ReplicaId) -> SlotInv
     return invariants
 
 
-def test_a_later_value_is_safe_though_only_a_joiner_tells_of_it() -> None:
+def test_a_later_value_is_safe_though_only_a_joiner_reports_it() -> None:
     invariants = two_promised(first_reached=3, second_reached=JOINER)
     invariants.sent(1, 2, Accept(THIRD, (entry(SECOND),), 0))
 
 
-def test_an_earlier_value_that_a_joiner_tells_of_is_not() -> None:
+def test_an_earlier_value_that_a_joiner_reports_is_unsafe() -> None:
     invariants = two_promised(first_reached=JOINER, second_reached=3)
     with pytest.raises(Violation, match="safe-value"):
         invariants.sent(1, 2, Accept(THIRD, (entry(FIRST),), 0))
 
 
-def test_a_value_of_the_leaders_own_is_not_where_a_quorum_tells_of_another() -> None:
+def test_the_leaders_own_value_is_unsafe_if_a_quorum_reports_another() -> None:
     invariants = two_promised(first_reached=3, second_reached=JOINER)
     with pytest.raises(Violation, match="safe-value"):
         invariants.sent(1, 2, Accept(THIRD, (entry(THIRD),), 0))

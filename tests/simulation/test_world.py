@@ -44,7 +44,7 @@ def test_random_depends_on_seed_and_purpose_only() -> None:
     assert one.random("disk").random() != World(2).random("disk").random()
 
 
-def test_trace_tells_runs_apart() -> None:
+def test_different_runs_have_different_traces() -> None:
     def trace(times: list[float]) -> int:
         world = World(1)
         for time in times:

@@ -10,7 +10,7 @@ from raycons.store.clones import is_occupied, place_of, renew_host_id
 from raycons.store.host import host_id
 
 
-def test_a_copy_is_told_from_its_original_and_gets_an_id_of_its_own(tmp_path: Path) -> None:
+def test_a_copy_is_distinguished_from_its_original_and_gets_its_own_id(tmp_path: Path) -> None:
     original, copy = tmp_path / "original", tmp_path / "copy"
     shared = host_id(original)
     shutil.copytree(original, copy)

@@ -67,7 +67,7 @@ def test_a_store_is_never_made_over_another(tmp_path: Path) -> None:
     assert create(tmp_path, 2).nonce != create(tmp_path, 3).nonce
 
 
-def test_of_two_who_make_the_same_store_one_wins(tmp_path: Path) -> None:
+def test_one_of_two_concurrent_creations_of_a_store_succeeds(tmp_path: Path) -> None:
     def attempt(_: int) -> directory.Identity | None:
         try:
             return create(tmp_path)
@@ -117,7 +117,7 @@ def test_a_directory_copied_under_another_id_is_refused(tmp_path: Path) -> None:
         directory.open(tmp_path, "prod", 2)
 
 
-def test_the_holder_is_named_to_whoever_comes_second(tmp_path: Path) -> None:
+def test_a_second_opening_fails_and_names_the_holder(tmp_path: Path) -> None:
     create(tmp_path)
     held = directory.open(tmp_path, "prod", 1)
     with pytest.raises(StoreLocked, match=f"held by process {os.getpid()};"):
@@ -163,7 +163,7 @@ def test_a_refused_opening_leaves_no_lock(tmp_path: Path) -> None:
     directory.open(tmp_path, "prod", 1).close()
 
 
-def test_another_format_is_told_with_the_way_out(tmp_path: Path) -> None:
+def test_another_format_is_refused_with_a_remedy(tmp_path: Path) -> None:
     create(tmp_path)
     # Another format may have other fields altogether.
     (tmp_path / "prod" / "replica-1" / "identity.json").write_text('{"format": 1, "who": 7}')
@@ -247,7 +247,7 @@ def test_each_opening_is_counted_on_disk(tmp_path: Path) -> None:
     assert all(0 <= opening.opening < 2**63 for opening in seen)
 
 
-def test_an_opening_is_synced_before_it_is_told() -> None:
+def test_an_opening_is_synced_before_it_is_announced() -> None:
     calls: list[str] = []
 
     class Watched(MemoryStore):

@@ -63,7 +63,9 @@ def test_small_batches_of_entries_come_to_the_tables_together(
     ],
     ids=["get", "scan", "backward", "view"],
 )
-def test_whoever_looks_sees_them(store: RocksStore, look: Callable[[RocksStore], object]) -> None:
+def test_waiting_entries_are_visible_to_reads(
+    store: RocksStore, look: Callable[[RocksStore], object]
+) -> None:
     store.write(entry(7))
     assert len(store._waiting) == 1
     assert look(store) == b"entry"

@@ -115,8 +115,8 @@ class Machine:
             case "sync":
                 self.by_kernel = random.random() < 0.5
                 self.sync(during=random.choice([0, 0, 1, 3]))
-            case "settle":
-                self.log.settle()
+            case "sync_deferred":
+                self.log.sync_deferred()
                 if self.synced == len(self.batches) and random.random() < 0.5:
                     self.sync()
             case "flush":
@@ -149,7 +149,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine
     made.die()
 
 
-STEPS = ["append"] * 6 + ["large", "sync", "sync", "settle", "flush", "trim", "die", "power"]
+STEPS = ["append"] * 6 + ["large", "sync", "sync", "sync_deferred", "flush", "trim", "die", "power"]
 
 
 @settings(max_examples=300, suppress_health_check=[HealthCheck.too_slow])
@@ -174,7 +174,7 @@ def test_a_flipped_bit_is_refused_or_harmless(steps: list[str], seed: int) -> No
     with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setattr(wal, "SEGMENT_BYTES", 2000)
         machine = Machine(Path(folder) / "wal", patch)
-        for step in ["append", *steps, "sync", "settle", *["append"] * random.randint(0, 2)]:
+        for step in ["append", *steps, "sync", "sync_deferred", *["append"] * random.randint(0, 2)]:
             machine.do(step, random)
         synced = machine.synced
         machine.die()
@@ -222,11 +222,11 @@ def test_a_record_of_an_earlier_opening_is_never_read_again(tmp_path: Path) -> N
 def test_a_mark_is_written_once_and_itself_synced(machine: Machine) -> None:
     file = machine.directory / "1"
     machine.append(100)
-    machine.log.settle()
+    machine.log.sync_deferred()
     before = file.stat().st_size
     machine.sync()
-    machine.log.settle()
-    machine.log.settle()
+    machine.log.sync_deferred()
+    machine.log.sync_deferred()
     machine.log.sync()
     assert file.stat().st_size == before + wal.HEADER_BYTES
     assert len(machine.on_disk["1"]) == before + wal.HEADER_BYTES
@@ -294,7 +294,7 @@ def test_what_is_written_during_a_sync_is_not_said_to_be_on_disk(machine: Machin
 def test_a_sync_with_nothing_new_does_not_touch_the_disk(machine: Machine) -> None:
     machine.append(100)
     machine.sync()
-    machine.log.settle()
+    machine.log.sync_deferred()
     machine.sync()
     machine.on_disk.clear()
     machine.sync()

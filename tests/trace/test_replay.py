@@ -37,7 +37,7 @@ def test_a_planted_bug_is_seen_where_it_broke_something(name: str, tmp_path: Pat
     assert len(page) < 500_000
 
 
-def test_who_goes_by_the_id_of_a_member_is_told_apart() -> None:
+def test_an_impostor_with_a_members_id_has_its_own_name_in_the_trace() -> None:
     mutant = find("twin-not-fenced")
     found = campaign(mutant, 0, 200)
     assert found is not None

@@ -48,6 +48,7 @@ class Recorder:
 
     def __init__(self) -> None:
         self.events: list[tuple[Any, ...]] = []
+        self.peers: dict[int, Any] = {}  # the connected ones, with their greetings
         self.refuse: str | None = None
         self.on_received: Callable[..., None] = lambda *told: None
         self.on_turn_over: Callable[[], None] = lambda: None
@@ -61,9 +62,11 @@ class Recorder:
         return self.refuse
 
     def connected(self, peer: int, greeting: Greeting | None = None) -> None:
+        self.peers[peer] = greeting
         self._note("connected", peer)
 
     def lost(self, peer: int) -> None:
+        self.peers.pop(peer, None)
         self._note("lost", peer)
 
     def received(self, sender: int, *rest: Any) -> None:

@@ -147,7 +147,7 @@ def test_a_killed_actor_is_lost_once_and_its_next_life_is_found(stage: Stage) ->
     assert ray.get(one.counters.remote(), timeout=30)["dropped_unreachable"] == 1
 
 
-def test_a_client_talks_is_told_unasked_and_notices_death(stage: Stage) -> None:
+def test_a_client_gets_answers_and_notifications_and_notices_a_dead_member(stage: Stage) -> None:
     support = load_support(SUPPORT)
     member = stage.actor("client-1")
     ray.get(member.start.remote(1, 1, {}), timeout=60)
@@ -349,7 +349,7 @@ def test_frames_are_checked_as_on_tcp(play: Play) -> None:
     play(scenario)
 
 
-def test_a_peer_let_go_by_the_turn_that_its_garbage_ends(play: Play) -> None:
+def test_a_peer_can_be_dropped_in_the_turn_that_its_garbage_ends(play: Play) -> None:
     async def scenario(harbour: Any) -> None:
         member, told = alone(harbour)
         member.update_addresses({2: ANYWHERE})

@@ -146,7 +146,7 @@ async def test_a_port_that_takes_connections_is_not_given_up(scene: Scene) -> No
 
 
 @played
-async def test_whoever_answers_calls_behind_an_open_port_is_not_called(scene: Scene) -> None:
+async def test_a_member_with_an_open_port_is_not_reached_by_actor_calls(scene: Scene) -> None:
     """As where the cluster was stopped for long, and then resumed with another secret."""
     await scene.shut_out(2)
     assert scene.calls.known == {2}

@@ -30,7 +30,9 @@ def few_files() -> Iterator[int]:
         os.close(each)
 
 
-def test_clients_leave_files_to_the_store_and_are_told(play: Play, few_files: int) -> None:
+def test_clients_are_refused_with_a_reason_before_the_store_lacks_files(
+    play: Play, few_files: int
+) -> None:
     async def scenario(harbour: Any) -> None:
         member, _ = await harbour.member(1)
         clients = []

@@ -84,7 +84,7 @@ def test_the_greeting_may_arrive_byte_by_byte_with_frames_right_behind() -> None
     assert acceptor.rest == b"first frame"
 
 
-def test_a_stranger_is_recognised_and_told_nothing() -> None:
+def test_a_stranger_is_recognised_and_gets_no_information() -> None:
     _, acceptor = sides()
     with pytest.raises(Rejected) as rejected:
         acceptor.feed(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")

@@ -85,7 +85,7 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
 
 
 @on_one_host
-def test_letting_go_is_heard_by_those_who_hold_on_and_leaves_nothing(
+def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
     play: Callable[[Any], None],
 ) -> None:
     async def hold_and_let_go(harbour: Any) -> None:
@@ -118,7 +118,7 @@ def test_a_peer_is_lost_with_its_lifeline_though_its_connections_are_open(
     play: Callable[[Any], None], request: pytest.FixtureRequest
 ) -> None:
     async def scenario(harbour: Any) -> None:
-        one, told, two, _ = await harbour.pair()
+        _, told, two, _ = await harbour.pair()
         two._lifeline.close()
         if "between hosts" in request.node.name:
             await asyncio.sleep(0.05)
@@ -127,7 +127,7 @@ def test_a_peer_is_lost_with_its_lifeline_though_its_connections_are_open(
         await told.until_named("lost")
         await told.until_named("connected", 2)  # it lives, after all
         assert told.named("lost") == [(2,)]
-        assert set(one.connected_peers()) == {2}
+        assert set(told.peers) == {2}
 
     play(scenario)
 

@@ -32,7 +32,7 @@ def test_messages_go_both_ways_with_their_group(play: Play) -> None:
     play(scenario)
 
 
-def test_a_client_asks_and_is_answered_and_may_be_told_unasked(play: Play) -> None:
+def test_a_client_gets_answers_and_notifications(play: Play) -> None:
     async def scenario(harbour: Any) -> None:
         member, told_member = await harbour.member(1)
         client, told_client = harbour.client()
@@ -132,7 +132,7 @@ def test_a_peer_that_we_let_go_is_not_lost_but_loses_us(play: Play) -> None:
         await harbour.eventually(lambda: one.counters["rejected_admission"])
         await harbour.eventually(lambda: two.counters["refused_by_other"])
         assert told_one.named("lost") == []
-        assert one.connected_peers() == {}
+        assert not any(link.pipe for link in one._links.values())
 
     play(scenario)
 
@@ -161,13 +161,13 @@ def test_a_newer_life_replaces_the_older_and_an_older_gets_no_place(play: Play) 
         new.update_addresses({1: one.address})
         await told_one.until_named("connected", 2)
         assert [event[0] for event in told_one.events] == ["connected", "lost", "connected"]
-        assert one.connected_peers()[2].incarnation == 6
+        assert told_one.peers[2].incarnation == 6
         await told_old.until_named("lost")
         await harbour.eventually(lambda: old.counters["refused_by_other"])
         twin, _ = await harbour.member(2, 6, opening=999)  # the same image, opened elsewhere
         twin.update_addresses({1: one.address})
         await harbour.eventually(lambda: twin.counters["refused_by_other"])
-        assert one.connected_peers()[2].opening == 206
+        assert told_one.peers[2].opening == 206
 
     play(scenario)
 
@@ -189,7 +189,7 @@ def test_of_two_holders_that_greet_at_once_the_first_to_finish_stays(play: Play)
         await told.until_named("connected")
         to_second.write(second.take())
         await harbour.eventually(lambda: member.counters["rejected_identity"] == 1)
-        assert member.connected_peers()[2].opening == 11
+        assert told.peers[2].opening == 11
         assert told.events == [("connected", 2)]
 
     play(scenario)
@@ -312,7 +312,7 @@ def test_a_client_that_does_not_read_is_disconnected(play: Play) -> None:
                 member.respond(id, 0, (1, b"x" * 50_000))
                 await asyncio.sleep(0)
         assert member.counters["rejected_slow"] == 1
-        assert member.client_count() == 0 or not member.has_client(id)
+        assert not member.reaches(id)
 
     play(scenario)
 
@@ -451,7 +451,7 @@ def test_a_client_hears_once_of_an_unreachable_member_and_finds_it_later(play: P
 def test_a_client_lets_go_and_follows_a_new_address(play: Play) -> None:
     async def scenario(harbour: Any) -> None:
         one, told_one = await harbour.member(1)
-        two, _ = await harbour.member(2)
+        two, told_two = await harbour.member(2)
         client, told = harbour.client()
         client.update_addresses({1: two.address, 2: two.address})  # the first one is wrong
         await told.until_named("connected")
@@ -460,7 +460,9 @@ def test_a_client_lets_go_and_follows_a_new_address(play: Play) -> None:
         client.send(1, (1, b"here"))
         client.send(2, (1, b"gone"))
         assert len(await told_one.until_named("client_received")) == 1
-        await harbour.eventually(lambda: two.client_count() == 0)
+        await harbour.eventually(
+            lambda: not any(two.reaches(id) for (id,) in told_two.named("client_connected"))
+        )
         assert (2,) not in told.named("lost")
 
     play(scenario)

@@ -59,7 +59,7 @@ def test_a_killed_peer_is_lost_once_and_at_once(
         one, told = await harbour.member(1)
         process = start_echo(*one.address)
         await told.until_named("connected")
-        one.update_addresses({2: one.connected_peers()[2].address})
+        one.update_addresses({2: told.peers[2].address})
         await harbour.eventually(lambda: one.counters["connections_opened"] == 2)
         one.send(2, 0, (1, b"there?"))
         await told.until_named("received")

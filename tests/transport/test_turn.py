@@ -84,7 +84,7 @@ def test_turns_in_a_crowd_wait_for_the_reads_of_all_sockets() -> None:
         assert rig.flushes == 2 * rig.turns
 
 
-def test_a_crowd_ends_with_a_turn_that_waited_in_vain() -> None:
+def test_a_crowd_ends_when_waiting_brings_no_more_messages() -> None:
     rig = crowded()
     rig.loop.now += 1.0
     rig.read()

@@ -96,7 +96,7 @@ def test_every_state_may_be_what_a_cut_leaves_out(name: str) -> None:
     assert answer(BEFORE_THE_CUT[name]) == YES
 
 
-def test_the_states_of_a_register_are_those_that_are_told_apart() -> None:
+def test_a_cut_keeps_only_distinguishable_states_of_a_register() -> None:
     model = KeyValue()
     asking = [
         op(0, "get", 0, 1, out="read"),

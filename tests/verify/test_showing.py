@@ -93,7 +93,7 @@ def test_a_row_goes_on_below_after_an_unknown_outcome() -> None:
     assert rows[0] != rows[1] == rows[2]
 
 
-def test_several_keys_are_told_apart() -> None:
+def test_several_keys_are_shown_separately() -> None:
     class Shared(Counter):
         def partition(self, op: Operation) -> object:
             return None

@@ -69,32 +69,32 @@ class Refusal(_Message, frozen=True):
     promised: Ballot
 
 
-def told(message: Prepare | Promise | Accept | Accepted | Refusal) -> str:
+def describe(message: Prepare | Promise | Accept | Accepted | Refusal) -> str:
     """A message in the paper's terms, for charts and traces.
 
-    >>> told(Promise(Ballot(2, 11, 7), Proposal(Ballot(1, 12, 7), b"a")))
+    >>> describe(Promise(Ballot(2, 11, 7), Proposal(Ballot(1, 12, 7), b"a")))
     "promise 2.11, having accepted 1.12 b'a'"
     """
     match message:
         case Prepare(ballot):
-            return f"prepare {_told(ballot)}"
+            return f"prepare {_ballot_text(ballot)}"
         case Promise(ballot, accepted):
             before = "" if accepted is None else f", having accepted {_told_proposal(accepted)}"
-            return f"promise {_told(ballot)}{before}"
+            return f"promise {_ballot_text(ballot)}{before}"
         case Accept(proposal):
             return f"accept {_told_proposal(proposal)}"
         case Accepted(proposal):
             return f"accepted {_told_proposal(proposal)}"
         case Refusal(ballot, promised):
-            return f"refuse {_told(ballot)}, having promised {_told(promised)}"
+            return f"refuse {_ballot_text(ballot)}, having promised {_ballot_text(promised)}"
 
 
-def _told(ballot: Ballot) -> str:
+def _ballot_text(ballot: Ballot) -> str:
     return f"{ballot.round}.{ballot.proposer}"
 
 
 def _told_proposal(proposal: Proposal) -> str:
-    return f"{_told(proposal.ballot)} {shortened(proposal.value)}"
+    return f"{_ballot_text(proposal.ballot)} {shortened(proposal.value)}"
 
 
 def shortened(value: bytes) -> str:

@@ -105,8 +105,8 @@ class Acceptor:
         if proposal.ballot < state.promised:
             return [Send(sender, Refusal(proposal.ballot, state.promised))]
         keep = self._keep(AcceptorState(proposal.ballot, proposal))
-        told = (sender, *self._learners)
-        return [keep, *(Send(to, Accepted(proposal), after=keep.number) for to in told)]
+        recipients = (sender, *self._learners)
+        return [keep, *(Send(to, Accepted(proposal), after=keep.number) for to in recipients)]
 
     def remind(self, learner: LearnerId) -> list[Effect]:
         """Repeat the last acceptance for a learner that missed or lost it."""

@@ -65,8 +65,8 @@ class Idleness(Election):
         usual_s = self.settings.heartbeat_interval_s
         if self.pace == 1:
             return usual_s
-        told = all(each.acked_round >= self.announced for each in self.progress.values())
-        return usual_s * self.pace if told else usual_s
+        acknowledged = all(each.acked_round >= self.announced for each in self.progress.values())
+        return usual_s * self.pace if acknowledged else usual_s
 
     def receive_pre_vote(self, sender: ReplicaId, message: PreVote, now: float) -> None:
         """Return to the usual pace, so that the sender hears from this leader soon."""

@@ -256,7 +256,7 @@ class RegisterEngine:
 
     def end_of_turn(self, now: float) -> None:
         """See GroupEngine."""
-        self._settle(now)
+        self._drain(now)
         self._flush()  # messages leave before the write
         self._write()
         answers, self._answers = self._answers, []
@@ -274,7 +274,7 @@ class RegisterEngine:
             self._number += 1
             self._ports.sync(self._number)
 
-    def _settle(self, now: float) -> None:
+    def _drain(self, now: float) -> None:
         """Process effects and own messages until there are none left."""
         while True:
             while self._own:

@@ -200,7 +200,7 @@ def proxy_settles_one_short(patch: Patch) -> None:
 @mutant("replicas learn of chosen values before the leader does", worlds.apart)
 def read_at_what_the_leader_knows(patch: Patch) -> None:
     """A read waits only for what the leader knows to be chosen, though clients may know more."""
-    patch.edit(Delegating.may_be_answered, "if self.configuration.apart", "if False")
+    patch.edit(Delegating.may_be_answered, "if self.configuration.has_separate_roles", "if False")
 
 
 @mutant("acceptors have no state that could replace their log", worlds.apart_with_small_logs)

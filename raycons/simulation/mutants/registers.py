@@ -95,7 +95,7 @@ def acceptor_answers_before_fsync(patch: Patch) -> None:
 def read_of_one_acceptor(patch: Patch) -> None:
     """A read returns the first acceptor's answer."""
     patch.edit(
-        Proposer._told,
+        Proposer._receive_reading,
         "self._quorums.prepares(same) and self._quorums.chooses(same)",
         "answers",
     )
@@ -105,7 +105,7 @@ def read_of_one_acceptor(patch: Patch) -> None:
 def read_of_a_quorum_that_differs(patch: Patch) -> None:
     """A read returns the newest accepted value even if only a minority holds it."""
     patch.edit(
-        Proposer._told,
+        Proposer._receive_reading,
         "if accepted == message.accepted}",
         "if accepted <= message.accepted}",
     )
@@ -114,7 +114,7 @@ def read_of_a_quorum_that_differs(patch: Patch) -> None:
 @mutant("a quorum of phase 2 need not meet another one", worlds.registers_between_phases)
 def read_of_who_can_choose(patch: Patch) -> None:
     """A read trusts a quorum of phase 2, though another one may have chosen a newer value."""
-    patch.edit(Proposer._told, "self._quorums.prepares(same) and ", "")
+    patch.edit(Proposer._receive_reading, "self._quorums.prepares(same) and ", "")
 
 
 @mutant("Raft paper, section 6: a decision needs both halves", worlds.churning_registers)
@@ -122,7 +122,7 @@ def read_of_the_new_voters(patch: Patch) -> None:
     """While the voters change, a read asks only the new ones."""
     new = 'getattr(self._quorums, "halves", [self._quorums])[0]'
     patch.edit(
-        Proposer._told,
+        Proposer._receive_reading,
         "self._quorums.prepares(same) and self._quorums.chooses(same)",
         f"{new}.prepares(same) and {new}.chooses(same)",
     )

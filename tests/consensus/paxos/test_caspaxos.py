@@ -118,7 +118,7 @@ def sent(proposer: Proposer, now: float = 0.0) -> list[Any]:
 # --- acceptor -------------------------------------------------------------------------------------
 
 
-def test_a_promise_forbids_lower_ballots_and_tells_what_was_accepted() -> None:
+def test_a_promise_forbids_lower_ballots_and_reports_the_accepted_value() -> None:
     one = acceptor()
     assert one.receive(accept(LOW)) == Accepted(KEY, LOW)
     assert one.receive(prepare(MIDDLE)) == Promise(KEY, MIDDLE, LOW, b"v", 0)
@@ -205,7 +205,7 @@ def test_a_change_takes_two_round_trips_and_the_next_of_the_same_proposer_one() 
     assert one.short_rounds == 1
 
 
-def test_the_highest_of_what_the_promises_tell_of_is_changed() -> None:
+def test_a_change_applies_to_the_promised_value_with_the_highest_ballot() -> None:
     one = proposer()
     one.submit(KEY, b"c", 0.0)
     [asked] = sent(one)
@@ -229,7 +229,7 @@ def test_requests_that_wait_are_combined_in_order_into_one_change() -> None:
     assert told == [(b"a", b"a"), (b"b", b"a b"), (b"c", b"a b c")]
 
 
-def test_who_is_refused_goes_above_after_a_pause_and_begins_anew() -> None:
+def test_a_refused_proposer_pauses_and_prepares_a_higher_ballot() -> None:
     one = proposer()
     choose(one, b"a")
     one.submit(KEY, b"b", 1.0)
@@ -416,7 +416,7 @@ def test_a_collection_that_lacks_one_is_given_up() -> None:
     assert not collector.busy
 
 
-def test_what_has_to_be_everywhere_gives_way_to_what_a_quorum_can_do() -> None:
+def test_a_change_that_needs_all_acceptors_yields_to_one_that_needs_a_quorum() -> None:
     one = proposer()
     one.submit(KEY, b"everywhere", 0.0, everywhere=True)
     [asked] = sent(one)
@@ -430,7 +430,7 @@ def test_what_has_to_be_everywhere_gives_way_to_what_a_quorum_can_do() -> None:
     assert given == GaveUp(KEY, b"everywhere", False)
 
 
-def test_who_outgrows_a_key_drops_its_round_and_its_lead_and_goes_above() -> None:
+def test_after_outgrowing_a_key_a_proposer_prepares_a_higher_ballot() -> None:
     one = proposer()
     choose(one, b"a")
     one.outgrow([KEY], one.state.older(500))
@@ -447,7 +447,7 @@ def test_who_outgrows_a_key_drops_its_round_and_its_lead_and_goes_above() -> Non
 
 @pytest.mark.parametrize("notices", [True, False])
 @pytest.mark.parametrize("sync_s", [0.0003, 0.01])
-def test_who_has_the_lead_starves_nobody(sync_s: float, notices: bool) -> None:
+def test_a_busy_proposer_does_not_starve_another(sync_s: float, notices: bool) -> None:
     """One proposer never stops, with one round trip a change; another has a change to make.
 
     Where it is no acceptor itself it notices nothing of the other's ballots.

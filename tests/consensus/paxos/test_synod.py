@@ -59,7 +59,7 @@ def test_an_acceptor_answers_only_when_its_state_is_on_disk() -> None:
     assert told == [Send(to, Accepted(proposal), after=2) for to in (11, 21)]
 
 
-def test_a_promise_forbids_lower_ballots_and_tells_what_was_accepted() -> None:
+def test_a_promise_forbids_lower_ballots_and_reports_the_accepted_value() -> None:
     acceptor = Acceptor((), AcceptorState())
     acceptor.receive(11, Accept(Proposal(LOW, b"a")))
     assert messages(acceptor.receive(12, Prepare(HIGH))) == [
@@ -77,7 +77,7 @@ def test_an_acceptor_that_restarts_goes_on_from_its_disk() -> None:
     assert messages(again.receive(11, Prepare(LOW))) == [(11, Refusal(LOW, HIGH))]
 
 
-def test_a_learner_is_told_again_what_was_accepted() -> None:
+def test_a_repeated_acceptance_is_sent_to_the_learner_again() -> None:
     acceptor = Acceptor((), AcceptorState())
     assert acceptor.remind(21) == []
     acceptor.receive(11, Accept(Proposal(LOW, b"a")))

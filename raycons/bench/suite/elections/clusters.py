@@ -91,8 +91,8 @@ async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
             "a measurement never ends nodes of the Ray at RAY_ADDRESS; on a host of your own,"
             " `raycons bench failover --fault node` starts a Ray for that"
         )
-    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as apart:
-        losing = apart.submit(lose_nodes, planned.shape, planned.trials)
+    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
+        losing = pool.submit(lose_nodes, planned.shape, planned.trials)
         return await asyncio.wrap_future(losing)
 
 

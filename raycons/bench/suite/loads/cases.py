@@ -90,7 +90,7 @@ def _quick() -> Iterator[LoadCase]:
         yield closed("write", value_bytes=value_bytes)
     for shape in _others(replicas=(1, 5)):
         yield closed("write", shape=shape)
-    yield apart(2)
+    yield from_processes(2)
     for letter in CORE:
         yield mixed(letter, CORE[letter])
     for rate in (500, 2000):
@@ -108,7 +108,7 @@ def _full() -> Iterator[LoadCase]:
             yield closed("write", shape=shape, clients=clients)
         yield closed("read", shape=shape)
     for processes in (1, 2, 4, 8):
-        yield apart(processes)
+        yield from_processes(processes)
     for letter, mix in CORE.items():
         yield mixed(letter, mix)
         if mix.distribution == "zipfian":
@@ -150,7 +150,7 @@ def closed(
     )
 
 
-def apart(processes: int) -> LoadCase:
+def from_processes(processes: int) -> LoadCase:
     """Writes by clients that are spread evenly over several processes."""
     usual = closed("write", clients=CLIENTS_APART)
     case = msgspec.structs.replace(

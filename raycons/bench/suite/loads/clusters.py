@@ -62,7 +62,7 @@ class Clusters:
         """
         table = await self._table(planned.shape, planned.value_bytes)
         if planned.processes:
-            measured = await self._apart(planned, number)
+            measured = await self._from_processes(planned, number)
         else:
             operations = table.operations(planned.mix, seed=number)  # equal for all cases
             measured = await (self._closed if planned.clients else self._open)(planned, operations)
@@ -81,7 +81,7 @@ class Clusters:
         )
         return measurement(load.latencies_s, operations_per_second=load.operations_per_second)
 
-    async def _apart(self, planned: LoadCase, number: int) -> Measurement:
+    async def _from_processes(self, planned: LoadCase, number: int) -> Measurement:
         """Run a closed loop with clients in several other processes."""
         if planned.shape not in self._processes:
             cluster = await self.cluster(planned.shape)

@@ -119,7 +119,7 @@ class Proposer(Rounds):
             case Refusal(key, ballot) | Outdated(key, ballot):
                 self._refused(key, slot, ballot, now)
             case Told():
-                self._told(slot, sender, message)
+                self._receive_reading(slot, sender, message)
 
     def notice(self, message: Prepare | Accept) -> None:
         """Another proposer uses these ballots: this proposer's next one must be above them."""
@@ -249,7 +249,7 @@ class Proposer(Rounds):
         slot.readers = []
         self._to_all(Query(key, self._reads, self.epoch))
 
-    def _told(self, slot: Slot, sender: AcceptorId, message: Told) -> None:
+    def _receive_reading(self, slot: Slot, sender: AcceptorId, message: Told) -> None:
         reading = slot.reading
         if reading is None or message.number != reading.number:
             return

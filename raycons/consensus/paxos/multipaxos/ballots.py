@@ -42,10 +42,10 @@ def owner_of(ballot: Ballot) -> ReplicaId:
     return ballot & 0xFFFFFFFF
 
 
-def told(ballot: Ballot) -> str:
+def ballot_text(ballot: Ballot) -> str:
     """A ballot in readable form.
 
-    >>> told(ballot_of(7, 3))
+    >>> ballot_text(ballot_of(7, 3))
     '7 of replica 3'
     """
     return f"{round_of(ballot)} of replica {owner_of(ballot)}"

@@ -35,7 +35,13 @@ from raycons.consensus.contract import (
     PersistAccepted,
     Proposal,
 )
-from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot, ballot_of, round_of, told
+from raycons.consensus.paxos.multipaxos.ballots import (
+    DECIDED,
+    Ballot,
+    ballot_of,
+    ballot_text,
+    round_of,
+)
 from raycons.consensus.paxos.multipaxos.eras import Era, era_of, joined
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index, ReplicaId
@@ -137,7 +143,7 @@ class Core(ReplicaState):
     @property
     def ballot(self) -> str:
         """The promised ballot in readable form."""
-        return told(self.term)
+        return ballot_text(self.term)
 
     @property
     def listed(self) -> Configuration:

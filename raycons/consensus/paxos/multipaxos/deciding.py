@@ -421,8 +421,10 @@ class Deciding(Leadership):
         if message.round > progress.round_of_news and message.last < progress.last_acknowledged:
             # This heartbeat was sent after the peer had acknowledged more slots than it has now:
             # its disk lost some.
-            told = f"slots end at {message.last}, but {progress.last_acknowledged} was acknowledged"
-            self.send(sender, Retire(self.term, told))
+            reason = (
+                f"slots end at {message.last}, but {progress.last_acknowledged} was acknowledged"
+            )
+            self.send(sender, Retire(self.term, reason))
             return
         self.round_confirmed(progress, message, now)
         self.advance(now)

@@ -142,7 +142,11 @@ class Delegating(Deciding):
         """See Deciding. Replicas may learn from a proxy that a slot is chosen, and answer clients,
         before the leader learns it.
         """
-        return self.last_proposed if self.configuration.apart else super().may_be_answered()
+        return (
+            self.last_proposed
+            if self.configuration.has_separate_roles
+            else super().may_be_answered()
+        )
 
     # --- with the other duties --------------------------------------------------------------------
 
@@ -154,7 +158,7 @@ class Delegating(Deciding):
 
     def beat(self, now: float) -> None:
         """See Deciding; also reassign slots that no proxy settled."""
-        if self.configuration.apart:
+        if self.configuration.has_separate_roles:
             self._note_kept()
             self.hand_on_again(now)
         super().beat(now)

@@ -29,7 +29,7 @@ from random import Random
 from raycons.config import RaftSettings
 from raycons.consensus.contract import NEVER, Entry, Proposal, Send
 from raycons.consensus.messages import TimeoutNow
-from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot, owner_of, told
+from raycons.consensus.paxos.multipaxos.ballots import DECIDED, Ballot, ballot_text, owner_of
 from raycons.consensus.paxos.multipaxos.core import Core, Start
 from raycons.consensus.paxos.multipaxos.messages import (
     Ask,
@@ -221,7 +221,9 @@ class Leadership(Core):
                 self.reply(sender, Refused(message.ballot, self.term))
                 return
             self.promise(message.ballot)
-            self.become_follower(0, now, f"replica {sender} campaigns in {told(message.ballot)}")
+            self.become_follower(
+                0, now, f"replica {sender} campaigns in {ballot_text(message.ballot)}"
+            )
         if not self.leader:
             self.candidate_heard_at = now
         if self.role == "follower":

@@ -33,7 +33,7 @@ from raycons.consensus.messages import (
     SnapshotReply,
     TimeoutNow,
 )
-from raycons.consensus.paxos.multipaxos.ballots import owner_of, told
+from raycons.consensus.paxos.multipaxos.ballots import ballot_text, owner_of
 from raycons.consensus.paxos.multipaxos.core import Handler
 from raycons.consensus.paxos.multipaxos.messages import (
     Accept,
@@ -91,7 +91,9 @@ class MultiPaxosReplica(ReplicaEvents, Reconfiguration):
             self.promise(message.ballot)
             leader = owner_of(message.ballot)
             self.leader = 0  # the previous leader may lead again, without the requests it had then
-            self.become_follower(leader, now, f"replica {leader} leads {told(message.ballot)}")
+            self.become_follower(
+                leader, now, f"replica {leader} leads {ballot_text(message.ballot)}"
+            )
         handler(self, sender, message, now)
 
     def durable(self, number: WriteNumber, now: float) -> None:

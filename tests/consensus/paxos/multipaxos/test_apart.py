@@ -228,7 +228,7 @@ def test_acceptors_forget_only_what_most_replicas_keep(group: Apart) -> None:
     assert group[5].applied == 1
 
 
-def test_what_a_replica_lacks_acceptors_tell_or_when_they_forgot_it_another_replica(
+def test_a_replica_gets_missing_slots_from_acceptors_or_else_from_another_replica(
     group: Apart,
 ) -> None:
     heard = listen(group)
@@ -338,7 +338,7 @@ def test_a_proxy_counts_acceptors_of_its_ballot() -> None:
     assert [type(send.message) for send in proxy.drain()] == [Chosen, Settled]
 
 
-def test_a_proxy_tells_of_much_in_several_messages() -> None:
+def test_a_proxy_splits_a_large_report_into_several_messages() -> None:
     """No transport carries all that a quorum may accept at once."""
     group = Apart(founders(Roles(proposers=1, proxies=1, acceptors=3, replicas=1)))
     group.lost = lambda source, to, message: type(message) is Accepted
@@ -381,7 +381,7 @@ def test_a_proxy_is_replaced_at_once() -> None:
     assert successor(founders(), 3).proxies == {4, 11}
 
 
-def test_how_many_play_each_role_is_settled() -> None:
+def test_the_number_of_members_in_each_role_is_fixed() -> None:
     with pytest.raises(BadChange, match="must replace somebody"):
         successor(founders(), 0)
     with pytest.raises(BadChange, match="can be replaced, not removed"):
@@ -502,7 +502,7 @@ def test_nothing_is_read_while_others_may_know_of_a_change_that_began() -> None:
     assert group.nodes[8].ready == {}
 
 
-def test_nothing_is_read_before_the_next_acceptors_told_what_an_earlier_leader_did() -> None:
+def test_reads_wait_for_the_promises_of_the_next_acceptors() -> None:
     group = Apart(replace(founders(), window=2))
     group.elect(1)
     put_in_place_of_5(group)

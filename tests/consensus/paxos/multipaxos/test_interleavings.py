@@ -52,7 +52,7 @@ def elect(group: Group, id: int) -> None:
         group.elect(id)
 
 
-def test_a_leader_that_is_told_of_another_choice_tells_nobody_that_its_own_was_chosen() -> None:
+def test_a_leader_that_learns_of_another_choice_does_not_announce_its_own() -> None:
     group = Group(voters(1, 2, 3, 4, 5, 6, 7))
     group.cut_off(3)
     group.elect(1)
@@ -164,7 +164,7 @@ def replacing(lease_s: float = 0.0) -> Group:
     return group
 
 
-def test_nothing_is_read_before_an_era_tells_what_was_chosen_in_it() -> None:
+def test_reads_wait_until_the_values_chosen_in_an_era_are_known() -> None:
     group = replacing()
     group.lost = lambda source, to, message: (
         3 in (source, to) or (to == 4 and isinstance(message, Prepare))
@@ -213,7 +213,7 @@ def settle(one: MultiPaxosReplica) -> list[Effect]:
     return effects
 
 
-def test_a_read_is_confirmed_by_who_decided_when_it_began() -> None:
+def test_a_read_is_confirmed_by_the_acceptors_at_its_beginning() -> None:
     joiner = Peer(4, 0, Role.JOINING, replaces=2)
     one = leader(Configuration((*voters(1, 2, 3).peers, joiner), 5, window=1))
     one.propose_change(partial(membership.promote, id=4), 0, NOW)
@@ -230,7 +230,7 @@ def test_a_read_is_confirmed_by_who_decided_when_it_began() -> None:
     assert [effect for effect in settle(one) if isinstance(effect, ReadReady)] == [ReadReady(7, 1)]
 
 
-def test_who_knows_what_is_chosen_need_not_accept_it_again() -> None:
+def test_the_leader_commits_what_a_follower_reports_as_chosen() -> None:
     one = leader(voters(1, 2, 3), replace(SETTINGS, max_append_bytes=1, max_inflight_messages=1))
     for data in (b"a", b"b", b"c"):
         one.propose(data, 0, 1, NOW)
@@ -240,7 +240,7 @@ def test_who_knows_what_is_chosen_need_not_accept_it_again() -> None:
     assert one.commit == 3
 
 
-def test_what_gave_way_to_an_earlier_proposal_waits_no_more() -> None:
+def test_a_command_displaced_by_an_earlier_proposal_stops_waiting() -> None:
     one = leader(voters(1, 2, 3, window=1))
     for _ in range(3):
         one.propose(b"x" * 100, 0, 1, NOW)
@@ -254,7 +254,7 @@ def test_what_gave_way_to_an_earlier_proposal_waits_no_more() -> None:
     assert one.uncommitted_bytes == 0
 
 
-def test_what_a_laggard_was_told_does_not_stay_in_its_memory() -> None:
+def test_a_lagging_replica_does_not_keep_the_entries_it_caught_up_in_memory() -> None:
     slots = Slots(None, EntryId(0, 0), 0)  # type: ignore[arg-type]
     start = Start(HardState(), slots, [(0, voters(1, 2, 3))], 0)
     one = MultiPaxosReplica(1, start, SETTINGS, Random(1), NOW)

@@ -46,7 +46,7 @@ def leads(group: Group) -> bool:
     return any(node.replica.role == "leader" for node in group.nodes.values())
 
 
-def test_who_has_told_all_waits_for_who_has_not() -> None:
+def test_one_ballot_suffices_while_a_long_promise_arrives_in_pieces() -> None:
     group = group_with_a_long_promise()
     group[1].tick(group[1].election_deadline)
     live(group, 2 * DELAY_S * (PIECES + 10), lambda: leads(group))
@@ -71,7 +71,7 @@ def test_a_lost_piece_is_asked_for_again() -> None:
     assert round_of(group[1].term) == 2
 
 
-def test_a_leader_hears_a_long_promise_to_its_end() -> None:
+def test_a_leader_receives_all_pieces_of_a_long_promise() -> None:
     group = Group(voters(1, 2, 3))
     group.nodes[2].slots = group_with_a_long_promise().nodes[2].slots
     group.restart(2)
@@ -83,7 +83,7 @@ def test_a_leader_hears_a_long_promise_to_its_end() -> None:
     assert 2 in group[1].promised_us
 
 
-def test_nobody_is_encouraged_while_a_candidate_gets_on() -> None:
+def test_pre_votes_are_refused_while_a_candidate_makes_progress() -> None:
     group = Group(voters(1, 2, 3))
     one, now = group[1], group.now
     one.receive(3, Prepare(ballot_of(2, 3), 1, 0), now)

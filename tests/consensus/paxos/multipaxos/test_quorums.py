@@ -39,7 +39,7 @@ def test_two_of_four_choose_and_three_elect() -> None:
     assert group.data(3) == [b"by two"]
 
 
-def test_a_read_asks_more_than_those_who_could_elect() -> None:
+def test_a_read_needs_answers_that_intersect_every_prepare_quorum() -> None:
     group = Group(flexible(1, 2, 3, prepare=1, accept=3))
     group.elect(1)
     group.cut_off(3)
@@ -63,7 +63,7 @@ def test_sizes_follow_the_voters() -> None:
     assert group[1].configuration.shape == Sizes(prepare=2, accept=2)
 
 
-def test_who_could_elect_itself_but_serve_nobody_does_not_campaign() -> None:
+def test_a_replica_without_an_accept_quorum_does_not_campaign() -> None:
     group = Group(flexible(1, 2, 3, prepare=1, accept=3))
     group.elect(1)
     ballot = group[3].term

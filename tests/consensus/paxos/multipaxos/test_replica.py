@@ -99,7 +99,7 @@ def test_nothing_is_accepted_below_a_promise() -> None:
     assert 1 not in one.log.open
 
 
-def test_a_promise_tells_all_that_was_accepted_in_pieces() -> None:
+def test_a_promise_reports_all_accepted_values_in_pieces() -> None:
     large = b"x" * SETTINGS.max_append_bytes
     one = replica(Proposal(LOW, entry(3, LOW, large)), Proposal(LOW, entry(5, LOW)))
     one.receive(3, Prepare(HIGH, 1, 0), NOW)
@@ -112,7 +112,7 @@ def test_a_promise_tells_all_that_was_accepted_in_pieces() -> None:
     assert ([held.entry.index for held in rest.accepted], rest.next) == ([5], 0)
 
 
-def test_who_is_asked_for_the_next_piece_does_not_campaign_meanwhile() -> None:
+def test_a_request_for_the_next_piece_of_a_promise_resets_the_election_timer() -> None:
     one = replica(Proposal(LOW, entry(3, LOW)), Proposal(LOW, entry(5, LOW)))
     one.receive(3, Prepare(HIGH, 1, 0), NOW)
     later = one.election_deadline
@@ -166,7 +166,7 @@ def test_no_ballot_is_used_before_it_is_on_disk() -> None:
     assert all(send.after == one.write_number for send in sends)
 
 
-def test_who_lacks_what_others_compacted_gets_it_before_it_leads() -> None:
+def test_a_candidate_behind_the_compacted_log_installs_a_snapshot_before_it_leads() -> None:
     group = Group(voters(1, 2, 3))
     group.elect(2)
     group.cut_off(1)
@@ -267,7 +267,7 @@ def test_a_laggard_learns_from_any_replica() -> None:
     assert group.data(3) == [b"a"]
 
 
-def test_who_installed_a_snapshot_asks_at_once_for_the_rest() -> None:
+def test_a_replica_requests_later_entries_right_after_a_snapshot() -> None:
     one = replica()
     meta = SnapshotMeta((5, LOW), 0, voters(1, 2, 3), 0)
     one.receive(2, SnapshotChunk(LOW, 77, meta, 0, b"state", True), NOW)
@@ -305,7 +305,7 @@ def test_what_waits_behind_a_full_pipeline_leaves_in_one_message() -> None:
     assert proposed() == [[3, 4]]
 
 
-def test_what_waits_is_bounded() -> None:
+def test_waiting_proposals_are_bounded() -> None:
     group = Group(voters(1, 2, 3, window=2))
     group.elect(1)
     group.cut_off(1)
@@ -408,7 +408,7 @@ def test_a_leader_whose_disk_stalls_steps_down() -> None:
     assert group.data(2) == [b"a"]  # the others decided meanwhile
 
 
-def test_a_deposed_leader_learns_it_from_whom_it_speaks_to() -> None:
+def test_a_deposed_leader_steps_down_at_the_first_refusal() -> None:
     group = Group(voters(1, 2, 3))
     group.elect(1)
     group.cut_off(1)
@@ -527,7 +527,7 @@ def change(group: Group, leader: int, what: object) -> EntryId | Refusal:
     return group[leader].propose_change(what, index, group.now)  # type: ignore[arg-type]
 
 
-def test_who_alone_was_asked_about_reads_is_removed() -> None:
+def test_reads_continue_after_the_only_confirming_follower_is_removed() -> None:
     group = Group(voters(1, 2, 3, window=4))
     group.elect(1)
     group[1].confirmations.interval_s = 10.0
@@ -646,7 +646,7 @@ def test_a_joiner_is_promoted_when_it_has_caught_up() -> None:
     assert 4 in group[4].proposers()
 
 
-def test_who_replaces_the_only_member_learns_it_though_nobody_leads() -> None:
+def test_the_successor_of_the_only_member_learns_its_role_without_a_leader() -> None:
     group = Group(voters(1, window=1))
     group.elect(1)
     change(group, 1, membership.reserve)
@@ -679,7 +679,7 @@ def test_bad_changes_are_refused_as_raft_refuses_them() -> None:
     assert told == Refusal("configuration-changed", 1)
 
 
-def test_the_groups_version_rises_when_all_have_told_of_it() -> None:
+def test_the_groups_version_rises_when_all_members_support_it() -> None:
     group = Group(voters(1, 2, 3, window=2))
     for id in (1, 2):
         group[id].newest_version = 2
@@ -700,7 +700,7 @@ def test_what_is_known_to_be_chosen_is_above_all_ballots() -> None:
     assert ballot_of(2**20, 2**31) < DECIDED
 
 
-def test_who_knows_more_is_asked_where_nobody_leads() -> None:
+def test_without_a_leader_a_replica_catches_up_from_a_peer_that_is_ahead() -> None:
     one = replica()
     one.receive(3, AskReply(HIGH, False, HIGH, 5), NOW)
     assert CatchUp(1) in said(one, to=3)

@@ -1,7 +1,7 @@
 """A client's transport that can be cut off from some members, as by a partition of the network.
 
-Connections stay open and silent, because neither side can tell a cut cable from a slow one. Tests
-and benches use it; the members have a `gate` for the same purpose.
+Connections stay open and silent, because neither side can tell a cut cable from a slow one. The
+members have a `gate` for the same purpose.
 """
 
 from __future__ import annotations
