@@ -444,7 +444,10 @@ def test_the_bench_of_limiters_finds_no_window_above_the_limit(console: Console)
     assert 0 < report["permits_per_second"]["median"] <= 101
 
 
-@pytest.mark.parametrize("kind", ["waiters", "leases", "watches"])
+@pytest.mark.parametrize(
+    "kind",
+    ["waiters", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("leases", "watches"))],
+)
 def test_the_bench_of_crowds_compares_writes_with_and_without(console: Console, kind: str) -> None:
     asked = ("--name", "default", "--members", "20", "--processes", "2", "--clients", "4")
     report = console.json("bench", "crowd", kind, *asked, "--seconds", "0.2", "--rounds", "1")

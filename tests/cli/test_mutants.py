@@ -10,6 +10,7 @@ import pytest
 from raycons.cli import main
 
 FAST = ["mutants", "--campaigns", "2", "--seeds", "3"]
+HARDLY = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]
 BEGIN, END = "<!-- mutants of identity: begin -->", "<!-- mutants of identity: end -->"
 
 
@@ -26,8 +27,7 @@ def test_a_mutant_is_reported_with_its_seeds_its_check_and_its_replay(
 
 
 def test_a_mutant_that_survives_is_code_one(capsys: pytest.CaptureFixture[str]) -> None:
-    hardly = ["--campaigns", "1", "--seeds", "1", "--seconds", "0.001"]
-    assert main.run(["mutants", "voters-changed-in-one-step", *hardly]) == 1
+    assert main.run(["mutants", "voters-changed-in-one-step", *HARDLY]) == 1
     assert "0/1" in capsys.readouterr().out
 
 
@@ -52,6 +52,6 @@ def test_a_file_without_the_markers_is_refused_and_kept(
 ) -> None:
     page = tmp_path / "page.md"
     page.write_text("nothing\n")
-    assert main.run([*FAST, "identity", "--update", str(page)]) == 2
+    assert main.run(["mutants", "identity", *HARDLY, "--update", str(page)]) == 2
     assert page.read_text() == "nothing\n"
     assert "lacks the lines" in capsys.readouterr().err

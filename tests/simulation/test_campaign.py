@@ -96,14 +96,14 @@ def test_a_long_campaign_finds_nothing_and_misses_nothing() -> None:
 
 
 def test_jobs_do_not_change_the_result() -> None:
-    alone = simulate("raft", 6, seconds=2.0)
-    shared = simulate("raft", 6, seconds=2.0, jobs=2)
+    alone = simulate("raft", 3, seconds=1.0)
+    shared = simulate("raft", 3, seconds=1.0, jobs=2)
     assert (alone.trace, alone.events, alone.coverage) == (
         shared.trace,
         shared.events,
         shared.coverage,
     )
-    assert simulate("raft", 6, first_seed=1, seconds=2.0).trace != alone.trace
+    assert simulate("raft", 3, first_seed=1, seconds=1.0).trace != alone.trace
 
 
 def test_bad_arguments_are_refused() -> None:

@@ -64,6 +64,7 @@ def test_a_long_campaign_finds_nothing(protocol: str, seeds: int) -> None:
     check(seeds, protocol, first_seed(SEEDS), jobs=JOBS)
 
 
+@pytest.mark.long
 def test_a_seed_is_the_same_in_every_process() -> None:
     assert check_determinism([3], 5.0, "multipaxos") == []
 

@@ -16,7 +16,10 @@ from raycons.trace.simulated import simulate
 from raycons.trace.trace import Trace
 
 
-@pytest.mark.parametrize("protocol", GROUPS)
+@pytest.mark.parametrize(
+    "protocol",
+    [pytest.param(name, marks=pytest.mark.long if name == "multipaxos" else ()) for name in GROUPS],
+)
 def test_an_onlooker_changes_no_step_and_misses_no_message(protocol: str) -> None:
     draw, begin, _ = simulated(protocol)
     life = begin(3, draw(3))

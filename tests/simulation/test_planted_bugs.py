@@ -97,10 +97,16 @@ def test_every_other_planted_bug_is_found_too(mutant: Mutant) -> None:
 
 
 WORLDS = {(mutant.world, mutant.protocol): mutant for mutant in all_mutants()}
+QUICK_WORLDS = {(mutant.world, mutant.protocol) for mutant in map(find, QUICK)}
 
 
 @pytest.mark.parametrize(
-    "mutant", WORLDS.values(), ids=lambda one: f"{one.world.__name__} {one.protocol}"
+    "mutant",
+    [
+        pytest.param(mutant, marks=() if world in QUICK_WORLDS else pytest.mark.long)
+        for world, mutant in WORLDS.items()
+    ],
+    ids=lambda one: f"{one.world.__name__} {one.protocol}",
 )
 def test_the_world_of_a_mutant_breaks_nothing_without_it(mutant: Mutant) -> None:
     assert live(mutant, 0, 6.0).violation is None
@@ -120,16 +126,17 @@ def test_every_mutant_can_be_planted_and_leaves_no_trace(mutant: Mutant) -> None
     assert code_of_shipped_functions() == before
 
 
-def code_of_shipped_functions() -> dict[str, object]:
-    """What every function of the packages that mutants touch runs, by its name."""
-    found: dict[str, object] = {}
-    for name, module in list(sys.modules.items()):
-        if name.startswith(SHIPPED):
-            for key, value in vars(module).items():
-                owners = vars(value) if isinstance(value, type) else {"": value}
-                for part, item in owners.items():
-                    found[f"{name}.{key}.{part}"] = getattr(item, "__code__", None)
-    return found
+def code_of_shipped_functions() -> dict[tuple[object, str], object]:
+    """What every function of the packages that mutants touch runs, by its owner and its name."""
+    modules = [module for name, module in list(sys.modules.items()) if name.startswith(SHIPPED)]
+    classes = {
+        each for module in modules for each in vars(module).values() if isinstance(each, type)
+    }
+    return {
+        (owner, name): getattr(item, "__code__", None)
+        for owner in (*modules, *classes)
+        for name, item in vars(owner).items()
+    }
 
 
 def test_every_undetected_mutant_exists_and_is_documented() -> None:

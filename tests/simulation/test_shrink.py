@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -29,6 +30,11 @@ def seed(monkeypatch: pytest.MonkeyPatch) -> int:
         raise Violation("planted", "a pause is too much for it")
 
     monkeypatch.setattr(Nemesis, "_pause", fail)
+    return first_failing_seed()
+
+
+@cache
+def first_failing_seed() -> int:
     return next(seed for seed in range(50) if fails(seed))
 
 
