@@ -89,6 +89,8 @@ class OperationBuilder(Generic[V]):
 
         Bytes may name it, because a copy of a cluster contains the internal keys, too.
         """
+        if type(key) is bytes and 0 < len(key) <= self.settings.max_key_bytes:
+            return key  # as `key` would, with one call less for each put
         if isinstance(key, str) and key.startswith(INTERNAL.decode()):
             raise BadArgument(
                 f"{brief(key)} belongs to raycons, which keeps durable actors, steps and"
@@ -111,7 +113,8 @@ class OperationBuilder(Generic[V]):
 
     def put(self, key: Key, value: V) -> commands.Put:
         """Check the arguments, and build the operation."""
-        return commands.Put(self.written_key(key), self.value(value))
+        name = self.written_key(key)
+        return commands.Put(name, encode_within(self.codec, value, self.settings.max_value_bytes))
 
     def append(self, key: Key, value: V) -> commands.Append:
         """Check the arguments, and build the operation."""
