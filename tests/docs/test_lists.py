@@ -26,7 +26,7 @@ from raycons.verify.models import BUILT_IN
 from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
 
 PROJECT = tomllib.loads(read("pyproject.toml"))
-MODULES = [path.as_posix() for path in (ROOT / "raycons").rglob("*.py")]
+MODULES = [path.as_posix() for top in ("raycons", "tests") for path in (ROOT / top).rglob("*.py")]
 COMMAND_LINE = "docs/command-line.md"
 VERIFICATION = "docs/verification.md"
 
@@ -54,7 +54,7 @@ def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_the_python_files_that_a_page_names_exist(page: str) -> None:
-    """A path may begin at any folder of the package, as `client/core.py` does."""
+    """A path may begin at any folder of the package or the tests, as `client/core.py` does."""
     missing = [
         path
         for path in re.findall(r"`(\w+/[\w/]+\.py)`", read(page))
