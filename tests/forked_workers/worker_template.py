@@ -10,9 +10,11 @@ import os
 import signal
 import socket
 import sys
+import time
 import zlib
 
-IDLE_S = 5.0  # a template without children exits after this time without a request
+IDLE_S = 5.0  # a template without children exits after this time without a request,
+LOOK_S = 0.2  # or after this time if its node has ended
 # What every worker imports, except `ray.dag`: it draws a random id, after which all children would
 # draw the same ones.
 IMPORTED = (
@@ -50,20 +52,22 @@ def _hand_over(connection: socket.socket, path: str) -> None:
 
 def _serve(listener: socket.socket, path: str) -> None:
     """Fork a worker for the own arguments, and one for each request. Only the children return."""
+    node = os.getppid()
     listener.listen()
-    listener.settimeout(IDLE_S)
+    listener.settimeout(LOOK_S)
     for module in IMPORTED:
         with contextlib.suppress(ImportError):  # another version of Ray, or another environment
             importlib.import_module(module)
     gc.freeze()  # or each child's collector would copy all memory
     usual = signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # children leave no zombies
     while os.fork():
-        sys.argv[:] = _next_arguments(listener, path)
+        sys.argv[:] = _next_arguments(listener, path, node)
     signal.signal(signal.SIGCHLD, usual)
     os.setpgid(0, 0)  # the node kills the group of a worker that has ended
 
 
-def _next_arguments(listener: socket.socket, path: str) -> list[str]:
+def _next_arguments(listener: socket.socket, path: str, node: int) -> list[str]:
+    idle_at = time.monotonic() + IDLE_S
     while True:
         try:
             connection, _ = listener.accept()
@@ -71,7 +75,8 @@ def _next_arguments(listener: socket.socket, path: str) -> list[str]:
                 arguments: list[str] = json.loads(lines.readline())
                 connection.sendall(b"!")
         except (OSError, ValueError):  # no request came, or its sender was killed
-            _exit_without_children(path)
+            if time.monotonic() >= idle_at or os.getppid() != node:
+                _exit_without_children(path)
         else:
             return arguments
 
