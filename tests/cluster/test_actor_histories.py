@@ -15,6 +15,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 import ray
 
 import raycons
@@ -92,6 +93,7 @@ def work(store: Any, number: int, until: float) -> None:
                 store.compare_and_swap("x", expect=seen, value=value)
 
 
+@pytest.mark.long
 def test_calls_are_linearizable_and_count_once(yard: Yard, tmp_path: Path) -> None:
     cluster = yard.start(replicas=3)
     actor = dictionary().options(name="dictionary", cluster=cluster.name).remote()

@@ -113,7 +113,7 @@ def test_a_name_that_exists_is_refused(yard: Yard, tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
-@pytest.mark.parametrize("actors_live", [True, False])
+@pytest.mark.parametrize("actors_live", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_what_an_interrupted_restore_left_is_replaced(
     copies: Yard, monkeypatch: pytest.MonkeyPatch, actors_live: bool
 ) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import pytest
@@ -29,6 +30,7 @@ def test_a_broken_replica_says_why_and_goes_on_from_its_store(
         def tick(now: float) -> None:
             raise ZeroDivisionError("planted")
 
+        sys.modules["raycons.member.hosting"].BROKE_AGAIN_S = 4.0  # type: ignore[attr-defined]
         member._hosting.shell.engine.tick = tick
 
     actor = ray.get_actor(member_name(cluster.name, victim.id), namespace=NAMESPACE)

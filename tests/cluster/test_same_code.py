@@ -81,7 +81,9 @@ def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iter
 
 
 @pytest.mark.parametrize(
-    "runs", [(AS_SCRIPT, IMPORTED, AS_SCRIPT), (IMPORTED, AS_SCRIPT)], ids=["script", "imported"]
+    "runs",
+    [(AS_SCRIPT, IMPORTED, AS_SCRIPT), pytest.param((IMPORTED, AS_SCRIPT), marks=pytest.mark.long)],
+    ids=["script", "imported"],
 )
 def test_a_file_is_the_same_as_script_and_as_module(
     cluster: Cluster, tmp_path: Path, runs: tuple[tuple[str, ...], ...]

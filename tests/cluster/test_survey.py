@@ -88,7 +88,7 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
     assert {each["state"] for each in said.values()} == {"serving"}
 
 
-@pytest.mark.parametrize("storage", ["disk", "memory"])
+@pytest.mark.parametrize("storage", ["disk", pytest.param("memory", marks=pytest.mark.long)])
 def test_a_member_of_this_host_shows_the_cluster_without_ray(
     yard: Yard, monkeypatch: pytest.MonkeyPatch, storage: str
 ) -> None:

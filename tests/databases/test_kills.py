@@ -100,6 +100,7 @@ def test_anybody_dies_after_any_step(
     assert settled(bank)[0] == expected
 
 
+@pytest.mark.long
 def test_everybody_dies_at_random(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:
     kill_at_random(cluster, bank, tmp_path, seconds=7)
 

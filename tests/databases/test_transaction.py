@@ -213,6 +213,7 @@ def test_transactions_at_the_same_time_need_connections_of_their_own(
     assert bank.money() == (START - 2, START + 2)
 
 
+@pytest.mark.long
 def test_the_bench_compares_with_plain_two_phase_commit(cluster: Cluster, bank: Bank) -> None:
     async def measure() -> TransferReport:
         async with await aio.connect("transactions") as cluster:

@@ -8,10 +8,10 @@ before each program. It changes only workers:
     each later one                sends its arguments to the template, and exits
     the template                  forks; the child returns from here, and runs as that worker
 
-The child is a process of its own, which imports raycons itself and registers its own pid with the
-node. A template serves only workers with the same interpreter, directory and environment. Its
-children differ from usual workers in their parent, and in sharing one seed of string hashes.
-`pytest --fresh-workers` does without all this.
+The child is a process of its own, which registers its own pid with the node. A template serves only
+workers with the same interpreter, directory and environment. Its children differ from usual workers
+in their parent, and in sharing one seed of string hashes. `pytest --fresh-workers` does without all
+this.
 """
 
 import sys

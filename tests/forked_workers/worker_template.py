@@ -15,14 +15,17 @@ import zlib
 
 IDLE_S = 5.0  # a template without children exits after this time without a request,
 LOOK_S = 0.2  # or after this time if its node has ended
-# What every worker imports, except `ray.dag`: it draws a random id, after which all children would
-# draw the same ones.
+# What most workers import. Nothing here may start a thread, or draw a random number as `ray.dag`
+# does: all children would then draw the same ids.
 IMPORTED = (
     "argparse",
+    "caio",
     "ray",
     "ray._common.pydantic_compat",
     "ray._common.usage.usage_lib",
     "ray._private.arrow_serialization",
+    "raycons.member.actor",
+    "raycons.member.hosting",
     "uvloop",
 )
 
