@@ -49,8 +49,8 @@ from raycons.etcd.server.limits import Limits
 from raycons.etcd.server.streams import STREAM_WINDOW, TURN_BYTES, Stream, Streams
 
 CONNECTION_WINDOW = 16 << 20
-# Frames that bring no request, between two sweeps and with no DATA sent in between. Clients of gRPC
-# may send a PING and a WINDOW_UPDATE for every response.
+# Frames that bring no request, with no sweep, no new call and no DATA sent in between. Clients of
+# gRPC may send a PING and a WINDOW_UPDATE for every response, and two frames to cancel each call.
 IDLE_FRAMES = 10_000
 UNREAD_BYTES = 1 << 20  # of frames without flow control, while the socket is blocked
 _CONTINUATIONS = 64
@@ -245,6 +245,7 @@ class Http2:
             self._count_idle(1)
             return
         stream = Stream(streams, stream_id, head.held_bytes)
+        self._idle_frames = 0
         if flags & END_STREAM:
             stream.receiving = False
         self._opener(stream, head, timeout)

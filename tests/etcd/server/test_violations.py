@@ -25,8 +25,9 @@ from raycons.etcd.server.frames import (
     frame,
 )
 from raycons.etcd.server.http2 import IDLE_FRAMES
+from raycons.etcd.server.limits import Limits
 
-from .toys import CHAT, ECHO, HOLD
+from .toys import CHAT, ECHO, FAIL, HOLD
 from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
 
 A_PING = frame(PING, 0, 0, bytes(8))
@@ -145,6 +146,26 @@ def test_pings_between_responses_are_no_flood() -> None:
     for stream in 1, 3, 5:
         wire.exchange(request(stream) + A_PING * (IDLE_FRAMES // 2))
     assert not wire.session.closed
+
+
+def more_window(stream: int) -> bytes:
+    """What grpcio sends once or twice with every call."""
+    return frame(WINDOW_UPDATE, 0, stream, (5).to_bytes(4))
+
+
+def test_calls_that_all_fail_are_no_flood() -> None:
+    wire = Wire()
+    streams = range(1, 2 * IDLE_FRAMES + 2, 2)
+    wire.exchange(GREETING + b"".join(request(n, FAIL) + more_window(n) for n in streams))
+    assert not wire.session.closed
+
+
+def test_opening_all_allowed_calls_and_cancelling_them_at_once_is_no_flood() -> None:
+    wire = Wire()
+    streams = range(1, 2 * Limits().streams, 2)
+    wire.exchange(GREETING + b"".join(request(n, HOLD) + more_window(n) for n in streams))
+    wire.exchange(b"".join(more_window(n) + frame(RST_STREAM, 0, n, bytes(4)) for n in streams))
+    assert (wire.cancelled.qsize(), wire.session.closed) == (len(streams), False)
 
 
 def test_a_client_that_pings_and_never_reads_is_dismissed() -> None:
