@@ -119,6 +119,18 @@ def test_a_replaced_state_wakes_everybody(group: Group) -> None:
     assert group.machine.woken() == [TICKET]
 
 
+def test_a_question_that_was_withdrawn_before_a_snapshot_gets_its_changes(group: Group) -> None:
+    watch = Changes(b"a", None, after=0)
+    deposed = group.machine
+    assert ask(group, watch) is None
+    deposed.withdraw(TICKET)
+    group.restart()  # another leader writes to the same state
+    group.do(Put(b"a", b"1"))
+    deposed.load()
+    group.machine = deposed
+    assert ask(group, watch) == ChangesDone(1, (Change(b"a", b"1", 1, 1, 1),), False)
+
+
 def test_a_cancelled_question_is_not_woken(group: Group) -> None:
     assert ask(group, Changes(b"a", None, after=0)) is None
     group.machine.withdraw(TICKET)

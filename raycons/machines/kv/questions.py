@@ -74,6 +74,7 @@ class Questions:
 
     def load(self) -> None:
         """Wake all questions, because the state was replaced."""
+        self._quiet = None
         self._waiting.wake_all()
 
     def command_applied(self, before: int, time_us: int) -> None:
