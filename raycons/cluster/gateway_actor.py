@@ -12,6 +12,7 @@ from raycons.errors import ClusterError
 from raycons.etcd.settings import EtcdSettings
 from raycons.member.lookup import actor_named, actor_names, ask
 from raycons.member.naming import NAMESPACE
+from raycons.member.portable import portable
 
 CLOSE_S = 3.0  # for a gateway to end its calls and to free its port
 
@@ -60,7 +61,7 @@ def run_gateway(name: str, node: str, charter: Charter, settings: EtcdSettings) 
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    actor = ray.remote(EtcdGateway).options(
+    actor = ray.remote(portable(EtcdGateway)).options(
         num_cpus=0,
         max_restarts=-1,
         name=name,

@@ -49,6 +49,7 @@ from raycons.errors import (
 )
 from raycons.member.lookup import actor_named, ask, refusal
 from raycons.member.naming import NAMESPACE, supervisor_name
+from raycons.member.portable import portable
 from raycons.member.rediscovery import ANSWER_S
 from raycons.store.host import expanded
 
@@ -173,7 +174,9 @@ async def restore_cluster(
 def _supervisor(name: str) -> Any:
     import ray
 
-    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(Supervisor).options(
+    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(
+        portable(Supervisor)
+    ).options(
         # Nothing can be repaired without Ray's head. If another host is cut off, Ray restarts its
         # actors only after a minute.
         resources={ON_HEAD: 0.001},
@@ -223,16 +226,28 @@ async def _serve_etcd(name: str, supervisor: Any, wish: Wish, timeout_s: float) 
     import ray
 
     try:
-        await supervisor.serve_etcd.remote(wish, timeout_s)
-    except AttributeError:
-        if wish:
-            raise Unsupported(too_old(name, "its supervisor runs")) from None
+        if await _can(supervisor, "serve_etcd"):
+            await supervisor.serve_etcd.remote(wish, timeout_s)
+        elif wish:
+            raise Unsupported(too_old(name, "its supervisor runs"))
     except ray.exceptions.RayTaskError as error:
         raise unwrap(error) from None
     except ray.exceptions.RayError as error:
         if wish is not None:
             what = "the supervisor ended while it changed the gateways; start the cluster again"
             raise ClusterError(f"{what}: {error}") from error
+
+
+async def _can(supervisor: Any, method: str) -> bool:
+    """Whether the supervisor's release has a method: calling one that it lacks ends its process.
+
+    The handle does not tell, because it has the methods of this process's release, too.
+    """
+
+    def has(actor: Any) -> bool:  # defined in a function, so that Ray pickles it as a whole
+        return hasattr(type(actor).__mro__[-2], method)  # the class below Ray's subclasses
+
+    return bool(await supervisor.__ray_call__.remote(has))
 
 
 async def _pass_on_cautions(supervisor: Any) -> None:
@@ -251,8 +266,9 @@ async def _warn_of_another_home(name: str, supervisor: Any) -> None:
     import ray
 
     ours = os.environ["RAYCONS_HOME"]
-    # The supervisor of an older release does not report it.
-    with contextlib.suppress(AttributeError, TimeoutError, ray.exceptions.RayError):
+    with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
+        if not await asyncio.wait_for(_can(supervisor, "default_root"), NOTES_S):
+            return
         theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
         if theirs != str(expanded(ours).absolute()):
             warnings.warn(

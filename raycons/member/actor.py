@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from raycons.member.portable import portable
 from raycons.member.spec import Introduction, MemberSpec, Witnessed
 
 if TYPE_CHECKING:
@@ -121,4 +122,4 @@ def member_class(name: str, node: str | None) -> Any:
     }
     if node is not None:
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
-    return ray.remote(Member).options(**options)
+    return ray.remote(portable(Member)).options(**options)

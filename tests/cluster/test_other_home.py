@@ -11,15 +11,22 @@ import pytest
 from raycons.cluster.lifecycle import _warn_of_another_home
 
 
+class Method:
+    """A method of an actor that always has the same answer."""
+
+    def __init__(self, answer: object) -> None:
+        self._answer = answer
+
+    async def remote(self, *_: object) -> object:
+        return self._answer
+
+
 class Answering:
     """A supervisor that keeps its data in a place."""
 
-    def __init__(self, root: str) -> None:
-        self.default_root = self
-        self.root = root
-
-    async def remote(self) -> str:
-        return self.root
+    def __init__(self, root: str, *, tells: bool = True) -> None:
+        self.default_root = Method(root)
+        self.__ray_call__ = Method(tells)
 
 
 def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -29,7 +36,7 @@ def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_pa
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         asyncio.run(_warn_of_another_home("prod", Answering("/mine")))
-        asyncio.run(_warn_of_another_home("prod", object()))  # one of a former release
+        asyncio.run(_warn_of_another_home("prod", Answering("/theirs", tells=False)))  # older
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("RAYCONS_HOME", "mine")  # as only former releases took it
         asyncio.run(_warn_of_another_home("prod", Answering(str(tmp_path / "mine"))))

@@ -1,0 +1,26 @@
+"""Actor classes that programs of other releases can call.
+
+A program that finds an actor by name unpickles its class, and Ray pickles each method by its name.
+If the program's release lacks one of them, Ray substitutes a class whose methods take no arguments.
+So Ray gets a subclass whose methods are pickled by value, and find the real ones when they run.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+
+@cache
+def portable(kind: type) -> type:
+    """The class for `ray.remote`. All public methods of `kind` must be `async def`."""
+
+    def forwarder(name: str) -> Any:
+        async def method(self: Any, *arguments: Any, **named: Any) -> Any:
+            return await getattr(kind, name)(self, *arguments, **named)
+
+        method.__name__ = name
+        return method
+
+    methods = {name: forwarder(name) for name in vars(kind) if not name.startswith("_")}
+    return type(kind.__name__, (kind,), {"__module__": kind.__module__, **methods})
