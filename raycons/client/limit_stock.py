@@ -34,7 +34,7 @@ from raycons.machines.kv.quotas.messages import (
     Rule,
 )
 
-LOAN_S = 1.0  # or several round trips, if that is longer
+LOAN_S = 1.0  # or several round trips, if those take long
 SLOWEST = 0.9  # this clock, as a share of the leader's rate; and the leader's as a share of this
 RETURN_S = 0.01  # after its permits were taken, a call may need this long to return
 IDLE_S = 2.0  # a process that takes nothing for this long keeps nothing in stock
@@ -81,6 +81,7 @@ class Stock:
         self._number = 0
         self._drawn_at = -math.inf
         self._reported = 0  # `_used` then
+        self._last_call = 0  # `_joined` then
         self._demand = 0.0  # the permits that were used recently, the older with less weight
         self._first: Call | None = None  # the first call that it asked for, and did not get
         self._changed = False  # whether calls have come or left since
@@ -206,7 +207,7 @@ class Stock:
     def _draw(self, now: float, kept: int, calls: list[Call], spare: int) -> Draw:
         self._allowed = self._used + kept
         self._number += 1
-        self._drawn_at, self._reported = now, self._used
+        self._drawn_at, self._reported, self._last_call = now, self._used, self._joined
         self._changed = self._settled = False
         idle_s = (now - self._used_at) * SLOWEST - RETURN_S if self._used else 0.0
         self._unanswered = Draw(
@@ -270,7 +271,9 @@ class Stock:
         loan_s = asked.loan_us / 1e6
         self._allowed = asked.used + drawn.lent
         self._ends = self._drawn_at + loan_s * SLOWEST
-        self._loan_s = min(max(LOAN_S, _TRIPS * (now - self._drawn_at)), LONGEST_LOAN_US / 1e6)
+        # It doubles at most: one slow answer, as after a pause, says little of the next.
+        trips_s = _TRIPS * (now - self._drawn_at)
+        self._loan_s = min(max(LOAN_S, trips_s), 2 * loan_s, LONGEST_LOAN_US / 1e6)
         self._crowded = drawn.crowded
         if not drawn.again_us:
             self._first = None
@@ -286,7 +289,7 @@ class Stock:
             self._lacking = asked.need, min(self._again_at, now + CROWDED_S)
         # Calls that do not wait for permits have their answer, unless they came after the draw.
         calls = islice(self._waiting, len(self.served(now)), _MOST_CALLS)
-        hasty = [call for call in calls if not call.patient and call.since <= self._drawn_at]
+        hasty = [call for call in calls if not call.patient and call.number <= self._last_call]
         return self._refuse(hasty, True)
 
     def _refuse(self, calls: list[Call], refusal: Exception | bool) -> list[Call]:

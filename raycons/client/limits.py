@@ -243,7 +243,7 @@ async def close_limits(client: AsyncClient, lost: errors.ClusterLost | None) -> 
 
 
 def _wait_s(timeout: float | None) -> float:
-    return math.inf if timeout is None else timeout or ANSWER_S
+    return math.inf if timeout is None or timeout > threading.TIMEOUT_MAX else timeout or ANSWER_S
 
 
 def _timed_out(call: Call) -> bool:

@@ -203,6 +203,10 @@ def test_whole_numbers_may_be_members_of_enums(cluster: Cluster) -> None:
     assert repr(limiter) == "Limiter('llm', 8, per=60, burst=2)"
 
 
+def test_a_timeout_may_be_larger_than_any_float(cluster: Cluster) -> None:
+    assert cluster.limiter("llm", 5).take(timeout=10**400)
+
+
 @pytest.mark.parametrize(
     ("made", "taken", "message"),
     [

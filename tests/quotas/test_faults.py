@@ -48,7 +48,7 @@ BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
     "use is dated back too far": (3, Stock._draw, "* SLOWEST - RETURN_S", "* 1.1"),
     "a late draw counts": (3, Quota.is_outdated, "asked.number <= taker.number", "False"),
     "loans do not count": (1, Quota._counted, "(*window.history, *loans)", "window.history"),
-    "a loan counts from its start": (4, Quota._counted, "each.ends_us,", "each.ends_us - 10**6,"),
+    "a loan counts from its start": (10, Quota._counted, "each.ends_us,", "each.ends_us - 10**6,"),
     "an ended loan is dropped": (5, Quota.forget, "ends_us <= since_us", "ends_us <= now_us"),
     "fixed windows": (
         1,

@@ -8,7 +8,8 @@ from functools import partial
 import pytest
 
 from raycons import errors
-from raycons.machines.kv.quotas.messages import Rule
+from raycons.client.limit_stock import Call, Stock
+from raycons.machines.kv.quotas.messages import Drawn, Rule
 from raycons.machines.kv.quotas.quota import MOST_TAKERS
 from tests.machines.dict_state import rows
 
@@ -121,6 +122,26 @@ def test_the_stock_of_a_process_returns_long_before_the_window_ends(how: str) ->
     assert world.used() == 1000
 
 
+def test_a_process_that_dies_after_one_long_pause_holds_nobody_up_for_long() -> None:
+    world = World()
+    dying = Process(world, 1)
+    dying.take(then=dying.kill)
+    world.run(0.0001)
+    dying.pause(15.0)  # a long call into C, with its draw on the way
+    world.run(15.1)
+    Process(world, 1).take()
+    world.run(3.1)
+    assert world.used() == 2
+
+
+def test_loans_grow_until_they_outlast_slow_answers(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    monkeypatch.setattr(world, "delay_s", lambda: 1.5)
+    Process(world, 100).take()
+    world.run(10.0)
+    assert world.used() == 1
+
+
 def test_the_stock_of_a_dead_process_returns_a_window_after_its_loan() -> None:
     world = World()
     dying = Process(world, 1000, 5.0)
@@ -199,6 +220,15 @@ def test_calls_that_do_not_wait_are_told_whether_permits_are_free() -> None:
         process.take(timeout=0)
     world.run(0.1)
     assert (world.used(), process.refusals) == (3, [True, True])
+
+
+def test_a_call_is_not_refused_by_the_answer_to_a_draw_that_did_not_ask_for_it() -> None:
+    stock = Stock(b"llm", (Rule(100, 10**6),), taker=1)
+    first, second = (Call(1, 0.0, False, lambda: None) for _ in range(2))
+    stock.join(first)
+    asked = stock.draw(0.001)
+    stock.join(second)  # its thread had to wait for the mutex
+    assert stock.answered(asked, Drawn(1, False, 0), 0.002) == []
 
 
 def test_an_unused_quota_vanishes_and_costs_nothing() -> None:
