@@ -65,6 +65,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return EntryId(self.index, self.term)
 
 
+class Retimed(Entry, frozen=True):
+    """An entry to apply, whose time was raised to that of the entry before it."""
+
+
 class Proposal(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An entry that a Paxos acceptor accepted in its slot, with the ballot in which it did."""
 

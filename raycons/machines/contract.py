@@ -36,6 +36,7 @@ class Command(NamedTuple):
     time_us: int  # replicated time, which never decreases
     version: int  # the format of `data`
     data: bytes
+    retimed: bool = False  # `time_us` is an earlier entry's, and ahead of the proposer's clock
 
 
 class State(Protocol):

@@ -10,6 +10,7 @@ import struct
 from collections.abc import Iterable, Iterator
 
 from raycons.machines.kv.keys import REVISIONS, SWEEP
+from raycons.machines.kv.quotas.table import CLOCK, without_leader
 from raycons.machines.sessions.records import is_of_session
 
 # The old cluster may have served after the backup was made. Programs and other systems may remember
@@ -28,6 +29,8 @@ def restored(pairs: Iterable[Pair]) -> Iterator[Pair]:
             revision, _ = _REVISIONS.unpack(value)
             revision += SKIPPED_REVISIONS
             yield key, _REVISIONS.pack(revision, revision)  # the backup has no earlier revisions
+        elif key == CLOCK:
+            yield key, without_leader(value)
         elif key != SWEEP and not is_of_session(key):
             yield key, value
 

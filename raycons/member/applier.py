@@ -17,7 +17,7 @@ import msgspec
 
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
-from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind
+from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind, Retimed
 from raycons.consensus.quorum import Index
 from raycons.machines.contract import Command, Machine
 from raycons.member.ledger import Ledger
@@ -216,4 +216,5 @@ class Applier:
 
 
 def _command(entry: Entry) -> Command:
-    return Command(entry.index, entry.term, entry.time_us, entry.version, entry.data)
+    retimed = type(entry) is Retimed
+    return Command(entry.index, entry.term, entry.time_us, entry.version, entry.data, retimed)

@@ -121,6 +121,27 @@ def test_a_restored_cluster_counts_the_permits_of_its_backup_for_the_rest_of_the
     assert new.lent(7.65, 2, 10) == 10
 
 
+def test_a_restored_cluster_lends_permits_although_its_terms_are_lower() -> None:
+    old, new = Group(), Group()
+    old.term = 9  # the backup's last entry is a proposal of an earlier term that was chosen late
+    old.lent(0, 1, 4)
+    new.state.put_all(Table.CURRENT, dict(restored(old.state.tables[Table.CURRENT].items())))
+    new.machine.load()
+    assert new.lent(7.0, 2, 6) == 6
+    assert new.lent(7.0, 3, 1) == 0
+
+
+def test_names_that_expire_all_the_time_leave_the_leader_turns_for_other_work() -> None:
+    group, ages = Group(), 0
+    for step in range(500):  # as often as a leader proposes what is due
+        group.lent(0.02 * step, 1, 1, name=b"user/%d" % step)
+        if group.machine.due(group.now_us):
+            group.do(Age())
+            ages += 1
+    assert 0 < ages <= 10
+    assert len(group.quotas()) < 2 * 160
+
+
 def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
     running, restarting = Group(), Group()
     for step in range(60):

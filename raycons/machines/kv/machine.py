@@ -182,7 +182,7 @@ class KeyValueMachine:
             versions.put_all(operations)
         else:
             self._leases.begin_command(command.version)
-            self._quotas.begin_command(command.term)
+            self._quotas.begin_command(command)
             answer = self._encoder.encode(self._carry_out_all(operations, command))
             self._queues.save()
         versions.save()

@@ -34,6 +34,7 @@ from raycons.consensus.contract import (
     HardState,
     PersistAccepted,
     Proposal,
+    Retimed,
 )
 from raycons.consensus.paxos.multipaxos.ballots import (
     DECIDED,
@@ -405,7 +406,9 @@ def in_time(entry: Entry, since_us: int) -> Entry:
     """
     if entry.time_us >= since_us:
         return entry
-    return msgspec.structs.replace(entry, time_us=since_us)
+    return Retimed(
+        entry.index, entry.term, entry.kind, entry.machine, entry.version, since_us, entry.data
+    )
 
 
 Handler = Callable[[Any, ReplicaId, Any, float], None]

@@ -6,12 +6,12 @@
 
 The clock may be slow, but never fast. It advances with replicated time between two entries of the
 same leader, and stands still from the last entry of one leader to the first of the next. Replicated
-time itself can leap there: Multi-Paxos may choose an old proposal of a leader whose time was ahead.
+time itself can leap: Multi-Paxos may choose an old proposal of a leader whose time was ahead. The
+entries after it take its time, even amid those of one leader, so the clock stands still for them.
 While there are quotas, the leader writes an entry every few seconds, so a failover loses no more.
 
-One leap is not seen: if Multi-Paxos chooses such a proposal between two uncommitted entries of one
-later leader, the second takes its time. That needs three leaders, and is as long as what the
-failover before it had lost.
+Known limit: time in which two leaders proposed side by side counts twice, if a third gets proposals
+of both chosen, and the second had taken its time from a still earlier one that the first never saw.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from itertools import islice
 
 import msgspec
 
-from raycons.machines.contract import State, Table
+from raycons.machines.contract import Command, State, Table
 from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.quotas.messages import (
     LONGEST_LOAN_US,
@@ -39,13 +39,14 @@ from raycons.machines.kv.quotas.quota import MOST_RULES, Quota
 from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
 
 _CURRENT = Table.CURRENT
-_CLOCK = b"\x40"
+CLOCK = b"\x40"
 _QUOTA = b"\x41"
 _REVIEW = b"\x42"
 _AFTER_REVIEWS = b"\x43"
 _NAME_AT = len(_REVIEW) + 8
 
 AGE_EVERY_US = 3_000_000
+_OVERDUE_US = 1_000_000  # reviews gather for this long, or they would starve the compaction
 
 # Limit the work of one entry. Part of the log's format.
 _ENTRY_BYTES = 128 * 1024  # of the quotas that it reads
@@ -60,6 +61,12 @@ class Clock(msgspec.Struct, array_like=True):
     time_us: int
 
 
+def without_leader(row: bytes) -> bytes:
+    """The stored clock for a restored cluster, whose terms may begin below the clock's."""
+    clock = msgspec.msgpack.decode(row, type=Clock)
+    return msgspec.msgpack.encode(Clock(clock.now_us, 0, clock.time_us))
+
+
 class Quotas:
     """Carries out the operations on quotas."""
 
@@ -71,17 +78,18 @@ class Quotas:
         self._clock: Clock | None = None  # None: there are no quotas
         self._review_us = 0  # the time of the first review
         self._term = 0  # of the present command
+        self._retimed = False  # whether its time is that of an earlier entry
         self._room_bytes = 0  # what it may still read
 
     def load(self) -> None:
         """Read the clock from the state."""
-        row = self._state.get(_CURRENT, _CLOCK)
+        row = self._state.get(_CURRENT, CLOCK)
         self._clock = None if row is None else msgspec.msgpack.decode(row, type=Clock)
         self._review_us = self._first_review_us() or 0
 
-    def begin_command(self, term: int) -> None:
-        """The next operations belong to a command that the leader of this term proposed."""
-        self._term, self._room_bytes = term, _ENTRY_BYTES
+    def begin_command(self, command: Command) -> None:
+        """The next operations belong to this command."""
+        self._term, self._retimed, self._room_bytes = command.term, command.retimed, _ENTRY_BYTES
 
     def carry_out(self, asked: QuotaOperation, time_us: int) -> QuotaResult | Failed:
         """Carry out one operation at this replicated time."""
@@ -98,18 +106,18 @@ class Quotas:
         if clock is None:
             return None
         passed_us = time_us - clock.time_us
-        is_due = passed_us >= AGE_EVERY_US or clock.now_us + passed_us > self._review_us
-        return Age() if is_due else None
+        is_overdue = clock.now_us + passed_us > self._review_us + _OVERDUE_US
+        return Age() if is_overdue or passed_us >= AGE_EVERY_US else None
 
     def _advance(self, time_us: int) -> int | None:
         """The time of a command; None for one that a later leader's has overtaken."""
         clock = self._clock = self._clock or Clock(0, self._term, time_us)
         if self._term < clock.term:
             return None
-        if self._term == clock.term:
+        if self._term == clock.term and not self._retimed:
             clock.now_us += time_us - clock.time_us
         clock.term, clock.time_us = self._term, time_us
-        self._state.put(_CURRENT, _CLOCK, self._encode(clock))
+        self._state.put(_CURRENT, CLOCK, self._encode(clock))
         return clock.now_us
 
     def _draw(self, asked: Draw, time_us: int) -> Drawn | Postponed | Failed:
@@ -160,7 +168,7 @@ class Quotas:
         self._review_us = self._first_review_us() or 0
         if not self._review_us:
             self._clock = None
-            self._state.delete(_CURRENT, _CLOCK)
+            self._state.delete(_CURRENT, CLOCK)
         return Aged(deleted)
 
     def _read(self, name: bytes) -> Quota | None:
