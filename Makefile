@@ -4,9 +4,14 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.raycons-installed
 NEWEST := .venv-newest-ray
-# The tests start PostgreSQL servers. A host without PostgreSQL gets the one of conda-forge.
+# The tests start PostgreSQL, etcd and etcdctl, and the long ones Kubernetes' API server. A host that
+# lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
 POSTGRES := $(VENV)/postgres
-export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin
+ETCD := $(VENV)/etcd
+KUBERNETES := $(VENV)/kubernetes
+export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(KUBERNETES)/bin
+conda = { command -v micromamba >/dev/null && \
+	micromamba create --quiet --yes --prefix $(1) --channel conda-forge $(2); }
 # Two at a time; what may not run beside what is in tests/lanes.py, and what runs alone is marked.
 PYTEST := $(BIN)/pytest -n 2
 
@@ -25,7 +30,7 @@ unexport RAY_ADDRESS
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-full newest-ray benchmark notebooks docs check format clean
+.PHONY: help setup demo test test-full newest-ray kubernetes benchmark notebooks docs check format clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,9 +49,10 @@ $(STAMP): pyproject.toml constraints.txt
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
 	--no-build-isolation -e '.[dev]'
 	@$(BIN)/python -c 'from raycons.bench.postgres import programs; programs()' 2>/dev/null || \
-	{ command -v micromamba >/dev/null && micromamba create --quiet --yes --prefix $(POSTGRES) \
-	--channel conda-forge postgresql; } || \
+	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
+	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
+	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
 	@touch $@
 
 demo: setup ## three members, load, five leader kills, a partition, a full restart; proofs and a report
@@ -63,10 +69,10 @@ test: check ## check, and the tests; under 12 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check newest-ray ## the long tests too; under an hour
+test-full: check newest-ray kubernetes ## the long tests too; under an hour
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
-	--no-build-isolation -e '.[dev-aws,dev-frameworks]'
+	--no-build-isolation -e '.[dev-aws,dev-etcd,dev-frameworks]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
 	$(BIN)/pytest --fresh-workers -m alone
 
@@ -79,6 +85,10 @@ newest-ray: setup ## the tests of the first steps, with the newest Ray that pip 
 	-c $(NEWEST)/constraints.txt --no-build-isolation -e '.[dev]'
 	@$(NEWEST)/bin/python -c 'import ray; print("With Ray", ray.__version__)'
 	$(NEWEST)/bin/pytest tests/cli/test_commands.py tests/cluster/test_addresses.py
+
+kubernetes: setup ## install kube-apiserver for the long tests, unless this host has it
+	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
+	echo "A long test will fail without kube-apiserver: install it, or micromamba" >&2
 
 benchmark: setup ## time the pieces, save the figures, compare them with the last saved ones
 	$(BIN)/pytest benchmarks --benchmark-enable --benchmark-autosave --benchmark-compare \
