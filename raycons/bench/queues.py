@@ -46,7 +46,7 @@ class Worker:
         with contextlib.suppress(QueueEmpty):
             items = self._queue.take_many(batch, timeout=IDLE_S)
             while True:
-                done += len(items)
+                done += len([item.value for item in items])
                 items = items.next(timeout=IDLE_S)
         return done
 
@@ -70,8 +70,10 @@ async def queue_report(
         working = [each.work.remote(batch) for each in processes]
         begun = perf_counter()
         await queue.put_all(bytes(value_bytes) for _ in range(items))
-        while sum((await queue.length())[1:]):  # noqa: ASYNC110 - others empty it
-            await asyncio.sleep(POLL_S)
+        while left := sum((await queue.length())[1:]):
+            # A question costs as much as a request of a worker, so ask rarely until near the end.
+            spent_s = perf_counter() - begun
+            await asyncio.sleep(max(POLL_S, spent_s * min(left / max(items - left, 1) / 2, 0.5)))
         rates.append(items / (perf_counter() - begun))
         taken = sum([await each for each in working])
         if taken != items:  # an item that two workers took counts twice

@@ -60,7 +60,11 @@ class Item(NotPicklable, Generic[V]):
         self.lost = lost
         self._client = client
         self.asynchronous = item  # for the client's loop
-        self._leaving = client.surrender(lambda _, *how: item.__aexit__(*how))
+        self._prepare_exit()
+
+    def _prepare_exit(self) -> None:
+        item = self.asynchronous
+        self._leaving = self._client.surrender(lambda _, *how: item.__aexit__(*how))
 
     @property
     def claim(self) -> Claimed:
@@ -86,10 +90,11 @@ class Item(NotPicklable, Generic[V]):
         self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
     ) -> Item[V]:
         item = self.asynchronous
+        face: type[Item[V]] = Item
         return _acquired(
             self._client,
             lambda _, lost: item.next(result, blocking=blocking, timeout=timeout, on_lost=lost),
-            type(self),
+            face,
         )
 
     def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
@@ -111,6 +116,20 @@ class Item(NotPicklable, Generic[V]):
         self._leaving.wait()
 
 
+class _OneOfMany(Item[V]):
+    """Few of these get a `with` block of their own, so its end is prepared when it begins.
+
+    After an interrupt in between, the block of all the items returns this one.
+    """
+
+    def _prepare_exit(self) -> None:
+        pass
+
+    def __enter__(self) -> Self:
+        super()._prepare_exit()
+        return self
+
+
 @documented_like(AsyncItems)
 class Items(NotPicklable, Sequence[Item[V]]):
     """Items that this program has taken together; made by `Queue.take_many`.
@@ -123,7 +142,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
     def __init__(self, client: BlockingClient, items: AsyncItems[V], lost: threading.Event) -> None:
         self._client = client
         self._taken = items
-        self._items = [Item(client, item, lost) for item in items]
+        self._items = [_OneOfMany(client, item, lost) for item in items]
         self._leaving = client.surrender(lambda _, *how: items.__aexit__(*how))
 
     @overload

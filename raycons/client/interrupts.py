@@ -86,9 +86,10 @@ class Surrender:
         self, background: Background, call: Callable[..., Coroutine[Any, Any, object]]
     ) -> None:
         self.background = background
-        self._call = call
         self._waiter: Waiter[object] = Waiter()
-        self.begin = partial(background.loop.call_soon_threadsafe, self._begin)
+        # Not a method: with that cycle, only the garbage collector would free what `call` holds.
+        soon = background.loop.call_soon_threadsafe
+        self.begin = partial(soon, _begin_surrender, background, call, self._waiter)
 
     def wait(self) -> None:
         """Wait until the call has ended; raises its exceptions, and NotHeld in a forked process."""
@@ -98,9 +99,14 @@ class Surrender:
         self._waiter.wait()
         self._waiter.outcome()
 
-    def _begin(self, *arguments: Any) -> None:
-        task = self.background.spawn(self._call(*arguments))
-        task.add_done_callback(self._waiter.finished)
+
+def _begin_surrender(
+    background: Background,
+    call: Callable[..., Coroutine[Any, Any, object]],
+    waiter: Waiter[object],
+    *arguments: Any,
+) -> None:
+    background.spawn(call(*arguments)).add_done_callback(waiter.finished)
 
 
 def starts_uninterrupted(function: F) -> F:

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
@@ -53,7 +54,6 @@ class AsyncLock(NotPicklable, OnOneLoop):
     ) -> None:
         super().__init__()
         self.name = name
-        self.lost = asyncio.Event()
         self._presence = presence
         self._wanted = wanted
         self._on_lost = on_lost
@@ -61,9 +61,19 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self._entered: dict[object, list[Holder]] = {}  # by the tasks or threads in `with` blocks
         self._reason = ""  # why the last one was lost
         self._last_lost: Holder | None = None
-        self._resuming = asyncio.Lock()
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
         self.asked: Holder | None = None  # the last claim, which may not be granted
+
+    # Made at their first use: each item of a queue has a lock, and few are ever lost.
+
+    @cached_property
+    def lost(self) -> asyncio.Event:
+        """Set when the lock is lost."""
+        return asyncio.Event()
+
+    @cached_property
+    def _resuming(self) -> asyncio.Lock:
+        return asyncio.Lock()
 
     @property
     def token(self) -> int:

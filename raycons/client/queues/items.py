@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
@@ -44,11 +45,15 @@ class AsyncItem(NotPicklable, Generic[V]):
         self.deliveries = item.deliveries + 1  # including this one
         # The tick of a schedule that has put it, in UTC.
         self.tick: datetime | None = time_of(item.tick_us) if item.tick_us else None
-        self.lost = taking.lost
         self.finished = False  # whether `done` or `give_back` was called
         self.in_doubt = False  # whether that call ended before the cluster had answered
         self.taking = taking
         self.taker = taker
+
+    @cached_property
+    def lost(self) -> asyncio.Event:
+        """Set when the item is lost."""
+        return self.taking.lost
 
     @property
     def claim(self) -> Claimed:

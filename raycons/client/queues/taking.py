@@ -123,6 +123,9 @@ class Taking(AsyncLock):
 
     def _released(self, holder: Holder, done: bool, end: End, held: Any) -> None:
         if held:
+            holder.granted = holder.lost = (
+                _ignore  # they refer to it, and the cycle would be costly
+            )
             end.set_result(held)
         else:
             self._resuming_end = asyncio.ensure_future(self._end_again(holder, done, end))
@@ -152,3 +155,7 @@ async def _all_of(ends: Sequence[End]) -> None:
     for end in reversed(ends):
         if not end.done():
             await asyncio.shield(end)
+
+
+def _ignore(news: Any) -> None:
+    pass

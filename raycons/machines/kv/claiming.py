@@ -127,7 +127,11 @@ class Claiming:
         if taken:
             self._claims.set_no_limit((lease, asked.number))
             self._leases.note_claims(lease, range(start, start + len(taken)))
-            self._claims.make_beside((lease, asked.number), [at for at, _ in taken], time_us)
+            tokens = range(self._versions.revision + 1, self._versions.revision + 1 + len(taken))
+            self._versions.revision = tokens[-1]
+            self._claims.make_beside(
+                (lease, asked.number), [at for at, _ in taken], tokens, time_us
+            )
         return [Item(place, 0, item.value, item.tick_us) for place, item in taken]
 
     def _taken_beside(self, asked: TakeMany, token: int) -> list[Item]:

@@ -133,18 +133,32 @@ class Claims:
         if not held.token:
             self._save(id, held)
 
-    def make_beside(self, first: ClaimId, items: Iterable[int], time_us: int) -> None:
+    def make_beside(
+        self, first: ClaimId, items: Iterable[int], tokens: range, time_us: int
+    ) -> None:
         """Grant items that were just taken to claims like `first`, with the next numbers."""
         lease, number = first
         model = self._claims[first]
-        label, at_most_us, delays_us = model.name, model.at_most_us, model.delays_us
-        name = self._names[label]
-        for step, item in enumerate(items, 1):
-            id = lease, number + step
-            held = Held(label, 1, 0, at_most_us, model.place + step, 0, 0, item, 0, delays_us)
-            self._claims[id] = held
-            self._lapsed.claimed(held)
-            self._granted(id, held, name, time_us)
+        label, place = model.name, model.place
+        at_most_us, delays_us = model.at_most_us, model.delays_us
+        made = {
+            (lease, number + step): Held(
+                label, 1, 0, at_most_us, place + step, token, time_us, item, 0, delays_us
+            )
+            for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
+        }
+        # What `_grant` does for one claim, because a call for each would cost too much.
+        self._claims |= made
+        self._names[label].granted |= made
+        self._names[label].taken += len(made)
+        self.moved += made
+        if at_most_us:
+            self._limited |= dict.fromkeys(made, time_us + at_most_us)
+        if self._lapsed:
+            for held in made.values():
+                self._lapsed.claimed(held)
+        records = {_KEY.pack(_CLAIM, *id): held.stored() for id, held in made.items()}
+        self._state.put_all(_CURRENT, records)
 
     def granted(self, ids: Iterable[ClaimId], token: int) -> list[ClaimId]:
         """The one of these claims that was granted under `token`, if any."""

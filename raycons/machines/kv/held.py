@@ -50,6 +50,9 @@ class Lapsed:
         self._claims: SortedDict[int, Held] = SortedDict()  # by token
         self._tokens: dict[tuple[bytes, int], set[int]] = {}  # by name and item
 
+    def __len__(self) -> int:
+        return len(self._claims)
+
     def load(self) -> None:
         """Read them from the state."""
         self._claims, self._tokens = SortedDict(), {}
@@ -77,9 +80,8 @@ class Lapsed:
 
     def claimed(self, held: Held) -> None:
         """Somebody was granted a new claim, so earlier ones on the same cannot be resumed."""
-        if self._tokens:
-            for token in sorted(self._tokens.get((held.name, held.item), ())):
-                self.take(token)
+        for token in sorted(self._tokens.get((held.name, held.item), ())):
+            self.take(token)
 
     def _index(self, held: Held) -> None:
         self._claims[held.token] = held

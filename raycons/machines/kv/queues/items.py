@@ -12,6 +12,8 @@ in these formats store the same bytes as the releases that wrote them.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 import msgspec
 
 from raycons.machines.kv.queues.messages import Stage
@@ -83,6 +85,11 @@ class End(msgspec.Struct, array_like=True, gc=False):
 read_item = msgspec.msgpack.Decoder(Item).decode
 read_sizes = msgspec.msgpack.Decoder(Sizes).decode
 read_end = msgspec.msgpack.Decoder(End).decode
+
+
+def plain_records(values: Iterable[bytes]) -> list[bytes]:
+    """The records of new items that have nothing but their values."""
+    return [_encode((0, value)) for value in values]
 
 
 def stored_key(kind: bytes, name: bytes, place: int | None = None) -> bytes:

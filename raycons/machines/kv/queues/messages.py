@@ -262,6 +262,7 @@ class Listed(_Wire, frozen=True):
     key: bytes
     priority: int
     error: str
+    tick_us: int = 0
 
 
 class ContentsDone(_Wire, tag=81, frozen=True):

@@ -42,6 +42,7 @@ from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
 
 _MOST_SETTLED = 256  # the most items that one `Settle` moves. Part of the log's format
 _LONGEST_NAME = 2**16 - 1  # that a stored key can have, in bytes
+_PLAIN = Terms()
 
 _MOST_SHOWN = 100
 _MOST_SHOWN_BYTES = 1 << 20
@@ -74,6 +75,10 @@ class Supply:
     ) -> Enqueued:
         """Add valid items, and grant them to the claims that wait; `ticks_us` has their ticks."""
         name, keys, terms, queues = asked.name, asked.keys, asked.terms, self._queues
+        if terms == _PLAIN and not keys and not ticks_us:
+            queues.push_plain(name, first, asked.values)
+            self._claims.supplied(name, time_us)
+            return Enqueued(first)
         due_us = time_us + terms.after_us if terms.after_us else 0
         expires_us = time_us + terms.expires_us if terms.expires_us else 0
         known = []
@@ -173,7 +178,16 @@ class Supply:
         for place, stage, item in islice(find(asked.name, asked.after), _MOST_SHOWN):
             value, key = item.value, item.key
             shown.append(
-                Listed(place, stage, item.deliveries, value, key, item.priority, item.error)
+                Listed(
+                    place,
+                    stage,
+                    item.deliveries,
+                    value,
+                    key,
+                    item.priority,
+                    item.error,
+                    item.tick_us,
+                )
             )
             room_bytes -= len(value) + len(key)
             if room_bytes < 0:

@@ -16,7 +16,7 @@ Rules of this file
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.held import Held
@@ -30,6 +30,7 @@ from raycons.machines.kv.queues.items import (
     End,
     Item,
     Sizes,
+    plain_records,
     read_end,
     read_item,
     read_sizes,
@@ -70,12 +71,13 @@ class Queues:
         self.settled: list[int] = []  # the places of items that this command ended or set aside
         self._known = KnownKeys(state)
         self._queues: dict[bytes, _Queue] = {}
+        self._names: set[bytes] | None = None  # of all queues, once somebody has asked for them
         self._resized: dict[bytes, _Queue] = {}  # by this command
         self._timed = self._timed_bytes = 0  # by this command
 
     def load(self) -> None:
         """Reset after the state was replaced; the caller then calls `taken` for each taken item."""
-        self._queues = {}
+        self._queues, self._names = {}, None
         self._known.load()
         self.timers.load()
 
@@ -89,13 +91,16 @@ class Queues:
     def save(self) -> None:
         """Store the sizes of queues, at the end of a command."""
         self._timed = self._timed_bytes = 0
+        names = set() if self._names is None else self._names
         while self._resized:
             name, queue = self._resized.popitem()
             if queue.sizes.items or queue.sizes.aside or queue.sizes.delayed:
                 self._state.put(_CURRENT, queue.plain, queue.sizes.stored())
+                names.add(name)
             else:
                 self._state.delete(_CURRENT, queue.plain)
                 del self._queues[name]
+                names.discard(name)
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -123,8 +128,14 @@ class Queues:
         taken = len(queue.taken)
         return queue.sizes.items - taken, taken, queue.sizes.aside, queue.sizes.delayed
 
-    def names(self, prefix: bytes) -> Iterator[bytes]:
-        """The names of all queues that have items, if they begin with `prefix`."""
+    def names(self, prefix: bytes) -> list[bytes]:
+        """The names of all queues that have items, if they begin with `prefix`; as stored."""
+        if self._names is None:  # a scan passes all items that were deleted lately
+            self._names = {*self._stored_names()}
+        found = (name for name in self._names if name.startswith(prefix))
+        return sorted(found, key=lambda name: (len(name), name))
+
+    def _stored_names(self) -> Iterator[bytes]:
         start, end = PLAIN, ASIDE
         while True:
             first = next(iter(self._state.scan(_CURRENT, start, end)), None)
@@ -132,8 +143,7 @@ class Queues:
                 return
             key, _ = first
             name = key[3 : 3 + int.from_bytes(key[1:3])]
-            if name.startswith(prefix):
-                yield name
+            yield name
             start = stored_key(PLAIN, name, LAST_PLACE) + b"\0"
 
     def aside(self, name: bytes, after: int) -> Iterator[tuple[int, Stage, Item]]:
@@ -154,6 +164,16 @@ class Queues:
     def push(self, name: bytes, place: int, item: Item) -> None:
         """Add an item; `place` is higher than all others."""
         self._enter(self._queue(name), place, item)
+
+    def push_plain(self, name: bytes, first: int, values: Sequence[bytes]) -> None:
+        """As `push` for consecutive places, but faster, for items that are only values."""
+        queue, places = self._queue(name), range(first, first + len(values))
+        self._queues[name] = self._resized[name] = queue
+        keys = [queue.plain + place.to_bytes(PLACE_BYTES) for place in places]
+        self._state.put_all(_CURRENT, dict(zip(keys, plain_records(values), strict=True)))
+        queue.sizes.items += len(values)
+        for place in places:
+            queue.order.add(place)
 
     def first_with(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
         """As `KnownKeys.add`."""
