@@ -51,6 +51,7 @@ QUICK = [
     "grant-to-an-ended-lease",
     "release-by-name",
     "deletion-swallowed-by-compaction",
+    "tick-of-a-second-proposer",
     "promise-forgotten",
     "accepted-below-the-promise",
     "quorums-that-do-not-meet",

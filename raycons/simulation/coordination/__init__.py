@@ -2,6 +2,9 @@
 
 scenario     what a seed draws for these clients
 contenders   clients that claim, release, watch, pause and crash
-model        a model of leases, claims and queues, which executes all committed commands
+suppliers    what they put into a queue: items with priorities, delays and keys, and ticks
+model        a model of leases and claims, which executes all committed commands
+queues       the same with queues and schedules
+auditor      checks the promises of a queue
 referee      compares what clients assume with what the group has decided
 """

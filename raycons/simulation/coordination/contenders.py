@@ -21,6 +21,7 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import Range
 from raycons.machines.kv.coordination import End, Granted, Release, Renew, Renewed
 from raycons.machines.kv.formats import Coordination, Question
+from raycons.machines.kv.queues.messages import Finish
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.clients import Worker
 from raycons.simulation.coordination.hands import Hand
@@ -209,6 +210,9 @@ class VirtualPorts:
                         client.referee.renewed(lease, sent_at)
             case Release(lease, number), errors.OutcomeUnknown():
                 client.referee.doubts((lease, number))
+            case Finish(lease, numbers), errors.OutcomeUnknown():
+                for number in numbers:
+                    client.referee.doubts((lease, number))
             case _:
                 pass
         then(result)

@@ -14,11 +14,12 @@ from raycons.client.leases import Lease
 from raycons.client.presence import Holder
 from raycons.client.wanted import Wanted, WantedBeside, WantedItem
 from raycons.errors import OutcomeUnknown
-from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import Add, Added, Attach, Holding, Push, Settle
+from raycons.machines.kv.commands import Put, Txn
+from raycons.machines.kv.coordination import Add, Added, Attach, Holding
+from raycons.machines.kv.queues.messages import Ending, Finish, Together, TogetherDone
 from raycons.simulation.coordination.model import bare
+from raycons.simulation.coordination.suppliers import QUEUE, Supplier
 from raycons.simulation.world import Violation
 
 if TYPE_CHECKING:
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 WORK_S = 0.03  # the mean time for which a claim is held
 PAUSE_S = 0.05  # the mean time between two actions
 SEMAPHORE, READERS = 2, 3  # capacities
-QUEUE = b"queue"
 
 
 class Hand:
@@ -42,6 +42,7 @@ class Hand:
         self._holder: Holder | None = None
         self._claim: ClaimId | None = None  # once it is granted
         self._wanted = Wanted(b"")
+        self._supplier = Supplier(client, partial(self._end, False))
 
     def think(self) -> None:
         """Begin the next action after a while."""
@@ -109,24 +110,20 @@ class Hand:
         return Wanted(name, waits=waits, at_most_s=at_most_s)
 
     def _use_queue(self) -> None:
-        """Put an item, take one, or return those that were set aside."""
+        """Supply the queue, or take items."""
         random = self._random
-        kind = random.random()
-        if kind < 0.1:
-            self._ask(PushOnce(QUEUE, self._client.unique(), b"%d" % random.randrange(20)))
-        elif kind < 0.5:
-            self._ask(Push(QUEUE, self._client.unique()))
-        elif kind < 0.55:
-            self._ask(Settle(QUEUE, retry=random.random() < 0.5))
-        else:
-            waits, at_most_s = random.random() < 0.7, random.choice([0.0, 0.0, 0.05])
-            most = random.choice([0, 2])
-            self._want(WantedItem(QUEUE, waits=waits, at_most_s=at_most_s, most_deliveries=most))
-
-    def _ask(self, operation: Push | PushOnce | Settle) -> None:
-        client = self._client
-        submit = partial(client.core.submit, operation)
-        client.begin(submit, client.scenario.timeout_s, lambda _: self._end(False))
+        if random.random() < 0.5:
+            self._supplier.act()
+            return
+        wanted = WantedItem(
+            QUEUE,
+            waits=random.random() < 0.7,
+            at_most_s=random.choice([0.0, 0.0, 0.05]),
+            most=random.choice([1, 1, 3]),
+            most_deliveries=random.choice([0, 2]),
+            delays_us=random.choice([(), (), (20_000, 300_000)]),
+        )
+        self._want(wanted)
 
     def _want(self, wanted: Wanted) -> None:
         self._wanted = wanted
@@ -154,7 +151,9 @@ class Hand:
         self._claim = holder.claim
         self._client.referee.holds(self._client, self._claim, result)
         self._client.world.tell("holds", f"client {self._client.id}", self._wanted, self._claim)
-        if holder.item is not None and self._random.random() < 0.3:
+        if holder.beside:
+            self._finish_beside(holder)
+        elif holder.item is not None and self._random.random() < 0.3:
             self._take_beside(holder)
         let_go = partial(self._let_go, holder)
         put = Put(b"g" + self._wanted.name, self._client.unique())
@@ -167,6 +166,16 @@ class Hand:
             self._client.after(self._work_s(), lambda: write(lambda _: let_go()))
         else:
             self._client.after(self._work_s(), let_go)
+
+    def _finish_beside(self, first: Holder) -> None:
+        """Finish the items that came with this one, all in one operation."""
+        others, first.beside = first.beside, ()
+        referee, done = self._client.referee, self._random.random() < 0.7
+        for other in others:
+            referee.holds(self._client, other.claim, other.token)
+            referee.lets_go(other.claim)
+        releases = [(other, partial(self._released, other, other.claim, done)) for other in others]
+        self._client.presence.release_all(releases, done=done)
 
     def _take_beside(self, first: Holder) -> None:
         """Take another item, and return it at once."""
@@ -204,19 +213,42 @@ class Hand:
             return  # it was lost in the meantime
 
         done = holder.item is not None and self._random.random() < 0.7
+        self._holder = None
+        self._client.referee.lets_go(claim)
+        if holder.item is not None and self._random.random() < 0.5:
+            holder.result, holder.error = (b"a result", "") if done else (None, "an error")
+        if done and self._random.random() < 0.2:
+            self._finish_with_a_key(holder)
+            return
 
         def released(held: Any) -> None:
-            if isinstance(held, OutcomeUnknown):
-                self._end(False)
-                return
+            self._released(holder, claim, done, held)
+            self._end(held is True)
+
+        self._client.presence.release(holder, released, done=done)
+
+    def _released(self, holder: Holder, claim: ClaimId, done: bool, held: Any) -> None:
+        if not isinstance(held, OutcomeUnknown):
             self._client.referee.released(claim, held)
             if held and done and holder.item is not None:
                 self._client.referee.finished(claim, holder.item.place)
-            self._end(held)
 
-        self._holder = None
-        self._client.referee.lets_go(claim)
-        self._client.presence.release(holder, released, done=done)
+    def _finish_with_a_key(self, holder: Holder) -> None:
+        """Finish an item in a transaction; if that is not known to have happened, return it."""
+        client, claim = self._client, holder.claim
+        holder.lost = lambda reason: None
+
+        def answered(result: Any) -> None:
+            if isinstance(result, TogetherDone):
+                client.presence.forget(holder)
+                self._released(holder, claim, True, True)
+            else:
+                client.presence.release(holder, lambda held: None)
+            self._end(False)
+
+        txn = Txn((), (Put(b"with items", client.unique()),), ())
+        together = Together(txn, (Finish(claim[0], (claim[1],), Ending.DONE),), ())
+        client.begin(partial(client.core.submit, together), client.scenario.timeout_s, answered)
 
     # --- leases and counters ----------------------------------------------------------------------
 

@@ -1,49 +1,98 @@
-"""A naive model of queues, for the model of leases and claims."""
+"""A naive model of one queue, for the model of leases and claims."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raycons.machines.kv.coordination import Item, Length
+from raycons.machines.kv.coordination import Item, Length, Take
+from raycons.machines.kv.queues.messages import Stage, TakeMany
+
+
+@dataclass
+class Work:
+    """An item; its times are replicated times."""
+
+    place: int
+    value: bytes
+    priority: int = 0
+    due_us: int = 0
+    expires_us: int = 0
+    tick_us: int = 0
+    deliveries: int = 0
+    stage: Stage = Stage.FREE
+
+    def told(self) -> Item:
+        """The item as a claim gets it."""
+        return Item(self.place, self.deliveries, self.value, self.tick_us)
 
 
 @dataclass
 class Line:
-    """One queue; its items are found by their places."""
+    """One queue; its items are found by their places, and `keys` has those of known keys."""
 
-    free: dict[int, Item] = field(default_factory=dict)
-    taken: dict[int, Item] = field(default_factory=dict)
-    aside: dict[int, Item] = field(default_factory=dict)
+    items: dict[int, Work] = field(default_factory=dict)
+    keys: dict[bytes, int] = field(default_factory=dict)
 
-    def take(self) -> Item | None:
-        """Take the free item with the lowest place."""
-        if not self.free:
+    def all_in(self, *stages: Stage) -> list[Work]:
+        """The items in these stages, by place."""
+        return [work for work in self.items.values() if work.stage in stages]
+
+    def first_free(self, time_us: int) -> Work | None:
+        """The next item; those before it that have expired leave."""
+        for work in sorted(self.all_in(Stage.FREE), key=lambda work: (-work.priority, work.place)):
+            if not self._expires(work, time_us):
+                return work
+        return None
+
+    def take(self, time_us: int) -> Item | None:
+        """Take the next item."""
+        work = self.first_free(time_us)
+        if work is None:
             return None
-        place = min(self.free)
-        item = self.taken[place] = self.free.pop(place)
-        return item
+        work.stage = Stage.TAKEN
+        return work.told()
 
-    def give_back(self, place: int, most_deliveries: int) -> None:
-        """Return an item to its place, or set it aside."""
-        old = self.taken.pop(place)
-        item = Item(place, old.deliveries + 1, old.value)
-        may_return = not most_deliveries or item.deliveries < most_deliveries
-        (self.free if may_return else self.aside)[place] = item
+    def give_back(self, place: int, wanted: Take, time_us: int) -> Stage:
+        """Return an item to its place, now or later, or set it aside."""
+        work = self.items[place]
+        work.deliveries += 1
+        delays_us = (*wanted.delays_us,) if isinstance(wanted, TakeMany) else ()
+        delay_us = (0, *delays_us)[: work.deliveries + 1][-1]
+        work.stage, work.due_us = Stage.DELAYED if delay_us else Stage.FREE, time_us + delay_us
+        if 0 < wanted.most_deliveries <= work.deliveries:
+            work.stage = Stage.ASIDE
+        return work.stage
 
     def take_back(self, place: int) -> Item | None:
         """Undo `give_back`; None if the item is not there."""
-        old = self.free.pop(place, None) or self.aside.pop(place, None)
-        if old is not None:
-            self.taken[place] = Item(place, max(0, old.deliveries - 1), old.value)
-        return self.taken.get(place)
+        work = self.items.get(place)
+        if work is None:
+            return None
+        work.stage, work.deliveries = Stage.TAKEN, max(0, work.deliveries - 1)
+        return work.told()
 
-    def settle(self, *, retry: bool) -> int:
-        """Return all items that were set aside, or delete them."""
-        settled, self.aside = self.aside, {}
-        if retry:
-            self.free |= {place: Item(place, 0, item.value) for place, item in settled.items()}
+    def settle(self, chosen: list[Work], *, retry: bool) -> int:
+        """Return those of these items that were set aside, or delete those that are not taken."""
+        stages = (Stage.ASIDE,) if retry else (Stage.FREE, Stage.DELAYED, Stage.ASIDE)
+        settled = [work for work in chosen if work.stage in stages]
+        for work in settled:
+            work.stage, work.deliveries = Stage.FREE, 0
+            if not retry:
+                del self.items[work.place]
         return len(settled)
+
+    def advance(self, time_us: int) -> None:
+        """Free the items whose delay has ended, and delete those that have expired."""
+        for work in self.all_in(Stage.FREE, Stage.DELAYED):
+            if not self._expires(work, time_us) and work.due_us <= time_us:
+                work.stage = Stage.FREE
 
     def length(self, name: bytes) -> Length:
         """The answer to `Lengths`."""
-        return Length(name, len(self.free), len(self.taken), len(self.aside))
+        stages = Stage.FREE, Stage.TAKEN, Stage.ASIDE, Stage.DELAYED
+        return Length(name, *(len(self.all_in(stage)) for stage in stages))
+
+    def _expires(self, work: Work, time_us: int) -> bool:
+        if 0 < work.expires_us <= time_us:
+            del self.items[work.place]
+        return work.place not in self.items

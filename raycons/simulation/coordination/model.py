@@ -12,17 +12,15 @@ may end, because it knows the state of the lease's owner.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Any, Protocol
 
 import msgspec
-from msgspec.structs import replace
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
+from raycons.machines.kv.additions import Resume
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import (
     Compact,
@@ -47,23 +45,19 @@ from raycons.machines.kv.coordination import (
     Grant,
     Granted,
     Holding,
-    Item,
     Lapse,
     Lengths,
     LengthsDone,
-    Push,
-    Pushed,
     Release,
     Renew,
     Renewed,
-    Settle,
-    Settled,
     Take,
     Who,
 )
 from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
+from raycons.machines.kv.queues.messages import Stage
 from raycons.machines.kv.recent import within
-from raycons.simulation.coordination.items import Line
+from raycons.simulation.coordination.records import Claiming, Coordination, Leased
 from raycons.simulation.oracle import Oracle
 from raycons.simulation.world import Violation
 
@@ -96,51 +90,6 @@ class Referee(Protocol):
 
     def given_up(self, claim: ClaimId) -> None:
         """An entry ends a granted claim because its owner has released it."""
-
-
-@dataclass
-class Leased:
-    """A lease that has not ended."""
-
-    ttl_us: int
-    active_us: int
-    owner: bytes
-    renewals: int = 0
-
-
-@dataclass
-class Claiming:
-    """A claim that has not ended."""
-
-    id: ClaimId
-    wanted: Claim | Take
-    since_us: int
-    token: int = 0
-    item: Item | None = None
-
-    @property
-    def units(self) -> int:
-        """How many units it takes of its name."""
-        return 1 if isinstance(self.wanted, Take) else self.wanted.units
-
-    @property
-    def capacity(self) -> int:
-        """How many units its name has; 0 for a queue, which has items instead."""
-        return 0 if isinstance(self.wanted, Take) else self.wanted.capacity
-
-
-@dataclass
-class Coordination:
-    """The model's data besides keys and values."""
-
-    leases: dict[int, Leased] = field(default_factory=dict)
-    names: dict[bytes, list[Claiming]] = field(default_factory=dict)  # in queue order
-    claims: dict[ClaimId, Claiming] = field(default_factory=dict)
-    released: set[ClaimId] = field(default_factory=set)
-    lapsed: dict[int, Claiming] = field(default_factory=dict)  # by token
-    lines: dict[bytes, Line] = field(default_factory=lambda: defaultdict(Line))
-    keys: set[tuple[bytes, bytes]] = field(default_factory=set)  # of items, with their queues
-    bonds: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # by key: lease, expiry
 
 
 class CoordinationOracle(Oracle):
@@ -195,7 +144,7 @@ class CoordinationOracle(Oracle):
         if told != expected:
             raise Violation("queues", f"the claims are {told}, not {expected}")
         lines = [line.length(name) for name, line in sorted(self._now.lines.items())]
-        in_use = LengthsDone(tuple(each for each in lines if each.free + each.taken + each.aside))
+        in_use = LengthsDone(tuple(each for each in lines if self._now.lines[each.name].items))
         if lengths != in_use:
             raise Violation("queues", f"the lengths are {lengths}, not {in_use}")
 
@@ -246,24 +195,8 @@ class CoordinationOracle(Oracle):
                 return self._lapse()
             case Claim() | Take():
                 return self._claim(operation)
-            case TakeBeside():
-                return self._take_beside(operation)
             case Resume():
                 return self._resume(operation)
-            case PushOnce(name, value, key):
-                if (name, key) in now.keys:
-                    self.counts["items known"] += 1
-                    return Pushed(0)
-                now.keys.add((name, key))
-                return self._coordinate(Push(name, value), id)
-            case Push(name, value):
-                now.lines[name].free[id] = Item(id, 0, value)
-                self._grant(name)
-                return Pushed(id)
-            case Settle(name, retry):
-                settled = now.lines[name].settle(retry=retry)
-                self._grant(name)
-                return Settled(settled)
             case Release(lease, number):
                 found = (lease, number) in now.claims
                 self.counts["releases without a claim"] += not found
@@ -353,37 +286,19 @@ class CoordinationOracle(Oracle):
             self.counts["claims after their release"] += 1
         if present is None:
             queue = now.names.get(wanted.name, [])
+            if id in now.released:
+                return Claimed(0, False)
             if isinstance(wanted, Take):
-                free = bool(now.lines[wanted.name].free)
+                free = wanted.waits or now.lines[wanted.name].first_free(self._time_us) is not None
             else:
                 free = wanted.units + sum(each.units for each in queue) <= wanted.capacity
-            if id in now.released or not (wanted.waits or free):
+            if not (wanted.waits or free):
                 return Claimed(0, False)
             present = now.claims[id] = Claiming(id, wanted, self._time_us)
             now.names.setdefault(wanted.name, []).append(present)
             self._grant(wanted.name)
         self.counts["claims that wait"] += not present.token
         return Claimed(present.token, not present.token, present.item)
-
-    def _take_beside(self, wanted: TakeBeside) -> Claimed | Failed:
-        now, id, name = self._now, (wanted.lease, wanted.number), wanted.name
-        first = now.claims.get((wanted.lease, wanted.beside))
-        line = now.lines[name]
-        if wanted.lease in now.leases and id not in now.claims:
-            free = line.free[min(line.free)] if line.free else None
-            if (
-                id in now.released
-                or free is None
-                or first is None
-                or first.item is None
-                or first.item.deliveries
-                or free.deliveries
-            ):
-                return Claimed(0, False)
-            assert isinstance(first.wanted, Take)
-            first.wanted = replace(first.wanted, most_deliveries=0)
-            self.counts["items taken together"] += 1
-        return self._claim(Take(*id, name, False, wanted.at_most_us))
 
     def _resume(self, wanted: Resume) -> Claimed | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
@@ -434,8 +349,7 @@ class CoordinationOracle(Oracle):
 
     def _decline(self, claim: Claiming) -> None:
         if claim.item is not None:
-            line = self._now.lines[claim.wanted.name]
-            line.free[claim.item.place] = line.taken.pop(claim.item.place)
+            self._now.lines[claim.wanted.name].items[claim.item.place].stage = Stage.FREE
             claim.item = None
 
     def _end_item(self, claim: Claiming, *, done: bool) -> None:
@@ -444,12 +358,12 @@ class CoordinationOracle(Oracle):
         assert isinstance(claim.wanted, Take)
         line = self._now.lines[claim.wanted.name]
         if done:
-            del line.taken[claim.item.place]
+            del line.items[claim.item.place]
             self.counts["items done"] += 1
         else:
-            line.give_back(claim.item.place, claim.wanted.most_deliveries)
+            stage = line.give_back(claim.item.place, claim.wanted, self._time_us)
             self.counts["items returned"] += 1
-            self.counts["items set aside"] += claim.item.place in line.aside
+            self.counts["items set aside"] += stage is Stage.ASIDE
 
     def _grant(self, name: bytes) -> None:
         taken = 0
@@ -460,7 +374,7 @@ class CoordinationOracle(Oracle):
             if claim.token:
                 continue
             if not claim.capacity:
-                claim.item = self._now.lines[name].take()
+                claim.item = self._now.lines[name].take(self._time_us)
                 if claim.item is None:
                     return
             self.revision += 1

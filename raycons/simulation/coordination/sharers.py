@@ -8,9 +8,12 @@ from collections.abc import Mapping
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Command
 from raycons.machines.kv.machine import KeyValueMachine
+from raycons.simulation.coordination.auditor import Auditor
 from raycons.simulation.coordination.contenders import FIRST, GRACE_S, Contender
 from raycons.simulation.coordination.model import CoordinationOracle
+from raycons.simulation.coordination.queues import QueueOracle
 from raycons.simulation.coordination.referee import Referee
+from raycons.simulation.coordination.suppliers import QUEUE
 from raycons.simulation.history import KEY_VALUE, History
 from raycons.simulation.lookup import Listed
 from raycons.simulation.network import Network
@@ -35,7 +38,8 @@ class Sharers:
             self.history = History(invariants, Oracle(max_value_bytes))
             return
         self._referee = Referee(world, network, scenario, GRACE_S)
-        self._oracle = CoordinationOracle(max_value_bytes, self._referee)
+        self._oracle = QueueOracle(max_value_bytes, self._referee)
+        self._auditor = Auditor(QUEUE) if scenario.sharing.queues else None
         self._referee.granted = self._oracle.granted
         self.history = History(invariants, self._oracle)
 
@@ -62,7 +66,9 @@ class Sharers:
         if self._oracle is None:
             watch(machine, KEY_VALUE, self.history)
         else:
-            watch(machine, KEY_VALUE, _Spectator(machine, self.history, self._oracle))
+            watch(
+                machine, KEY_VALUE, _Spectator(machine, self.history, self._oracle, self._auditor)
+            )
 
     @property
     def ttl_s(self) -> float:
@@ -88,14 +94,21 @@ class _Spectator:
     """Observes one replica's state machine, and also queries it."""
 
     def __init__(
-        self, machine: KeyValueMachine, history: History, oracle: CoordinationOracle
+        self,
+        machine: KeyValueMachine,
+        history: History,
+        oracle: CoordinationOracle,
+        auditor: Auditor | None,
     ) -> None:
         self._machine = machine
         self._history = history
         self._oracle = oracle
+        self._auditor = auditor
 
     def witnessed(self, place: str, command: Command, answer: bytes) -> None:
         """See Witness."""
+        if self._auditor is not None:
+            self._auditor.applied(command, self._machine.query)
         before = self._oracle.last
         self._history.witnessed(place, command, answer)
         if self._oracle.last != before:  # this replica is the first to apply the command

@@ -10,7 +10,10 @@ from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.claims import Claims
 from raycons.machines.kv.coordination import End, Lapse
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.queues.known import KnownKeys
 from raycons.machines.kv.queues.order import Order
+from raycons.machines.kv.queues.schedules import Timetable
+from raycons.machines.kv.queues.table import Queues
 from raycons.member.service import Service
 from raycons.member.watches import Watches
 from raycons.simulation.mutants import shared_worlds as worlds
@@ -160,6 +163,30 @@ def taken_item_forgotten_in_a_restart(patch: Patch) -> None:
 def newest_item_first(patch: Patch) -> None:
     """An item that returns goes to the end of its queue."""
     patch.edit(Order.add, "if ranks and rank < ranks[-1]:", "if False:")
+
+
+@mutant("a key is remembered longer than a repeated put can take", worlds.shared_queue)
+def key_forgotten_with_its_item(patch: Patch) -> None:
+    """A queue forgets a key as soon as its item has left, so a repeated put adds another."""
+    patch.edit(KnownKeys.add, "if known is not None:", "if known and known[:8] == _time(0):")
+
+
+@mutant("a delay ends in replicated time", worlds.shared_queue)
+def delay_ended_early(patch: Patch) -> None:
+    """The entry that ends one delay also ends those that are nearly over."""
+    patch.edit(Queues.advance, "due(time_us,", "due(time_us + 200_000,")
+
+
+@mutant("an item that returns has its old place within its priority", worlds.shared_queue)
+def priority_lost_in_a_return(patch: Patch) -> None:
+    """An item that returns joins those without a priority."""
+    patch.edit(Queues.give_back, "item.error = error", "item.error, item.priority = error, 0")
+
+
+@mutant("a tick is named by its time", worlds.shared_queue)
+def tick_of_a_second_proposer(patch: Patch) -> None:
+    """The last tick of a schedule enters again when another proposer has computed it, too."""
+    patch.edit(Timetable.tick, "tick_us > schedule.last_us", "tick_us >= schedule.last_us")
 
 
 # --- watches --------------------------------------------------------------------------------------

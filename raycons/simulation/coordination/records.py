@@ -1,0 +1,54 @@
+"""The data of the model of leases and claims."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.coordination import Claim, Item, Take
+from raycons.simulation.coordination.items import Line
+
+
+@dataclass
+class Leased:
+    """A lease that has not ended."""
+
+    ttl_us: int
+    active_us: int
+    owner: bytes
+    renewals: int = 0
+
+
+@dataclass
+class Claiming:
+    """A claim that has not ended."""
+
+    id: ClaimId
+    wanted: Claim | Take
+    since_us: int
+    token: int = 0
+    item: Item | None = None
+
+    @property
+    def units(self) -> int:
+        """How many units it takes of its name."""
+        return 1 if isinstance(self.wanted, Take) else self.wanted.units
+
+    @property
+    def capacity(self) -> int:
+        """How many units its name has; 0 for a queue, which has items instead."""
+        return 0 if isinstance(self.wanted, Take) else self.wanted.capacity
+
+
+@dataclass
+class Coordination:
+    """The model's data besides keys and values."""
+
+    leases: dict[int, Leased] = field(default_factory=dict)
+    names: dict[bytes, list[Claiming]] = field(default_factory=dict)  # in queue order
+    claims: dict[ClaimId, Claiming] = field(default_factory=dict)
+    released: set[ClaimId] = field(default_factory=set)
+    lapsed: dict[int, Claiming] = field(default_factory=dict)  # by token
+    lines: dict[bytes, Line] = field(default_factory=lambda: defaultdict(Line))
+    bonds: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # by key: lease, expiry
