@@ -39,6 +39,7 @@ ONE_PROGRAM = (
     "coordination.md",
     "quotas.md",
     "programs.md",
+    "queues.md",
     "guide.md",
 )  # the guide destroys the cluster at its end
 OTHER_PAGES = {

@@ -9,6 +9,7 @@ import signal
 import threading
 import time
 from collections.abc import Iterator
+from itertools import pairwise
 
 import pytest
 import ray
@@ -17,6 +18,7 @@ import raycons
 from raycons import errors
 from raycons.client.queues import Length
 from raycons.cluster.blocking import Cluster
+from raycons.member.naming import NAMESPACE, supervisor_name
 from tests.cluster.yard import Yard
 
 SOON_S = 8.0  # less than the time to live of what a process holds
@@ -147,3 +149,44 @@ def test_what_a_queue_cannot_take_is_named(cluster: Cluster) -> None:
         cluster.queue("a", codec="bytes").put(bytes(2**20 + 1))
     with pytest.raises(raycons.BadArgument, match="lock"):
         cluster.queue("a").put(threading.Lock())
+
+
+def test_a_ticket_can_be_the_answer_of_a_step_and_the_argument_of_a_task(cluster: Cluster) -> None:
+    jobs = cluster.queue("tickets", codec="json")
+    tickets = [cluster.once("put", lambda: jobs.put(21, after=0.05)) for _ in range(2)]
+    assert tickets[0] == tickets[1]
+    waiting = ray.remote(num_cpus=0)(lambda ticket: ticket.result(timeout=60)).remote(tickets[1])
+    jobs.take(timeout=SOON_S).done(42)
+    assert ray.get(waiting) == 42
+
+
+@pytest.mark.long
+def test_each_tick_enters_once_without_its_program_though_supervisor_and_leader_die(
+    cluster: Cluster,
+) -> None:
+    @ray.remote(num_cpus=0, max_retries=0)
+    def schedule_and_die(name: str) -> None:
+        raycons.connect(name).queue("ticks").every(0.1, "tick", missed="all")
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    with pytest.raises(ray.exceptions.WorkerCrashedError):
+        ray.get(schedule_and_die.remote(cluster.name))
+    ticks = cluster.queue("ticks")
+    seen: list[float] = []
+
+    def follow() -> None:
+        until = time.time() + 0.5
+        while not seen or seen[-1] < until:
+            with ticks.take(timeout=90) as item:
+                assert item.tick is not None
+                seen.append(item.tick.timestamp())
+
+    follow()
+    ray.kill(ray.get_actor(supervisor_name(cluster.name), NAMESPACE), no_restart=False)
+    follow()
+    status = cluster.status()
+    os.kill(next(each.pid for each in status.replicas if each.id == status.leader), signal.SIGKILL)
+    follow()
+    assert {round(later - earlier, 3) for earlier, later in pairwise(seen)} == {0.1}
+    assert ticks.unschedule("0.1")
+    ticks.work(str, timeout=0)

@@ -1,0 +1,106 @@
+"""Runs a user's command for as long as this process holds a lock or an item."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import FrameType
+
+from raycons.errors import BadArgument
+
+LOOK_S = 0.05  # how often to check the command and the lock
+ENDING_S = 2.0  # how long a command may take to end after SIGTERM
+TOKEN = "RAYCONS_TOKEN"
+
+# The lock is released when this process ends, so the command must end, too. On Linux, the command's
+# process asks the kernel to kill it in this case. If this process has already ended by then, the
+# command does not start.
+_BOUND = """
+import ctypes, os, signal, sys
+ctypes.CDLL(None).prctl(1, signal.SIGKILL)
+if os.getppid() != int(sys.argv[1]):
+    sys.exit(1)
+try:
+    os.execvp(sys.argv[2], sys.argv[2:])
+except OSError as error:
+    print(f"raycons: cannot run {sys.argv[2]!r}: {error.strerror}", file=sys.stderr)
+    sys.exit(127 if isinstance(error, FileNotFoundError) else 126)
+"""
+
+
+def check_runnable(command: Sequence[str]) -> None:
+    """Raise BadArgument if there is no such program."""
+    if shutil.which(command[0]) is None:
+        raise BadArgument(f"cannot run {command[0]!r}: there is no such program")
+
+
+def bound(command: Sequence[str]) -> list[str]:
+    """The command, changed so that it ends with this process."""
+    if sys.platform != "linux":
+        return [*command]
+    return [sys.executable, "-I", "-S", "-c", _BOUND, str(os.getpid()), *command]
+
+
+def wait(process: subprocess.Popen[bytes], lost: threading.Event) -> int | None:
+    """The command's exit code; None: `lost` was set before, and the command was ended."""
+    while True:
+        with suppress(subprocess.TimeoutExpired):
+            return process.wait(LOOK_S)
+        if lost.is_set():
+            _end(process)
+            return None
+
+
+def _end(process: subprocess.Popen[bytes]) -> None:
+    _signal_all(process, signal.SIGTERM)
+    try:
+        process.wait(ENDING_S)
+    except subprocess.TimeoutExpired:
+        _signal_all(process, signal.SIGKILL)
+        process.wait()
+
+
+def _signal_all(process: subprocess.Popen[bytes], number: int) -> None:
+    """Signal the command and all processes that it started, which a shell would leave running."""
+    found = [process.pid]
+    for parent in found:  # includes the children added below; without /proc there are none
+        for children in Path(f"/proc/{parent}/task").glob("*/children"):
+            with suppress(OSError):
+                found += map(int, children.read_text().split())
+    for pid in found:
+        with suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+@dataclass
+class Signals:
+    """The commands that get this process's SIGTERM, and the last signal that it got; 0: none."""
+
+    processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
+    last: int = 0
+
+
+@contextmanager
+def signals_passed_on() -> Iterator[Signals]:
+    """Forward SIGTERM to the command, and only note SIGINT, which the terminal sends to both."""
+    signals = Signals()
+
+    def received(number: int, frame: FrameType | None) -> None:
+        signals.last = number
+        for process in signals.processes if number == signal.SIGTERM else ():
+            process.send_signal(number)
+
+    former = {number: signal.signal(number, received) for number in (signal.SIGTERM, signal.SIGINT)}
+    try:
+        yield signals
+    finally:
+        for number, handler in former.items():
+            signal.signal(number, handler)

@@ -1,0 +1,226 @@
+"""`raycons queue`: queues, their items and their schedules."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+import msgspec
+from rich.console import Group, RenderableType
+from rich.table import Table
+
+from raycons.cli.keyvalue import value_bytes
+from raycons.cli.output import Format, Text, emit, format_option
+from raycons.cli.queue_work import CODECS, as_bytes, stored, work_off
+from raycons.cli.session import connected, running_option
+from raycons.legible import shortened
+
+if TYPE_CHECKING:
+    from raycons.client.blocking_queues import Queue
+    from raycons.cluster.blocking import Cluster
+
+SHOWN_LENGTH = 200  # characters of a value in a table
+
+# The options that belong to one action.
+_OPTIONS = {
+    "--put": ("key", "priority", "after", "expires"),
+    "COMMAND": ("attempts", "delay", "at_most", "timeout"),
+}
+
+
+class Counted(msgspec.Struct, frozen=True):
+    """The length of a queue, for JSON."""
+
+    name: str
+    free: int
+    delayed: int
+    taken: int
+    aside: int
+
+
+class Planned(msgspec.Struct, frozen=True):
+    """A schedule, for JSON."""
+
+    queue: str
+    name: str
+    when: str | float
+    zone: str
+    missed: str
+    next: str | None
+
+
+class Overview(msgspec.Struct, frozen=True):
+    """All queues that have items, and all schedules."""
+
+    queues: list[Counted]
+    schedules: list[Planned]
+
+
+class Shown(msgspec.Struct, frozen=True):
+    """An item, for JSON."""
+
+    id: int
+    state: str
+    value: str  # as a COMMAND would get it
+    deliveries: int
+    error: str
+    priority: int | msgspec.UnsetType = msgspec.UNSET
+    key: str | msgspec.UnsetType | None = msgspec.UNSET
+
+
+@click.command(name="queue")
+@click.argument("queue_name", metavar="[QUEUE]", required=False)
+@click.argument("program", metavar="[-- COMMAND]", nargs=-1, type=click.UNPROCESSED)
+@click.option("--failed", is_flag=True, help="List the items that were set aside, with errors.")
+@click.option("--retry", is_flag=True, help="Put the items that were set aside back.")
+@click.option("--discard", is_flag=True, help="Delete the items that were set aside.")
+@click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
+@click.option("--limit", default=100, show_default=True, help="List so many items; 0: all.")
+@click.option("--unschedule", metavar="SCHEDULE", help="Cancel the schedule with this name.")
+@click.option("--put", metavar="TEXT", help='Add an item; "-" reads it from stdin.')
+@click.option("--key", help="With --put: add it only once for this key.")
+@click.option("--priority", type=int, help="With --put: a higher one goes first.")
+@click.option("--after", type=float, help="With --put: the seconds until it can be taken.")
+@click.option("--expires", type=float, help="With --put: the seconds until it is worthless.")
+@click.option("--attempts", type=int, help="Set an item aside after so many failures. [default: 5]")
+@click.option("--delay", type=float, multiple=True, help="Seconds between attempts; repeatable.")
+@click.option("--at-most", type=float, help="End COMMAND after so many seconds, as a failure.")
+@click.option("--timeout", type=float, help="Stop when no item has come for so many seconds.")
+@click.option(
+    "--codec",
+    type=click.Choice(CODECS),
+    default=CODECS[0],
+    show_default=True,
+    help="The codec that programs use for this queue.",
+)
+@running_option
+@format_option
+def command(
+    queue_name: str | None, program: Sequence[str], name: str | None, form: Format, **given: Any
+) -> int:
+    """List all queues and schedules, or show, change or work off QUEUE.
+
+    COMMAND runs for one item after the other, with the value on stdin: text and bytes as they are,
+    other values as JSON. Its output is the item's result. If its exit code is not 0, the item
+    returns with the end of its error output. RAYCONS_ITEM has the item's id, RAYCONS_DELIVERIES the
+    number of the attempt, and RAYCONS_TOKEN a fencing token.
+    """
+    action = _action(queue_name, program, given)
+    options = {key: given[key] for key in _OPTIONS.get(action, ()) if given[key] not in (None, ())}
+    with connected(name) as cluster:
+        if queue_name is None:
+            overview = _overview(cluster)
+            emit(overview, form, lambda: _overview_tables(overview))
+        elif program:
+            timeout = options.pop("timeout", None)
+            queue = cluster.queue(queue_name, "bytes", **options)
+            return work_off(queue, given["codec"], program, timeout)
+        elif action in ("", "--failed"):
+            items = _items(cluster.queue(queue_name, "bytes"), action, given)
+            emit(items, form, lambda: _items_table(items))
+        else:
+            report, words = _change(cluster.queue(queue_name, "bytes"), action, given, options)
+            emit({"name": queue_name, **report}, form, lambda: Text(words))
+            return 1 if report.get("unscheduled") is False else 0
+    return 0
+
+
+def _action(queue_name: str | None, program: Sequence[str], given: dict[str, Any]) -> str:
+    """The option that says what to do, "COMMAND", or "" for a listing; raises UsageError."""
+    chosen = [f"--{flag}" for flag in ("failed", "retry", "discard") if given[flag]]
+    chosen += [f"--{option}" for option in ("put", "unschedule") if given[option] is not None]
+    chosen += ["COMMAND"] if program else []
+    if len(chosen) > 1:
+        raise click.UsageError(f"give either {chosen[0]} or {chosen[1]}")
+    if chosen and queue_name is None:
+        raise click.UsageError(f"{chosen[0]} needs the name of a queue; `raycons queue` has them")
+    action = chosen[0] if chosen else ""
+    for owner, options in _OPTIONS.items():
+        for option in options:
+            if owner != action and given[option] not in (None, ()):
+                raise click.UsageError(f"--{option.replace('_', '-')} needs {owner}")
+    if given["ids"] and action not in ("--retry", "--discard"):
+        raise click.UsageError("--id needs --retry or --discard")
+    return action
+
+
+def _change(
+    queue: Queue[bytes], action: str, given: dict[str, Any], options: dict[str, Any]
+) -> tuple[dict[str, Any], str]:
+    """Change a queue; returns the report for JSON, and in words."""
+    if action == "--put":
+        id = queue.put(stored(value_bytes(given["put"]), given["codec"]), **options).id
+        return {"id": id}, str(id)
+    if action == "--unschedule":
+        schedule = given["unschedule"]
+        existed = queue.unschedule(schedule)
+        words = "cancelled" if existed else f"queue {queue.name!r} has no schedule {schedule!r}"
+        return {"unscheduled": existed}, words
+    verb, settle = ("retried", queue.retry) if action == "--retry" else ("discarded", queue.discard)
+    number = settle(given["ids"] or None)
+    return {verb: number}, f"{verb} {number:,} items"
+
+
+def _overview(cluster: Cluster) -> Overview:
+    from raycons.errors import Unsupported
+
+    queues = [Counted(q.name, q.free, q.delayed, q.taken, q.aside) for q in cluster.queues()]
+    try:
+        schedules = cluster.schedules()
+    except Unsupported:  # by a member of an earlier release, so there are none
+        schedules = []
+    planned = [
+        Planned(*each[:-1], each.next.isoformat() if each.next else None) for each in schedules
+    ]
+    return Overview(queues, planned)
+
+
+def _overview_tables(overview: Overview) -> RenderableType:
+    queues = Table(caption=f"{len(overview.queues):,} queues with items", caption_justify="left")
+    queues.add_column("queue", overflow="fold")
+    for column in ("free", "delayed", "taken", "aside"):
+        queues.add_column(column, justify="right")
+    for name, *numbers in map(msgspec.structs.astuple, overview.queues):
+        queues.add_row(name, *(f"{number:,}" for number in numbers))
+    schedules = Table()
+    for column in ("queue", "schedule", "every", "zone", "missed", "next tick"):
+        schedules.add_column(column, overflow="fold")
+    for each in overview.schedules:
+        when = each.when if isinstance(each.when, str) else f"{each.when:g} s"
+        schedules.add_row(each.queue, each.name, when, each.zone, each.missed, each.next or "-")
+    return Group(queues, schedules) if overview.schedules else queues
+
+
+def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Shown]:
+    def text(value: bytes) -> str:
+        try:
+            return as_bytes(value, given["codec"]).decode("utf-8", "backslashreplace")
+        except ValueError as error:
+            return f"<{len(value):,} bytes: {error}>"
+
+    if action == "--failed":
+        aside = queue.aside()[: given["limit"] or None]
+        return [Shown(i.id, "aside", text(i.value), i.deliveries, i.error) for i in aside]
+    return [
+        Shown(i.id, i.state, text(i.value), i.deliveries, i.error, i.priority, i.key)
+        for i in queue.items(given["limit"])
+    ]
+
+
+def _items_table(items: Sequence[Shown]) -> Table:
+    table = Table(caption=f"{len(items):,} items, the oldest first", caption_justify="left")
+    table.add_column("id", justify="right", no_wrap=True)
+    for column in ("state", "priority", "key", "returns", "value", "last error"):
+        table.add_column(column, overflow="fold")
+    for item in items:
+        table.add_row(
+            str(item.id),
+            item.state,
+            str(item.priority or ""),
+            item.key or "",
+            str(item.deliveries or ""),
+            shortened(item.value, SHOWN_LENGTH),
+            item.error,
+        )
+    return table

@@ -1,0 +1,193 @@
+"""`raycons queue` on a real cluster, and queues between this release and an earlier one."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import signal
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raycons.cli.main import run
+from raycons.cli.queue_work import as_bytes
+from tests.cli.console import Console
+from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.cluster.yard import eventually
+
+ROOT = Path(__file__).parents[2]
+RELEASED = "514b2f5"  # a commit whose commands have format 2
+
+
+@pytest.fixture
+def sandbox() -> Iterator[Sandbox]:
+    sandbox = Sandbox()
+    yield sandbox
+    sandbox.close()
+
+
+def program(sandbox: Sandbox, text: str, release: Path = ROOT) -> Any:
+    """Run a program of a release, which has `cluster` and `queue`; returns its `found`."""
+    lines = [
+        f"import json, ray, raycons; assert raycons.__file__.startswith({str(release)!r})",
+        "cluster = raycons.connect('default'); queue = cluster.queue('jobs'); found = None",
+        textwrap.dedent(text),
+        "print(json.dumps(found))",
+    ]
+    done = subprocess.run(
+        [sys.executable, "-c", "\n".join(lines)],
+        cwd=release,
+        env=sandbox.environment,
+        capture_output=True,
+        timeout=TIMEOUT_S,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr.decode()
+    return json.loads(done.stdout.splitlines()[-1])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--retry"], "--retry needs the name of a queue"),
+        (["jobs", "--retry", "--discard"], "give either --retry or --discard"),
+        (["jobs", "--after=1"], "--after needs --put"),
+        (["jobs", "--put=a", "--at-most=1"], "--at-most needs COMMAND"),
+        (["jobs", "--id=7"], "--id needs --retry or --discard"),
+    ],
+)
+def test_options_that_do_not_fit_are_named(
+    arguments: list[str], message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["queue", *arguments]) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_the_command_line_loads_no_class_from_an_item() -> None:
+    with pytest.raises(ValueError, match="only a Python program can read"):
+        as_bytes(pickle.dumps(Path("a")), "cloudpickle")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: Sandbox) -> None:
+    sandbox.json("up", "--storage=memory", "--replicas=1")
+    console = Console(sandbox)
+    try:
+        bad = console.json("queue", "jobs", "--put=bad")["id"]
+        good = console.json("queue", "jobs", "--put=good", "--priority=1", "--key=k")["id"]
+        later = console.json("queue", "jobs", "--put=later", "--after=1000")["id"]
+        listed = [(each["value"], each["state"]) for each in console.json("queue", "jobs")]
+        assert listed == [("bad", "free"), ("good", "free"), ("later", "delayed")]
+
+        script = 'read v; [ $v = good ] || { echo "no $RAYCONS_DELIVERIES" >&2; exit 3; }; echo ok'
+        worker = ("queue", "jobs", "--attempts=2", "--delay=0.1", "--timeout=2", "--")
+        assert console.run(*worker, "no-such-program").returncode == 2
+        worked = console.run(*worker, "sh", "-c", script)
+        assert (worked.returncode, worked.stdout) == (0, b"ok\n")
+        (failed,) = console.json("queue", "jobs", "--failed")
+        assert (failed["id"], failed["error"]) == (bad, "exit code 3: no 2")
+        assert b"exit code 3: no 2" in console.run("queue", "jobs", "--failed").stdout
+
+        text = f"queue.every('0 0 1 1 *', 0); found = queue.ticket({good}).result()"
+        assert program(sandbox, text) == "ok\n"
+        overview = console.json("queue")
+        lengths = {"name": "jobs", "free": 0, "delayed": 1, "taken": 0, "aside": 1}
+        assert overview["queues"] == [lengths]
+        assert overview["schedules"][0]["next"].endswith("-01-01T00:00:00+00:00")
+        assert b"0 0 1 1 *" in console.run("queue").stdout
+        unschedule = ("queue", "jobs", "--unschedule=0 0 1 1 *")
+        assert [console.run(*unschedule).returncode for _ in range(2)] == [0, 1]
+        assert console.json("queue", "jobs", "--discard", f"--id={later}")["discarded"] == 1
+        assert console.json("queue", "jobs", "--retry")["retried"] == 1
+
+        slow = ("queue", "jobs", "--", "sh", "-c", "echo begun; exec sleep 600")
+        with sandbox.begin(*slow, stdout=subprocess.PIPE) as stopped:
+            assert stopped.stdout is not None
+            assert stopped.stdout.readline() == b"begun\n"
+            stopped.terminate()
+            assert stopped.wait(TIMEOUT_S) == 128 + signal.SIGTERM
+        (returned,) = console.json("queue", "jobs")
+        assert (returned["state"], returned["error"][:9]) == ("free", "signal 15")
+    finally:
+        console.close()
+
+
+TAKE_ALL = """
+found = []
+while queue.length().free:
+    with queue.take_many(2) as items:
+        found += [item.value for item in items]
+"""
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_items_pass_between_releases_while_a_group_is_upgraded(sandbox: Sandbox) -> None:
+    old, installed = sandbox.root / "old", sandbox.root / "installed"
+    archive = subprocess.run(
+        ["git", "archive", RELEASED, "raycons"], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip("this copy has no history")
+    old.mkdir()
+    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=old, check=True)
+    installed.mkdir()
+    (installed / "raycons").symlink_to(old / "raycons")
+    up = [sys.executable, "-m", "raycons.cli", "up"]
+    environment = sandbox.environment | {"PYTHONPATH": str(installed)}
+    subprocess.run(up, cwd=installed, env=environment, timeout=TIMEOUT_S * 2, check=True)
+    (installed / "raycons").unlink()
+    (installed / "raycons").symlink_to(ROOT / "raycons")
+
+    def upgrade(*members: int) -> None:
+        program(
+            sandbox,
+            f"""
+            import os, time
+            def serving():
+                return {{r.id: r.pid for r in cluster.status().replicas if r.state == "serving"}}
+            for member in {members}:
+                pid = serving()[member]
+                os.kill(pid, 9)
+                while serving().get(member, pid) == pid:
+                    time.sleep(0.2)
+            cluster.transfer_leader(member)
+            """,
+        )
+
+    upgrade(1)
+    program(sandbox, "queue.put_all(['old 1', 'old 2', 'old 3'])", old)
+    new_features = """
+        try:
+            queue.put("urgent", priority=1)
+        except raycons.errors.Unsupported:
+            queue.put("new 1"), queue.put_all(["new 2"])
+        found = [queue.take().value]  # and it returns with the end of this program
+    """
+    assert program(sandbox, TAKE_ALL) == ["old 1", "old 2", "old 3"]
+    assert program(sandbox, new_features) == ["new 1"]
+    assert program(sandbox, TAKE_ALL + "queue.put('old 4')", old) == ["new 1", "new 2"]
+
+    upgrade(2, 3)
+    ticket = program(
+        sandbox,
+        """
+        import time
+        ray.kill(ray.get_actor("default/supervisor", namespace="raycons"), no_restart=False)
+        while found is None:
+            try:
+                found = queue.put("urgent", priority=1).id
+            except raycons.errors.Unsupported:
+                time.sleep(0.2)
+        cluster.queue("ticks").every(0.5, "tick")
+        """,
+    )
+    assert program(sandbox, TAKE_ALL + "queue.put('old 5')", old) == ["urgent", "old 4"]
+    assert program(sandbox, f"queue.ticket({ticket}).result()" + TAKE_ALL) == ["old 5"]
+    eventually(lambda: sandbox.json("queue", "ticks"), within_s=TIMEOUT_S, what="a tick enters")
