@@ -51,6 +51,8 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
     assert cluster.once("step", lambda: 42) == 42
     queue.put_all(range(3))
     taken = queue.take()
+    later = cluster.queue("later").put("mail", priority=1, after=3600)
+    cluster.queue("later").every("0 0 1 1 *", "new year")
     budget = Budget.options(name="budget", cluster=yard.name).remote()
     assert ray.get(budget.spend.remote(3)) == 97
 
@@ -99,6 +101,8 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
     assert sorted(found) == [0, 1, 2]
     with pytest.raises(QueueEmpty):
         copy.queue("jobs").take(timeout=0)
+    assert copy.queue("later").ticket(later.id).state() == "delayed"
+    assert [each.when for each in copy.schedules()] == ["0 0 1 1 *"]
 
 
 def test_a_name_that_exists_is_refused(yard: Yard, tmp_path: Path) -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
 import os
+import pickle
 import queue
 import signal
 import threading
@@ -15,6 +17,7 @@ import pytest
 import ray
 
 import raycons
+import raycons.aio
 from raycons import errors
 from raycons.client.queues import Length
 from raycons.cluster.blocking import Cluster
@@ -158,6 +161,14 @@ def test_a_ticket_can_be_the_answer_of_a_step_and_the_argument_of_a_task(cluster
     waiting = ray.remote(num_cpus=0)(lambda ticket: ticket.result(timeout=60)).remote(tickets[1])
     jobs.take(timeout=SOON_S).done(42)
     assert ray.get(waiting) == 42
+
+    async def passed_on() -> object:
+        handle = await raycons.aio.connect(cluster.name)
+        ticket = pickle.loads(pickle.dumps(handle.queue("tickets", "json").ticket(tickets[0].id)))
+        await handle.close()
+        return await ticket.result(timeout=SOON_S)
+
+    assert asyncio.run(passed_on()) == 42
 
 
 @pytest.mark.long
