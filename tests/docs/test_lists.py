@@ -52,6 +52,11 @@ def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
             assert name in subcommands(cli), "mend README.md"
 
 
+def test_the_readme_links_to_every_page() -> None:
+    linked = re.findall(r"\]\((docs/[\w-]+\.md)", read("README.md"))
+    compare("the tables in README.md", linked, set(PAGES) - {"README.md"})
+
+
 @pytest.mark.parametrize("page", PAGES)
 def test_the_python_files_that_a_page_names_exist(page: str) -> None:
     """A path may begin at any folder of the package or the tests, as `client/core.py` does."""
