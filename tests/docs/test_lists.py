@@ -108,7 +108,8 @@ def test_the_commands_without_a_format_are_listed() -> None:
         for words, command in runnable(cli)
         if not any("--format" in parameter.opts for parameter in command.params)
     ]
-    compare(f"'Output' in {COMMAND_LINE}", quoted(found[1]), without)
+    listed = [words for words in quoted(found[1]) if " -- " not in words]  # not a whole command
+    compare(f"'Output' in {COMMAND_LINE}", listed, without)
 
 
 def test_the_benches_are_listed() -> None:
