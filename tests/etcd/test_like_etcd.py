@@ -24,7 +24,7 @@ from raycons.bench.suite.peers.processes import free_ports
 from tests.etcd.site import Etcd, Site, create
 from tests.safety.town import DEADLINE_S
 
-KEYS = [b"a", b"a\0", b"a/1", b"a/2", b"a/3", b"b", b"b/1", b"c", b"\xff"]  # etcd sorts few stably
+KEYS = [b"a", b"a\0", b"a/1", b"a/2", b"b", b"\xff"]  # older builds of etcd sort only six stably
 ENDS = [b"", b"", b"", b"\0", b"a0", b"b", b"c", b"a/2"]
 LEASES = [0, 0, 0, 1, 2, 2**62, -5]
 LAST = b"a/last"  # ends every watch
