@@ -24,7 +24,7 @@ def check_abandoned(name: str, *, asks: bool) -> None:
 
     `asks`: there is a user to ask.
     """
-    left = _unfinished(name)
+    left = _open_transactions(name)
     if not left:
         return
     note(
@@ -44,7 +44,7 @@ def check_abandoned(name: str, *, asks: bool) -> None:
     raise click.exceptions.Exit(1)
 
 
-def _unfinished(name: str) -> Sequence[TransactionInfo]:
+def _open_transactions(name: str) -> Sequence[TransactionInfo]:
     """What remains open after an attempt to finish it; nothing if the cluster cannot say."""
     import raycons
     from raycons.databases.listing import last_known, transactions

@@ -255,12 +255,12 @@ def _progress(plan: Plan) -> Iterator[Callable[[float, str], None]]:
     with Progress(*columns, console=stderr, transient=True) as bar:
         task = bar.add_task("starting", total=plan.seconds)
 
-        def told(past: float, what: str) -> None:
+        def show(past: float, what: str) -> None:
             bar.update(task, description=what, completed=past)
             if not stderr.is_terminal:
                 stderr.print(f"{past:6.1f} s  {what}")
 
-        yield told
+        yield show
 
 
 def _table(report: ChaosReport) -> RenderableType:

@@ -98,7 +98,7 @@ class Gateways:
                 await asyncio.sleep(PAUSE_S)
             if wish is not None and (wish or None) != self._order.settings:
                 await self._change(group, wish or None, deadline)
-            elif problems := await self._settle(group, self._order, deadline):
+            elif problems := await self._reconcile(group, self._order, deadline):
                 raise ClusterError(
                     f"{'; '.join(problems)}. Cluster {self._name!r} tries again by itself; start "
                     "it with etcd=PORT for another port, or with etcd=False for none"
@@ -116,9 +116,9 @@ class Gateways:
             _check_support(group)
         order = Order(self._order.number + 1, settings)
         await end_gateways(self._name)
-        if problems := await self._settle(group, order, deadline):
+        if problems := await self._reconcile(group, order, deadline):
             await end_gateways(self._name)
-            await self._settle(group, self._order, deadline)
+            await self._reconcile(group, self._order, deadline)
             raise ClusterError(
                 f"{'; '.join(problems)}. The settings for etcd's protocol were not changed"
             )
@@ -151,7 +151,7 @@ class Gateways:
         if group is None:
             return
         keeping = await self._spread_order(group)
-        await self._settle(group, self._order, boottime() + STATUS_S)
+        await self._reconcile(group, self._order, boottime() + STATUS_S)
         if self._order.settings is None and keeping == group.statuses.keys():
             self._idle_with = sorted(keeping)
 
@@ -179,7 +179,7 @@ class Gateways:
 
     # --- the actors -------------------------------------------------------------------------------
 
-    async def _settle(self, group: _Group, order: Order, deadline: float) -> tuple[str, ...]:
+    async def _reconcile(self, group: _Group, order: Order, deadline: float) -> tuple[str, ...]:
         """Start and end gateways, and wait until they listen; returns why some do not."""
         listed = group.configuration.ids
         running = await ask(running_gateways, self._name)

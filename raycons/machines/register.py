@@ -140,7 +140,7 @@ class Registry:
         outcomes: list[Result | Settled] = []
         for request in requests:
             if isinstance(request, Settle):
-                outcomes.append(draft.settle())
+                outcomes.append(draft.settled())
             elif request.session == 0:
                 outcomes.append(draft.read(request.operation))
             else:
@@ -266,7 +266,7 @@ class _Draft:
             size -= sizes[id]
             self.forgotten = max(self.forgotten, id)
 
-    def settle(self) -> Settled:
+    def settled(self) -> Settled:
         stamp = max(self.forgotten, *self.sessions) if self.sessions else self.forgotten
         return Settled(self.value is None, stamp, self.revision)
 

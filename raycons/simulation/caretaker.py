@@ -166,11 +166,14 @@ class Caretaker(ClientProcess, Generic[M]):
         self._busy = True
         self.world.tell("order", action, f"based on {based_on}")
         self.core.manage(
-            action, based_on, self.now + self.order_timeout_s, partial(self._told, action, then)
+            action,
+            based_on,
+            self.now + self.order_timeout_s,
+            partial(self._action_ended, action, then),
         )
         self.end_turn()
 
-    def _told(self, action: Action, then: Callable[[Any], None], result: Any) -> None:
+    def _action_ended(self, action: Action, then: Callable[[Any], None], result: Any) -> None:
         self._busy = False
         self.world.tell("told", action, "->", result)
         name = type(action).__name__

@@ -215,9 +215,9 @@ class Scan:
     def begin(self) -> Pending:
         """Ask for the next part."""
         assert self._first.query is not None
-        return self._core.read(self._first.query, self._level, self._deadline, self._told)
+        return self._core.read(self._first.query, self._level, self._deadline, self._part_arrived)
 
-    def _told(self, told: Any) -> None:
+    def _part_arrived(self, told: Any) -> None:
         part = told.result if isinstance(told, Lagging) else told
         if isinstance(part, Failed) and part.reason is Failure.COMPACTED:
             told = errors.Unavailable("the revision of the first part was compacted")

@@ -114,15 +114,15 @@ class VirtualMember(Process):
         keys = Keys(GROUP)
         last_of_configuration = keys.entry(self._mirror.configurations[-1][0])
 
-        def stands(space: Space, key: bytes) -> bool:
+        def must_stay(space: Space, key: bytes) -> bool:
             if space is Space.META:
                 return key == keys.hard_state
             return space is Space.LOG and key <= last_of_configuration
 
-        forgotten = self.disk.forget(batches, stands)
+        forgotten = self.disk.forget(batches, must_stay)
         if forgotten:
             self.doubtful = True
-            self._mirror.forgotten()
+            self._mirror.disk_lost_data()
         return forgotten
 
     @property

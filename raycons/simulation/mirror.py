@@ -189,7 +189,7 @@ class Mirror:
             if write.hard_state is not None:
                 self.durable_hard_state = write.hard_state
 
-    def forgotten(self) -> None:
+    def disk_lost_data(self) -> None:
         """The disk lost data that it had reported as durable, but neither the vote nor the term.
 
         The replica's next start shows what is left.

@@ -347,10 +347,10 @@ def bridge(order: list[EndpointId]) -> list[Link]:
     [(1, 3), (3, 1)]
     """
     size = len(order)
-    return list(_apart(order, size))
+    return list(_distant_links(order, size))
 
 
-def _apart(order: list[EndpointId], size: int) -> Iterator[Link]:
+def _distant_links(order: list[EndpointId], size: int) -> Iterator[Link]:
     for left, right in product(range(size), range(size)):
         distance = abs(left - right)
         around = size - distance if size > 3 else distance

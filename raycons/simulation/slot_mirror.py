@@ -201,7 +201,7 @@ class SlotMirror:
                 self.earlier.setdefault(slot, []).append(held)
             self._durable(self.id, slot, held)
 
-    def forgotten(self) -> None:
+    def disk_lost_data(self) -> None:
         """The disk lost data that it had reported as durable, but not the promise.
 
         The replica's next start shows what is left.

@@ -224,7 +224,9 @@ def test_a_peer_answers_what_was_written_and_is_measured(name: str, tmp_path: Pa
 
 
 @pytest.mark.usefixtures("ray_session")
-def test_a_taken_port_is_named_by_who_wanted_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_error_for_a_taken_port_names_the_peer_that_needs_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     need("etcd")
 
     async def measure() -> None:

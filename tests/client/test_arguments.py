@@ -156,7 +156,7 @@ def test_conditions_become_compares() -> None:
     with_kv(use)
 
 
-def test_what_is_no_condition_is_refused() -> None:
+def test_an_argument_that_is_not_a_condition_is_refused() -> None:
     async def use(kv: AsyncKv[Any], client: AsyncClient, cluster: Cluster) -> None:
         with pytest.raises(errors.BadArgument, match="decided by the store"):
             bool(kv.key("a").version == 0)

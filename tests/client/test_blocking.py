@@ -37,7 +37,7 @@ def client(cluster: Cluster) -> Iterator[BlockingClient]:
     made.close()
 
 
-def test_every_method(client: BlockingClient) -> None:
+def test_every_blocking_method_returns_its_result(client: BlockingClient) -> None:
     kv = Kv(client)
     assert kv.put("a", b"1") == 1
     assert kv.get("a") == b"1"
@@ -59,7 +59,7 @@ def test_every_method(client: BlockingClient) -> None:
     assert typed.get("j") == {"x": [1]}
 
 
-def test_a_page_is_counted_when_somebody_asks_or_before_the_end(client: BlockingClient) -> None:
+def test_a_page_is_counted_on_demand_or_before_its_handle_closes(client: BlockingClient) -> None:
     kv = Kv(client)
     for number in range(9):
         kv.put(f"k{number}", b"v")
@@ -110,7 +110,7 @@ def test_threads_may_race_for_the_first_use(client: BlockingClient, cluster: Clu
     assert len(cluster.transports) == 1
 
 
-def test_errors_come_through(client: BlockingClient, cluster: Cluster) -> None:
+def test_errors_reach_the_blocking_caller(client: BlockingClient, cluster: Cluster) -> None:
     kv = Kv(client)
     kv.put("a", b"1")
     with pytest.raises(errors.FutureRevision):
@@ -140,7 +140,7 @@ def test_a_failed_connect_is_tried_again() -> None:
     client.close()
 
 
-def test_closed_is_closed(client: BlockingClient) -> None:
+def test_a_closed_client_refuses_operations(client: BlockingClient) -> None:
     kv = Kv(client)
     kv.put("a", b"1")
     client.close()
@@ -149,14 +149,14 @@ def test_closed_is_closed(client: BlockingClient) -> None:
         kv.put("a", b"2")
 
 
-def test_inside_a_running_loop_it_blocks_and_works(client: BlockingClient) -> None:
+def test_a_blocking_call_works_inside_a_running_loop(client: BlockingClient) -> None:
     async def main() -> int:
         return Kv(client).put("a", b"1")
 
     assert asyncio.run(main()) == 1
 
 
-def test_on_its_own_loop_it_refuses_to_wait_for_itself(client: BlockingClient) -> None:
+def test_a_blocking_call_on_the_clients_own_loop_is_refused(client: BlockingClient) -> None:
     async def main() -> None:
         with pytest.raises(RuntimeError, match="never return"):
             Kv(client).put("a", b"1")

@@ -75,7 +75,7 @@ def test_codecs_bring_values_back(name: str) -> None:
         codec.decode(b"\xc1\xff")
 
 
-def test_msgpack_brings_more_back_than_json() -> None:
+def test_msgpack_preserves_more_types_than_json() -> None:
     codec = codecs.msgpack()
     for value in KEPT_BY_MSGPACK:
         assert codec.decode(codec.encode(value)) == value
@@ -86,7 +86,9 @@ def test_msgpack_brings_more_back_than_json() -> None:
 
 @pytest.mark.parametrize("name", ["msgpack", "json"])
 @pytest.mark.parametrize("value", CHANGED, ids=lambda value: type(value).__name__)
-def test_what_would_come_back_changed_is_refused_with_its_place(name: str, value: object) -> None:
+def test_a_value_that_would_decode_differently_is_refused_with_its_path(
+    name: str, value: object
+) -> None:
     codec = codecs.codec_named(name)
     kind = type(value).__name__
     for whole, place in (
@@ -144,7 +146,7 @@ def test_a_tuple_comes_back_as_a_list(name: str) -> None:
         ([{"caf\udce9": 1}], r"value\[0\], a dict: .*surrogates"),
     ],
 )
-def test_what_cannot_be_encoded_is_named_with_its_place(value: object, words: str) -> None:
+def test_an_encoding_error_names_the_path_of_the_value(value: object, words: str) -> None:
     for name in ("msgpack", "json"):
         with pytest.raises(errors.BadValueType, match=words):
             codecs.codec_named(name).encode(value)
@@ -165,7 +167,7 @@ def test_canonical_codecs_do_not_remember_how_a_dict_was_filled(name: str) -> No
 
 
 @pytest.mark.parametrize("make", [codecs.msgpack, codecs.json])
-def test_a_codec_with_a_type_brings_back_what_the_type_says(make: Any) -> None:
+def test_a_typed_codec_decodes_to_its_type(make: Any) -> None:
     jobs = make(Job)
     job = Job("queued", {"a", "b"}, 0.5, [1, (2,)])
     assert jobs.decode(jobs.encode(job)) == Job("queued", {"a", "b"}, 0.5, [1, [2]])

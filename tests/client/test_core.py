@@ -62,7 +62,7 @@ def test_the_first_command_opens_a_session() -> None:
     assert driver.results["a"] == commands.PutDone(1)
 
 
-def test_nothing_is_sent_while_nobody_asks() -> None:
+def test_an_unused_client_sends_nothing() -> None:
     driver = Driver()
     driver.connect(1, 2, 3)
     driver.lead(1)
@@ -70,7 +70,7 @@ def test_nothing_is_sent_while_nobody_asks() -> None:
     assert driver.core.next_deadline() == float("inf")
 
 
-def test_what_one_turn_asks_leaves_in_one_frame(driver: Driver) -> None:
+def test_the_operations_of_one_turn_leave_in_one_frame(driver: Driver) -> None:
     for name in "abc":
         driver.put(name)
     [(member, frame)] = driver.turn()
@@ -206,7 +206,7 @@ def test_an_idle_session_is_kept_alive(driver: Driver) -> None:
     assert driver.core.next_deadline() == driver.now + ttl_s / 3
 
 
-def test_an_unknown_session_is_no_error_for_what_certainly_had_no_effect(driver: Driver) -> None:
+def test_an_unknown_session_does_not_fail_a_command_that_had_no_effect(driver: Driver) -> None:
     driver.put("a")
     [(_, frame)] = driver.turn()
     driver.reply(1, frame, sessions.UnknownSession(SESSION))
@@ -220,7 +220,7 @@ def test_an_unknown_session_is_no_error_for_what_certainly_had_no_effect(driver:
     assert driver.results["a"] == commands.PutDone(1)
 
 
-def test_an_unknown_session_ends_what_an_earlier_attempt_may_have_done(driver: Driver) -> None:
+def test_an_unknown_session_fails_a_command_that_may_have_been_applied(driver: Driver) -> None:
     driver.put("a")
     driver.turn()
     driver.lose(1)
@@ -302,7 +302,7 @@ def test_two_members_that_name_each_other_are_asked_ever_less_often(driver: Driv
     assert all(0.1 < pause < 0.3 for pause in pauses[-3:])
 
 
-def test_a_new_leader_gets_at_once_what_the_old_one_holds(driver: Driver) -> None:
+def test_unanswered_commands_go_to_a_new_leader_at_once(driver: Driver) -> None:
     """The old leader is paused: its connection lives, and it says nothing."""
     driver.put("a")
     [(_, first)] = driver.turn()
@@ -405,7 +405,7 @@ def test_a_new_connection_is_asked_at_once(driver: Driver) -> None:
     assert member == 2
 
 
-def test_silence_is_answered_by_asking_somebody_else(driver: Driver) -> None:
+def test_another_member_is_asked_if_one_is_silent(driver: Driver) -> None:
     driver.put("a")
     [(_, first)] = driver.turn()
     assert driver.tick(0.5) == []
@@ -425,7 +425,7 @@ def test_leadership_lost_is_retried_under_the_same_number(driver: Driver) -> Non
     assert (member, again.payload) == (2, first.payload)
 
 
-def test_what_the_disks_have_no_room_for_does_not_fail_the_rest_of_its_frame(
+def test_a_write_refused_for_room_does_not_fail_the_rest_of_its_frame(
     driver: Driver,
 ) -> None:
     ended: dict[bytes, object] = {}
@@ -557,14 +557,14 @@ def test_a_refusal_that_stands_for_all_reads_is_not_asked_again(driver: Driver) 
 # --- outcomes -------------------------------------------------------------------------------------
 
 
-def test_never_sent_is_unavailable() -> None:
+def test_a_command_that_was_never_sent_fails_as_unavailable() -> None:
     driver = Driver()
     driver.put("a", deadline=driver.now + 1)
     driver.tick(1.02)
     assert isinstance(driver.results["a"], errors.Unavailable)
 
 
-def test_sent_without_an_answer_is_unknown(driver: Driver) -> None:
+def test_an_unanswered_command_has_an_unknown_outcome(driver: Driver) -> None:
     driver.put("a", deadline=driver.now + 1)
     driver.turn()
     driver.tick(1.02)
@@ -604,7 +604,7 @@ def test_the_error_of_an_operation_names_its_own_refusal(driver: Driver) -> None
 
 
 @pytest.mark.parametrize("code", [Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE, Code.INVALID])
-def test_unknown_and_then_refused_is_unknown(driver: Driver, code: Code) -> None:
+def test_a_refused_retry_leaves_an_unknown_outcome_unknown(driver: Driver, code: Code) -> None:
     driver.put("a", deadline=driver.now + 0.005)
     driver.turn()
     driver.lose(1)  # the first attempt may have taken effect
@@ -622,7 +622,7 @@ def test_a_read_that_ran_out_of_time_had_no_effect(driver: Driver) -> None:
     assert isinstance(driver.results["a"], errors.Unavailable)
 
 
-def test_a_frame_is_not_sent_again_with_what_was_called_not_applied(driver: Driver) -> None:
+def test_a_retry_omits_operations_that_were_reported_as_not_applied(driver: Driver) -> None:
     driver.put("brief", deadline=driver.now + 0.005)
     driver.put("patient")
     [(_, frame)] = driver.turn()
@@ -654,7 +654,7 @@ def test_an_answer_that_cannot_be_read_leaves_the_outcome_unknown(driver: Driver
     assert type(driver.results["a"]) is errors.OutcomeUnknown
 
 
-def test_failed_is_a_result_and_may_stand_for_the_frame(driver: Driver) -> None:
+def test_a_failure_can_be_the_result_of_one_operation_or_a_whole_frame(driver: Driver) -> None:
     driver.put("a")
     driver.put("b")
     [(_, frame)] = driver.turn()
@@ -782,7 +782,7 @@ def test_an_operation_in_the_middle_of_others_has_its_own_deadline(driver: Drive
     assert driver.core.in_flight == 0
 
 
-def test_what_is_asked_anew_at_a_deadline_has_one_again(driver: Driver) -> None:
+def test_an_operation_submitted_during_a_timeout_gets_its_own_deadline(driver: Driver) -> None:
     deadline = driver.now + 1
     ended: list[str] = []
 
@@ -801,7 +801,7 @@ def test_what_is_asked_anew_at_a_deadline_has_one_again(driver: Driver) -> None:
     assert driver.core.in_flight == 0
 
 
-def test_what_ended_is_not_left_to_the_garbage_collector(driver: Driver) -> None:
+def test_finished_operations_are_freed_without_the_garbage_collector(driver: Driver) -> None:
     gc.collect()
     gc.disable()
     try:
@@ -818,7 +818,7 @@ def test_what_ended_is_not_left_to_the_garbage_collector(driver: Driver) -> None
         gc.enable()
 
 
-def test_what_ended_holds_no_bytes_while_others_of_its_turn_go_on(driver: Driver) -> None:
+def test_a_finished_operation_frees_its_bytes_before_others_of_its_turn(driver: Driver) -> None:
     driver.get("slow", driver.now + 10, ReadLevel.STALE)  # its member keeps silent
     driver.put("answered", driver.now + 10, b"<answered>")
     [frame] = [message for _, message in driver.turn() if isinstance(message, Submit)]
@@ -1015,7 +1015,7 @@ def test_close_ends_everything_and_the_session(driver: Driver) -> None:
     assert driver.core.next_deadline() == float("inf")
 
 
-def test_close_ends_thousands_each_once(driver: Driver) -> None:
+def test_close_ends_each_of_thousands_of_operations_once(driver: Driver) -> None:
     for n in range(3000):
         driver.put(f"sent{n}")
     driver.turn()

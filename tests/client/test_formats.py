@@ -51,7 +51,9 @@ def test_a_counter_has_a_frame_of_its_own(driver: Driver) -> None:
     ("version", "reason"),
     [(1, "some members still run a release without locks"), (NO_LOG, "CASPaxos has no log")],
 )
-def test_a_group_that_cannot_read_it_is_sent_nothing(version: int, reason: str) -> None:
+def test_an_operation_is_not_sent_to_a_group_with_an_older_format(
+    version: int, reason: str
+) -> None:
     driver = Driver()
     driver.connect(1, 2)
     add(driver)
@@ -65,7 +67,7 @@ def test_a_group_that_cannot_read_it_is_sent_nothing(version: int, reason: str) 
         assert reason in str(result)
 
 
-def test_an_upgraded_group_takes_it_at_once() -> None:
+def test_a_waiting_operation_is_sent_once_the_group_is_upgraded() -> None:
     driver = Driver()
     driver.connect(1)
     driver.lead(1, version=1)
@@ -75,7 +77,9 @@ def test_an_upgraded_group_takes_it_at_once() -> None:
     assert isinstance(message, Read)
 
 
-def test_what_a_later_format_added_waits_for_that_format(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_operation_of_a_later_format_waits_for_that_format(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setitem(formats._FIRST_FORMATS, Add, 3)
     driver = Driver()
     driver.open(version=2)

@@ -56,7 +56,7 @@ class Town(World):
 
 
 @on_a_loop
-async def test_one_at_a_time_and_each_with_a_higher_token() -> None:
+async def test_a_lock_has_one_holder_at_a_time_and_rising_tokens() -> None:
     town = Town()
     first, second = town.lock(), town.lock()
     assert await town.until(first.acquire())
@@ -85,7 +85,7 @@ async def test_a_failed_or_timed_out_acquire_leaves_no_claim() -> None:
 
 
 @on_a_loop
-async def test_no_time_to_wait_is_a_try_as_in_threading() -> None:
+async def test_a_timeout_of_zero_acquires_without_waiting_as_in_threading() -> None:
     town = Town()
     first, second = town.lock(), town.lock()
     assert await town.until(first.acquire(timeout=0))
@@ -94,7 +94,9 @@ async def test_no_time_to_wait_is_a_try_as_in_threading() -> None:
         await second.acquire(timeout=-2)
 
 
-def test_a_try_ends_though_the_cluster_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_acquire_without_waiting_ends_though_the_cluster_is_away(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(locks, "ANSWER_S", 0.01)
 
     async def attempt() -> None:
@@ -132,7 +134,7 @@ async def test_a_lease_that_is_granted_as_its_caller_gives_up_ends() -> None:
 
 
 @on_a_loop
-async def test_a_lease_begins_and_ends_in_time_or_says_so() -> None:
+async def test_granting_and_ending_a_lease_respect_their_timeouts() -> None:
     town = Town()
     client = Client(town, 1)
     client.cut_off = True
@@ -202,7 +204,7 @@ def test_leaving_a_lost_lock_raises_while_the_cluster_is_away(
 
 
 @on_a_loop
-async def test_an_exception_on_its_way_is_not_hidden_by_the_loss() -> None:
+async def test_a_lost_lock_does_not_hide_an_exception_of_its_block() -> None:
     town = Town()
     lock = town.lock()
 
@@ -267,7 +269,7 @@ async def test_a_block_may_release_the_lock_and_acquire_it_again() -> None:
 
 
 @on_a_loop
-async def test_a_callback_that_raises_keeps_no_loss_from_others() -> None:
+async def test_other_callbacks_learn_of_a_loss_though_one_raises() -> None:
     town = Town()
     told: list[Any] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: told.append(context))

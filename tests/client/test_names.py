@@ -68,7 +68,7 @@ USES: list[Use] = [
 
 
 @pytest.mark.parametrize("use", USES)
-def test_what_is_too_long_is_refused_before_it_is_sent(use: Use) -> None:
+def test_an_argument_that_is_too_long_is_refused_before_it_is_sent(use: Use) -> None:
     async def refuse(client: AsyncClient, cluster: Cluster) -> None:
         with pytest.raises(BadArgument, match=r"has (more than )?[0-9]+ bytes.*allowed") as caught:
             await use(client, "x" * 10_000_000)
@@ -80,7 +80,7 @@ def test_what_is_too_long_is_refused_before_it_is_sent(use: Use) -> None:
 
 
 @pytest.mark.parametrize("codec", ["msgpack", "json", "cloudpickle"])
-def test_what_is_nested_too_deeply_is_refused_at_once(codec: str) -> None:
+def test_a_value_that_is_nested_too_deeply_is_refused_at_once(codec: str) -> None:
     with pytest.raises(BadArgument, match="nested too deeply") as caught:
         codec_named(codec).encode(DEEP)
     assert len(str(caught.value)) < 300

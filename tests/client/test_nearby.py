@@ -242,7 +242,7 @@ def test_a_cancelled_write_is_one_of_unknown_outcome(driver: Driver) -> None:
         ((commands.PutDone(9),), BOUNDED),
     ],
 )
-def test_what_an_answer_without_a_revision_shows_is_seen_by_the_next_session_read(
+def test_a_session_read_is_no_older_than_an_answer_without_a_revision(
     driver: Driver, results: tuple[Any, ...], level: int
 ) -> None:
     driver.put("a")
@@ -252,7 +252,7 @@ def test_what_an_answer_without_a_revision_shows_is_seen_by_the_next_session_rea
 
 
 @pytest.mark.parametrize("reply", [Claimants(0, ()), LengthsDone(()), AsideDone(())])
-def test_what_a_queue_or_a_lock_shows_is_seen_by_the_next_session_read(
+def test_a_session_read_is_no_older_than_the_answer_of_a_queue_or_lock(
     driver: Driver, reply: Any
 ) -> None:
     driver.core.ask(Lengths(b""), driver.now + 5, lambda result: None)

@@ -362,7 +362,7 @@ def test_members_are_found_again() -> None:
     asyncio.run(main())
 
 
-def test_what_a_client_does_for_itself_fails_in_silence(caplog: pytest.LogCaptureFixture) -> None:
+def test_failures_of_a_clients_background_work_are_silent(caplog: pytest.LogCaptureFixture) -> None:
     """A worker still renews its lease when the program stops the cluster."""
     caplog.set_level("INFO")
 

@@ -35,5 +35,5 @@ def test_a_member_that_answers_without_knowing_does_not_hide_the_silent_ones() -
     assert asked.count(1) == asked.count(2) == 3
 
 
-def test_nobody_connected_means_nobody_to_wait_for() -> None:
+def test_no_member_is_awaited_without_a_connection() -> None:
     assert routing_to().may_send_at() == float("inf")

@@ -108,7 +108,7 @@ def test_a_member_that_is_silent_is_left_however_short_callers_wait() -> None:
     assert {1, 3} & set(asked[int(patience) :])
 
 
-def test_what_is_forgotten_goes_on_in_another_session_if_it_was_sent_once() -> None:
+def test_a_command_sent_once_moves_from_a_forgotten_session_to_a_new_one() -> None:
     driver = opened()
     for name in ("a", "b", "c"):
         driver.put(name)
@@ -124,7 +124,7 @@ def test_what_is_forgotten_goes_on_in_another_session_if_it_was_sent_once() -> N
     assert driver.results["b"] == commands.PutDone(7)
 
 
-def test_what_is_forgotten_and_was_sent_twice_is_unknown() -> None:
+def test_a_command_sent_twice_in_a_forgotten_session_has_an_unknown_outcome() -> None:
     driver = opened()
     driver.put("a")
     driver.put("b")
@@ -140,7 +140,7 @@ def test_what_is_forgotten_and_was_sent_twice_is_unknown() -> None:
     assert isinstance(command(opening), sessions.Open)
 
 
-def test_what_this_attempt_may_have_done_itself_is_unknown() -> None:
+def test_an_attempt_that_may_have_been_applied_has_an_unknown_outcome() -> None:
     driver = opened()
     driver.put("a")
     driver.put("b")
@@ -157,7 +157,7 @@ def tell_from(driver: Driver, member: int, message: Submit, *results: commands.R
     driver.reply(member, message, sessions.Done(msgspec.Raw(encode(results))))
 
 
-def test_what_the_protocol_cannot_do_is_refused_by_name() -> None:
+def test_an_unsupported_operation_is_refused_by_name() -> None:
     failed = commands.Failed(commands.Failure.UNSUPPORTED, 0, "a transaction is not possible")
     error = error_of(failed)
     assert isinstance(error, errors.Unsupported)

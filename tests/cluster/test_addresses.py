@@ -85,7 +85,7 @@ def test_a_ray_that_asks_for_no_token_gets_none(
         (tokens.MODE, "disabled", "unset RAY_AUTH_MODE"),
     ],
 )
-def test_what_is_wrong_with_the_token_is_said(
+def test_errors_name_the_problem_with_the_token(
     modes: list[str], monkeypatch: pytest.MonkeyPatch, name: str, value: str, says: str
 ) -> None:
     monkeypatch.setenv(name, value)

@@ -32,7 +32,7 @@ def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iter
     yard.clear()
 
 
-def test_what_is_held_guards_writes(cluster: Cluster) -> None:
+def test_a_held_claim_guards_writes(cluster: Cluster) -> None:
     kv = cluster.kv()
     lock = cluster.lock("guard")
     with lock:

@@ -71,7 +71,7 @@ def test_a_start_without_settings_takes_what_there_is(stopped: Path) -> None:
     assert settings.path == str(stopped)
 
 
-def test_what_is_asked_for_is_taken_or_refused(stopped: Path) -> None:
+def test_requested_settings_are_adopted_or_refused(stopped: Path) -> None:
     settings = resume(repair_grace=9.0, transport="actor")
     assert (settings.replicas, settings.repair_grace_s, settings.transport) == (5, 9.0, "actor")
     assert settings.raft.election_timeout_s > FIVE.raft.election_timeout_s  # actor calls are slower

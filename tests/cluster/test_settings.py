@@ -210,7 +210,7 @@ def test_good_names(name: str) -> None:
     assert check_name(name) == name
 
 
-def test_what_an_error_says_raycons_offers_is_there() -> None:
+def test_the_names_that_errors_recommend_exist() -> None:
     for name, kind in (
         ("raft", RaftSettings),
         ("member", MemberSettings),

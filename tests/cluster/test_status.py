@@ -280,7 +280,7 @@ def role_changes(log: Path) -> list[dict[str, str]]:
     ]
 
 
-def test_real_members_tell_all_of_themselves(yard: Yard, recordings: Recordings) -> None:
+def test_running_members_report_their_whole_status(yard: Yard, recordings: Recordings) -> None:
     cluster = yard.start(member=MemberSettings(log_limit_bytes=20_000, write_behind_s=0.05))
     kv = recordings.wrap(cluster.kv())
     kv.put("key", bytes(15_000))

@@ -24,7 +24,7 @@ class Ports:
         self.sent.append(message)
 
 
-def test_what_is_due_is_asked_for_once_at_a_time() -> None:
+def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     ports, unused = Ports(), SimpleNamespace()
     replica = SimpleNamespace(leader=1, configuration=Configuration((), 1))
     service = ReplicaService(

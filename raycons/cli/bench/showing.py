@@ -44,13 +44,13 @@ def followed() -> Iterator[Callable[[str], None]]:
     with contextlib.ExitStack() as stack:
         progress: Callable[[int, str], None] | None = None
 
-        def told(log: str) -> None:
+        def show(log: str) -> None:
             nonlocal progress
             for step, total, name in STEP.findall(log):
                 progress = progress or stack.enter_context(time_left(int(total)))
                 progress(int(step) - 1, name)
 
-        yield told
+        yield show
 
 
 def summed_up(summary: SuiteSummary) -> RenderableType:

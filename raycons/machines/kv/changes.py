@@ -49,12 +49,12 @@ def answered(
     complete = recent.has(asked)
     if complete or (asked.parts and asked.after >= recent.complete_after):
         events = [event for event in recent.after(asked.after) if within(event[1], asked)]
-        known = _told(asked, events, revision, room_bytes)
+        known = _answer_from(asked, events, revision, room_bytes)
         # Otherwise only the deletions of long ranges are missing.
         return known if complete else ChangesPart(known.revision, known.changes, history.ERASURES)
     if asked.parts:
         return _part(versions, asked, history.WHOLE, revision, work)
-    return _told(asked, history.read_all(versions, asked), revision, room_bytes)
+    return _answer_from(asked, history.read_all(versions, asked), revision, room_bytes)
 
 
 def _part(
@@ -67,7 +67,9 @@ def _part(
     return ChangesDone(up_to, changes, up_to < versions.revision)
 
 
-def _told(asked: Changes, events: list[Event], revision: int, room_bytes: int) -> ChangesDone:
+def _answer_from(
+    asked: Changes, events: list[Event], revision: int, room_bytes: int
+) -> ChangesDone:
     """The answer to `asked`, from all its `events` up to `revision`, in order.
 
     It ends with the revision that exceeds `room_bytes`.

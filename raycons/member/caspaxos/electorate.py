@@ -82,7 +82,7 @@ class Electorate:
         self._adopted = adopted
         self._effects: list[Send] = []
         self._under_way: dict[Reconfigure, _Order] = {}
-        self._unfinished: list[_Order] = []  # chosen, but the joint epoch has not ended
+        self._in_joint_epoch: list[_Order] = []  # chosen, but the joint epoch has not ended
         self._copier: RegisterCopier | None = None
         self._due = NEVER  # when to continue another member's change, or to restart a step
 
@@ -162,7 +162,7 @@ class Electorate:
         based_on, _, number = effect.request
         done = KnownConfiguration(based_on + 1, order.successor, number)
         if known == done:
-            self._unfinished.append(order)
+            self._in_joint_epoch.append(order)
             self._answer_finished()
             self._watch(now, at_once=True)
         else:
@@ -202,13 +202,13 @@ class Electorate:
 
     def _answer_finished(self) -> None:
         still: list[_Order] = []
-        for order in self._unfinished:
+        for order in self._in_joint_epoch:
             if order.finished(self.configuration):
                 managed = Managed(order.request, self.epoch, order.value)
                 self._ports.respond(order.client, managed)
             else:
                 still.append(order)
-        self._unfinished = still
+        self._in_joint_epoch = still
 
     # --- distribution -----------------------------------------------------------------------------
 

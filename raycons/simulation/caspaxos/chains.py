@@ -218,10 +218,10 @@ class Chain:
             case Swap(_, expect, new):
                 if value == expect:
                     return SwapDone(risen, True), State(new, risen)
-                return SwapDone(self._told(outcome), False), before
+                return SwapDone(self._unchanged_revision(outcome), False), before
             case Delete():
                 if value is None:
-                    return DeleteDone(self._told(outcome), 0), before
+                    return DeleteDone(self._unchanged_revision(outcome), 0), before
                 return DeleteDone(risen, 1), State(None, risen)
             case Range():
                 found = self._find(before, outcome)
@@ -229,7 +229,7 @@ class Chain:
             case _:
                 raise Violation("machine-answers", f"registers have no {operation}")
 
-    def _told(self, outcome: Any) -> int:
+    def _unchanged_revision(self, outcome: Any) -> int:
         """The revision in an answer that changed nothing; 0 if the register was erased."""
         value, revision = self.states[-1]
         return 0 if value is None and outcome.revision == 0 else revision
@@ -238,7 +238,7 @@ class Chain:
         """The expected answer to a read; it copies the numbers that the model does not track."""
         value, revision = state
         if value is None:
-            return RangeDone(self._told(outcome), (), 0, False)
+            return RangeDone(self._unchanged_revision(outcome), (), 0, False)
         if not outcome.pairs:
             return (value, revision)  # unequal to any answer
         [pair] = outcome.pairs

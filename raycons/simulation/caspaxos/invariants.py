@@ -53,7 +53,7 @@ class Invariants:
         self._values: dict[tuple[Key, Ballot], bytes] = {}
         # The highest promise and the highest acceptance that each acceptor has reported for each
         # key.
-        self._told: dict[ReplicaId, dict[Key, tuple[Ballot, Ballot]]] = {}
+        self._reported: dict[ReplicaId, dict[Key, tuple[Ballot, Ballot]]] = {}
         self._epochs: dict[ReplicaId, int] = {}  # the newest that each member has reported
         self._ages: dict[ReplicaId, int] = {}  # the highest that each proposer has sent
         self._gone: dict[tuple[ReplicaId, Key], Ballot] = {}  # the ballot of the erased tombstone
@@ -173,9 +173,9 @@ class Invariants:
     def _tell(self, id: ReplicaId, key: Key, promised: Ballot, accepted: Ballot) -> None:
         if max(promised, accepted) <= self._gone.get((id, key), NO_BALLOT):
             return  # the register was erased while this message waited for the disk
-        told = self._told.setdefault(id, {})
-        before = told.get(key, (NO_BALLOT, NO_BALLOT))
-        told[key] = max(before[0], promised), max(before[1], accepted)
+        reported = self._reported.setdefault(id, {})
+        before = reported.get(key, (NO_BALLOT, NO_BALLOT))
+        reported[key] = max(before[0], promised), max(before[1], accepted)
 
     def _count(self, id: ReplicaId, key: Key, ballot: Ballot) -> None:
         if key == CONFIGURATION_KEY:
@@ -209,7 +209,7 @@ class Invariants:
             raise Violation(
                 "promises-stand", f"member {id} erases {key!r}, and forgets {register.promised}"
             )
-        self._told.get(id, {}).pop(key, None)
+        self._reported.get(id, {}).pop(key, None)
         self._gone[id, key] = register.accepted
         self.erased += 1
 
@@ -226,7 +226,7 @@ class Invariants:
             raise Violation(
                 "age-is-durable", f"member {id} had age {self._ages[id]}, but restarts with {age}"
             )
-        for key, (promised, accepted) in self._told.get(id, {}).items():
+        for key, (promised, accepted) in self._reported.get(id, {}).items():
             register = get(key) or UNKNOWN
             if register.promised < promised or register.accepted < accepted:
                 raise Violation(

@@ -186,7 +186,7 @@ def slot_read_before_the_past_is_known(patch: Patch) -> None:
     patch.edit(Reads.knows_past, "self.commit >= self.term_start and", "")
 
 
-@mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", worlds.apart)
+@mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", worlds.separate_roles)
 def proxy_settles_one_short(patch: Patch) -> None:
     """A proxy leader reports a value as chosen one acceptance too early."""
     patch.edit(
@@ -197,19 +197,21 @@ def proxy_settles_one_short(patch: Patch) -> None:
     )
 
 
-@mutant("replicas learn of chosen values before the leader does", worlds.apart)
+@mutant("replicas learn of chosen values before the leader does", worlds.separate_roles)
 def read_at_what_the_leader_knows(patch: Patch) -> None:
     """A read waits only for what the leader knows to be chosen, though clients may know more."""
     patch.edit(Delegating.may_be_answered, "if self.configuration.has_separate_roles", "if False")
 
 
-@mutant("acceptors have no state that could replace their log", worlds.apart_with_small_logs)
+@mutant(
+    "acceptors have no state that could replace their log", worlds.separate_roles_with_small_logs
+)
 def log_cut_before_replicas_have_it(patch: Patch) -> None:
     """Acceptors drop chosen values before most replicas hold them."""
     patch.edit(Learning.apply_kept, "self.kept if self.duty.logs", "self.commit if self.duty.logs")
 
 
-@mutant("others may have dropped a slot that was reported", worlds.apart_with_small_logs)
+@mutant("others may have dropped a slot that was reported", worlds.separate_roles_with_small_logs)
 def knowledge_in_memory_only(patch: Patch) -> None:
     """Acceptors and replicas report chosen slots that they no longer know after a restart."""
     patch.edit(

@@ -387,7 +387,7 @@ def new_readers_during_snapshots(drawn: Scenario) -> Scenario:
     )
 
 
-def apart(drawn: Scenario) -> Scenario:
+def separate_roles(drawn: Scenario) -> Scenario:
     """Separate roles: acceptors and proxy leaders crash, disks are slow, and leaders change."""
     busy = replace(
         drawn,
@@ -401,9 +401,9 @@ def apart(drawn: Scenario) -> Scenario:
     return part_roles(busy, Roles(proposers=2, proxies=2, acceptors=3, replicas=3))
 
 
-def apart_with_small_logs(drawn: Scenario) -> Scenario:
+def separate_roles_with_small_logs(drawn: Scenario) -> Scenario:
     """Separate roles, with short logs and replicas that are down for a while."""
     member = replace(
         drawn.member, log_limit_bytes=3_000, write_behind_s=0.02, max_value_bytes=3 * 400
     )
-    return replace(apart(drawn), member=member, value_bytes=400)
+    return replace(separate_roles(drawn), member=member, value_bytes=400)

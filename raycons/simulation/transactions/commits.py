@@ -45,7 +45,7 @@ class Told(NamedTuple):
 class User(Protocol):
     """Who began the transaction."""
 
-    def told(self, answer: Told) -> None:
+    def answered(self, answer: Told) -> None:
         """The transaction has ended, as far as its user is concerned."""
 
     def leave(self) -> None:
@@ -121,7 +121,7 @@ class Commit:
             case Leave():
                 self._user.leave()
             case Answer(outcome):
-                self._user.told(Told(self._id, self._writers, outcome))
+                self._user.answered(Told(self._id, self._writers, outcome))
 
     async def _vote(self, address: str, action: Callable[[], Vote]) -> Vote:
         try:

@@ -93,7 +93,7 @@ class CoordinatorProcess(Process):
 
     # --- as the user of its transactions ----------------------------------------------------------
 
-    def told(self, answer: Told) -> None:
+    def answered(self, answer: Told) -> None:
         """A transaction has ended."""
         self.busy = False
         self.answers.append(answer)

@@ -29,9 +29,9 @@ class Answers:
             self._outcomes.append((answer, value, error))
             wake = len(self._outcomes) == 1
         if wake:
-            self._loop.call_soon_threadsafe(self._settle)
+            self._loop.call_soon_threadsafe(self._deliver)
 
-    def _settle(self) -> None:
+    def _deliver(self) -> None:
         with self._lock:
             outcomes, self._outcomes = self._outcomes, []
         for answer, value, error in outcomes:

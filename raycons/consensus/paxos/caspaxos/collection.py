@@ -65,7 +65,7 @@ class Collector:
         `first_number`.
         """
         self._proposer = proposer
-        self._settle = settle
+        self._settle_request = settle
         self._number = first_number
         self._proposers: frozenset[ReplicaId] = frozenset()
         self._acceptors: frozenset[ReplicaId] = frozenset()
@@ -104,7 +104,7 @@ class Collector:
         self._settling = set(keys)
         self._become("settle", now)
         for key in sorted(self._settling):
-            self._proposer.submit(key, self._settle, now, everywhere=True)
+            self._proposer.submit(key, self._settle_request, now, everywhere=True)
 
     def settled(self, key: Key, ballot: Ballot, settlement: Settlement, now: float) -> None:
         """All acceptors have accepted the content of `key` under `ballot`."""

@@ -136,7 +136,7 @@ class Quota(msgspec.Struct, array_like=True):
     def draw(self, asked: Draw, now_us: int) -> Drawn:
         """Settle the taker's loan, and lend it what is its due. Call `forget` first."""
         self._enforce(asked.rules, now_us + asked.loan_us)
-        taker = self._settle(asked, now_us)
+        taker = self._account_for(asked, now_us)
         taker.line_up(asked.places, now_us)
         others = [
             place for other in self.takers.values() if other is not taker for place in other.places
@@ -173,7 +173,7 @@ class Quota(msgspec.Struct, array_like=True):
                 self.windows.append(window)
             window.ends_us = max(window.ends_us, until_us + window.span_us)
 
-    def _settle(self, asked: Draw, now_us: int) -> Taker:
+    def _account_for(self, asked: Draw, now_us: int) -> Taker:
         """Record what the taker has used, and take back what it has not kept."""
         taker = self.takers.setdefault(asked.taker, Taker(asked.number, asked.used))
         used = max(0, min(asked.used - taker.used, taker.lent))

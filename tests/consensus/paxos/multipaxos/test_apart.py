@@ -110,7 +110,7 @@ def test_proxies_take_turns(group: Apart) -> None:
     assert sorted(speakers) == [3, 3, 4, 4]
 
 
-def test_what_a_dead_proxy_had_another_one_gets_accepted(group: Apart) -> None:
+def test_another_proxy_gets_the_slots_of_a_dead_one_accepted(group: Apart) -> None:
     group.cut_off(*PROXIES)
     group.propose(1, b"a")
     group.run()
