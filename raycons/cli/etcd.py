@@ -114,8 +114,10 @@ def command(name: str | None, etcd: EtcdSettings, form: Format) -> None:
 
 def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
     from raycons.client.background import background
+    from raycons.cluster.arguments import with_absolute_paths
     from raycons.cluster.gateway_process import LOOK_S, Lookout, charter_now, listen
 
+    settings = with_absolute_paths(settings)
     with connected(name) as cluster:
         charter = background().run(charter_now(cluster.name))
     _interrupt_at_sigterm()

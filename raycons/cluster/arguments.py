@@ -24,7 +24,7 @@ from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
-from raycons.etcd.settings import EtcdSettings, check_etcd_settings
+from raycons.etcd.settings import FILES, EtcdSettings, check_etcd_settings
 from raycons.store.host import expanded
 
 # Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
@@ -119,16 +119,17 @@ def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
         raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
     if settings.protocol not in WITH_A_LOG:
         raise BadArgument(without_log(settings.protocol))
-    files = {
-        name: root_of(getattr(etcd, name))
-        for name in ("users", "certificate", "key", "client_authority")
-        if getattr(etcd, name)
-    }
-    checked = check_etcd_settings(msgspec.structs.replace(etcd, **files))
+    checked = check_etcd_settings(with_absolute_paths(etcd))
     if not checked.port:
         raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
     # As members return it, so that equal settings compare equal: with a tuple in place of a list.
     return msgspec.convert(msgspec.to_builtins(checked), EtcdSettings)
+
+
+def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:
+    """The same settings for a process with another directory or home. Raises BadArgument."""
+    files = {name: root_of(getattr(etcd, name)) for name in FILES if getattr(etcd, name)}
+    return msgspec.structs.replace(etcd, **files)
 
 
 def check_start(timeout: float, client: ClientSettings | None) -> None:

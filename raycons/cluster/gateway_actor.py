@@ -33,6 +33,10 @@ class EtcdGateway:
         """Its state, once it listens or has a reason why not."""
         return await self._process.report()
 
+    async def reload(self) -> str:
+        """Open again if its files have changed; returns why the new ones are unusable, or ""."""
+        return await self._process.reload()
+
     async def close(self) -> None:
         """End all calls, and free the port."""
         await self._process.close()
@@ -71,6 +75,20 @@ def run_gateway(name: str, node: str, charter: Charter, settings: EtcdSettings) 
         scheduling_strategy=NodeAffinitySchedulingStrategy(node, soft=False),
     )
     return actor.remote(name, charter, settings)
+
+
+async def reload_gateway(name: str, timeout_s: float) -> str:
+    """Let a gateway use its files as they are now; returns why it does not, or ""."""
+    import ray
+
+    actor = await ask(actor_named, name)
+    try:
+        async with asyncio.timeout(timeout_s):
+            return "" if actor is None else str(await actor.reload.remote())
+    except TimeoutError:
+        return "it is starting, paused or overloaded"
+    except ray.exceptions.RayActorError:  # its next process reads them
+        return ""
 
 
 async def end_gateway(name: str) -> None:

@@ -7,6 +7,7 @@ import contextlib
 import gc
 import logging
 import os
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -20,7 +21,9 @@ from raycons.cluster.markers import read_marker
 from raycons.cluster.rays import join_ray
 from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFound, RayconsError
 from raycons.etcd.gateway import Gateway
-from raycons.etcd.settings import EtcdSettings
+from raycons.etcd.server.tls import Tls, server_context
+from raycons.etcd.settings import FILES, EtcdSettings
+from raycons.etcd.users import read_users
 from raycons.member.clock import boottime
 from raycons.member.lookup import ask
 from raycons.member.rediscovery import REST_S
@@ -73,7 +76,9 @@ class BesideMembers:
         self._charter = charter
         self._settings = settings
         self._problem = ""
+        self._files: dict[str, bytes] = {}  # their contents at the last attempt to listen
         self._decided = asyncio.Event()  # it listens, or waiting for that is of no use
+        self._reloading = asyncio.Lock()
         self._task = asyncio.get_running_loop().create_task(self._serve())
 
     async def report(self) -> GatewayReport:
@@ -81,8 +86,26 @@ class BesideMembers:
         await self._decided.wait()
         return GatewayReport(os.getpid(), self._problem)
 
+    async def reload(self) -> str:
+        """See `EtcdGateway`."""
+        async with self._reloading:
+            if _contents(self._settings) == self._files:
+                return ""
+            try:
+                _check_files(self._settings)
+            except BadArgument as error:
+                return str(error)
+            await self._stop()
+            self._decided.clear()
+            self._task = asyncio.get_running_loop().create_task(self._serve())
+            return ""
+
     async def close(self) -> None:
         """See `EtcdGateway`."""
+        async with self._reloading:
+            await self._stop()
+
+    async def _stop(self) -> None:
         self._task.cancel()
         await asyncio.wait([self._task])
 
@@ -102,6 +125,7 @@ class BesideMembers:
     async def _opened(self) -> Listening:
         patient_until = boottime() + PATIENCE_S
         while True:
+            self._files = _contents(self._settings)
             try:
                 listening = await listen(self._charter, self._settings, beside_members=True)
             except ClusterLost:
@@ -118,6 +142,24 @@ class BesideMembers:
                 self._decided.set()
                 return listening
             await asyncio.sleep(LOOK_S)
+
+
+def _contents(settings: EtcdSettings) -> dict[str, bytes]:
+    """Those of the files that can be read."""
+    contents = {}
+    for name in FILES:
+        with contextlib.suppress(OSError, ValueError):
+            if path := getattr(settings, name):
+                contents[name] = Path(path).read_bytes()
+    return contents
+
+
+def _check_files(settings: EtcdSettings) -> None:
+    """Raise BadArgument if a gateway could not open with the files as they are now."""
+    if settings.users:
+        read_users(settings.users)
+    if settings.certificate and settings.key:
+        server_context(Tls(settings.certificate, settings.key, settings.client_authority))
 
 
 async def charter_now(name: str) -> Charter:

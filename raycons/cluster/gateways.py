@@ -16,6 +16,7 @@ from raycons.cluster.gateway_actor import (
     end_gateway,
     end_gateways,
     gateway_name,
+    reload_gateway,
     run_gateway,
     running_gateways,
 )
@@ -69,7 +70,7 @@ class Gateways:
         self._order = Order()
         self._homes: dict[PeerId, Home] = {}  # also of members that are silent now
         self._actors: dict[str, Any] = {}
-        self._were_complete = False  # all gateways have answered since the members started
+        self._were_awaited = False  # since the members started: all answered, or a start failed
         self._idle_with: list[PeerId] | None = None  # no gateways: these members need no check
 
     def learn(self, fleet: Fleet, statuses: Statuses) -> None:
@@ -88,7 +89,7 @@ class Gateways:
         Unavailable without a quorum: nothing was changed then. Raises OutcomeUnknown if too few
         members have confirmed a change.
         """
-        if wish is None and (self._order.settings is None or self._were_complete):
+        if wish is None and (self._order.settings is None or self._were_awaited):
             return
         deadline = boottime() + timeout_s
         async with self._turn:
@@ -98,7 +99,12 @@ class Gateways:
                 await asyncio.sleep(PAUSE_S)
             if wish is not None and (wish or None) != self._order.settings:
                 await self._change(group, wish or None, deadline)
-            elif problems := await self._reconcile(group, self._order, deadline):
+                return
+            if wish:
+                await self._reload(deadline)
+            problems = await self._reconcile(group, self._order, deadline)
+            self._were_awaited = True
+            if problems:
                 raise ClusterError(
                     f"{'; '.join(problems)}. Cluster {self._name!r} tries again by itself; start "
                     "it with etcd=PORT for another port, or with etcd=False for none"
@@ -129,6 +135,14 @@ class Gateways:
                 f"too few members of cluster {self._name!r} have stored the settings for etcd's "
                 "protocol; the others get them when they answer, unless it is stopped before"
             )
+
+    async def _reload(self, deadline: float) -> None:
+        """The settings are the same, but a password or a certificate may be new."""
+        names = await ask(running_gateways, self._name)
+        left_s = max(PAUSE_S, deadline - boottime())
+        said = await asyncio.gather(*(reload_gateway(name, left_s) for name in names))
+        if problems := [f"{name}: {why}" for name, why in zip(names, said, strict=True) if why]:
+            raise ClusterError(f"gateways have not loaded their files again: {'; '.join(problems)}")
 
     # --- without being asked ----------------------------------------------------------------------
 
@@ -203,7 +217,7 @@ class Gateways:
                 for address, problem in zip(at, said, strict=True)
                 if problem
             ]
-            self._were_complete |= not problems
+            self._were_awaited |= not problems
         self.notes = tuple(problems)
         return self.notes
 

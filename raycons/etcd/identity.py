@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import hashlib
 
 from raycons.client.shell import AsyncClient
+from raycons.errors import Unavailable
 from raycons.etcd.plain import varint
 from raycons.etcd.schema import message
 from raycons.etcd.settings import EtcdSettings
@@ -13,6 +16,8 @@ from raycons.transport.contract import PeerId
 # Clients choose features by the version. Kubernetes requests progress notices from 3.5.13 on.
 VERSION = "3.5.21"
 CLUSTER_VERSION = "3.5.0"
+
+_LOCATE_S = 1.0  # for a member to say where it runs
 
 _Header = message("ResponseHeader")
 
@@ -31,6 +36,7 @@ class Identity:
         self._beside_members = beside_members
         self._cluster_id = int.from_bytes(hashlib.sha256(client.cluster.encode()).digest()[:8])
         self._routing = client.routing
+        self._located: dict[PeerId, str] = {}  # the hosts of members that have no address
         # The last header, and what it was made of.
         self._term = self._leader = self._revision = -1
         self._ids = self._encoded = b""
@@ -42,18 +48,30 @@ class Identity:
 
     def urls(self, ids: list[PeerId]) -> dict[PeerId, list[str]]:
         """The URLs for clients that the list of members gives for each of them."""
-        told, members = self._settings.advertise, self._client.members
-        if told:
+        if given := self._settings.advertise:
             return {
-                id: [*told[place :: len(ids)]] or [told[place % len(told)]]
+                id: [*given[place :: len(ids)]] or [given[place % len(given)]]
                 for place, id in enumerate(ids)
             }
         if not self._beside_members:
             return {id: [self.url] for id in ids}
-        return {
-            id: [self._settings.url(members[id].host, self.port)] if id in members else []
-            for id in ids
-        }
+        hosts = self._hosts()
+        return {id: [self._settings.url(hosts[id], self.port)] if id in hosts else [] for id in ids}
+
+    async def locate(self, ids: list[PeerId]) -> None:
+        """Find the hosts that `urls` lacks: with transport="actor", members have no addresses."""
+        if self._beside_members and not self._settings.advertise:
+            unknown = (set(ids) - self._hosts().keys()) & set(self._client.reachable)
+            await asyncio.gather(*map(self._locate, unknown))
+
+    async def _locate(self, id: PeerId) -> None:
+        with contextlib.suppress(Unavailable):
+            status = await self._client.inspect(id, timeout_s=_LOCATE_S)
+            self._located[id] = status["node_address"]
+            self._term = -1  # the header may name another member now
+
+    def _hosts(self) -> dict[PeerId, str]:
+        return self._located | {id: at.host for id, at in self._client.members.items() if at.host}
 
     @property
     def member(self) -> PeerId:

@@ -50,7 +50,9 @@ class Maintenance:
             await self._store.revision()
         status = await (self._client.inspect() if request.linearizable else self.inspect())
         listed = {member["id"]: member for member in status["members"]}
-        urls, addresses = self._identity.urls(sorted(listed)), self._client.members
+        await self._identity.locate(sorted(listed))
+        urls = self._identity.urls(sorted(listed))
+        addresses = {id: at for id, at in self._client.members.items() if at.port}
         members = [
             {
                 "ID": id,

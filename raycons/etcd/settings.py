@@ -44,6 +44,7 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.scheme}://{f'[{name}]' if ':' in name else name}:{port}"
 
 
+FILES = ("users", "certificate", "key", "client_authority")  # the fields that are paths
 MOST_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
 
 
@@ -55,6 +56,9 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
         raise BadArgument(f"the settings for etcd's protocol: {error}") from None
     if not 0 <= settings.port < 2**16:
         raise BadArgument(f"port={settings.port}: expected 0 to 65535")
+    for name in FILES:
+        if getattr(settings, name) == "":  # as from a variable that the shell does not have
+            raise BadArgument(f"{name}='': expected the path of a file")
     if bool(settings.certificate) != bool(settings.key):
         raise BadArgument("TLS needs both a certificate and its key")
     if settings.client_authority and not settings.certificate:
@@ -64,7 +68,7 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
     if not 0.1 <= settings.progress_s < 1e9:
         raise BadArgument(f"progress_s={settings.progress_s}: expected 0.1 seconds or more")
     for url in settings.advertise:
-        if not url.startswith(("http://", "https://")) or not urlsplit(url).hostname:
+        if not _is_url(url):
             raise BadArgument(f"advertise={url!r}: expected a URL such as http://10.0.0.1:2379")
     guarded = settings.certificate or settings.users or settings.insecure
     if not guarded and not _is_loopback(settings.host):
@@ -73,6 +77,13 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
             "change everything: give a certificate for TLS, or users, or allow it as insecure"
         )
     return settings
+
+
+def _is_url(text: str) -> bool:
+    try:
+        return text.startswith(("http://", "https://")) and bool(urlsplit(text).hostname)
+    except ValueError:
+        return False
 
 
 def _is_loopback(host: str) -> bool:

@@ -90,7 +90,8 @@ def against_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
         for result in sweep.results:
             x = float(result.case.parameters[along])
             y = spread(result.values(figure))
-            hint = f"{parameter(along, result.case.parameters[along])}: {median_in_words(figure, result)}"
+            place = parameter(along, result.case.parameters[along])
+            hint = f"{place}: {median_text(figure, result)}"
             points.append(Point(x, y.median, y.min, y.max, hint))
         lines.append((sweep.case, points))
     title = f"{spoken(figure)} against {spoken(along)}"
@@ -108,7 +109,7 @@ def throughput_latency(results: Sequence[Result], figure: str) -> Iterator[Pictu
             y = spread(result.values(figure))
             x = spread(result.values(throughput)).median
             clients = parameter("clients", result.case.parameters["clients"])
-            hint = f"{clients}: {median_in_words(throughput, result)}, {median_in_words(figure, result)}"
+            hint = f"{clients}: {median_text(throughput, result)}, {median_text(figure, result)}"
             points.append(Point(x, y.median, y.min, y.max, hint))
         lines.append((sweep.case, points))
     title = f"{spoken(figure)} against throughput"
@@ -161,7 +162,7 @@ def compared(results: Sequence[Result], figure: str, title: str) -> Iterator[Pic
         rows = []
         for number in panel:
             x = spread(whole[number].values(figure))
-            rows.append(Point(x.median, 0, x.min, x.max, median_in_words(figure, whole[number])))
+            rows.append(Point(x.median, 0, x.min, x.max, median_text(figure, whole[number])))
         yield Picture(title, bars(title, heading(figure), rows, names), note=common)
 
 
@@ -172,7 +173,7 @@ def pooled(rounds: Mapping[str, Samples]) -> Samples:
     return together[np.isfinite(together)]
 
 
-def median_in_words(figure: str, result: Result) -> str:
+def median_text(figure: str, result: Result) -> str:
     """A figure's median in words."""
     return f"{heading(figure)} {measured(figure, spread(result.values(figure)).median)}"
 

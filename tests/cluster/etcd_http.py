@@ -23,9 +23,9 @@ def listens(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def post(port: int, path: str, **fields: bytes) -> dict[str, Any]:
+def post(port: int, path: str, **fields: bytes | str) -> dict[str, Any]:
     """The answer to a request."""
-    body = json.dumps({name: base64.b64encode(value).decode() for name, value in fields.items()})
+    body = json.dumps(fields, default=lambda data: base64.b64encode(data).decode())
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as line:
         line.request("POST", f"/v3/{path}", body)
         answer: dict[str, Any] = json.load(line.getresponse())

@@ -7,6 +7,8 @@ import signal
 import socket
 import subprocess
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +41,8 @@ def gateway_pid(cluster: str) -> int:
         (70_000, "expected 0 to 65535"),
         (EtcdSettings(host="0.0.0.0"), "anybody who reaches the port"),
         (EtcdSettings(certificate="a.pem"), "both a certificate and its key"),
+        (EtcdSettings(users=""), "users='': expected the path of a file"),
+        (EtcdSettings(advertise=("http://[::1",)), "expected a URL"),
     ],
 )
 def test_bad_settings_are_refused_before_anything_starts(etcd: Any, text: str) -> None:
@@ -148,6 +152,8 @@ def test_a_resumed_cluster_reports_a_taken_port_and_takes_it_when_it_is_free(yar
             yard.start()
         with raycons.connect(yard.name) as cluster:
             assert "cannot listen on" in " ".join(cluster.status().notes)
+        with pytest.warns(UserWarning, match="cannot listen on"):
+            assert yard.start().kv().get("a") == b"1"  # a program that finds it running
     eventually(lambda: value_at(port, b"a") == b"1", within_s=30, what="the port is served")
 
 
@@ -173,6 +179,41 @@ def test_a_new_supervisor_and_new_members_keep_the_gateway(yard: Yard, storage: 
     ray.kill(actor_named(supervisor_name(yard.name)), no_restart=True)
     raycons.stop(yard.name)
     assert not listens(port)
+
+
+@pytest.mark.long
+def test_the_list_of_members_names_their_hosts_also_without_sockets(yard: Yard) -> None:
+    port = free_port()
+    everywhere = EtcdSettings(host="0.0.0.0", port=port, insecure=True)
+    cluster = yard.start(transport="actor", etcd=everywhere)
+    members = post(port, "cluster/member/list")["members"]
+    assert [member["clientURLs"] for member in members] == [list(cluster.status().etcd)] * 3
+    assert not any("peerURLs" in member for member in members)
+
+
+@pytest.mark.long
+def test_a_start_with_the_same_settings_loads_changed_files(yard: Yard, tmp_path: Path) -> None:
+    def admits(password: str) -> bool:
+        return "token" in post(etcd.port, "auth/authenticate", name="ann", password=password)
+
+    users = tmp_path / "users"
+    users.write_text("ann:old")
+    etcd = EtcdSettings(port=free_port(), users=str(users))
+    yard.start(replicas=1)
+    with closing(HTTPConnection("127.0.0.1", etcd.port, timeout=30)) as kept:
+        for _ in range(2):  # without a change, no connection ends
+            yard.start(etcd=etcd)
+            kept.request("GET", "/version")
+            assert b"etcdserver" in kept.getresponse().read()
+
+    users.write_text("ann")
+    with pytest.raises(ClusterError, match="line 1: expected a new name"):
+        yard.start(etcd=etcd)
+    assert admits("old")
+
+    users.write_text("ann:new")
+    yard.start(etcd=etcd)
+    assert (admits("old"), admits("new")) == (False, True)
 
 
 @pytest.mark.long
