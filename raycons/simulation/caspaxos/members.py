@@ -72,7 +72,7 @@ class RegisterMember(RegisterProcess):
     ) -> None:
         super().__init__(id, world, network, scenario, counted)
         self._invariants = invariants
-        self.sent: Counter[str] = Counter()  # messages sent, by name
+        self.sent_by_name: Counter[str] = Counter()  # of messages
         self.rare: Counter[str] = Counter()  # the counters of its earlier incarnations
         # Copies of the store as earlier incarnations left it, the newest last.
         self.earlier: deque[tuple[int, Batch]] = deque(maxlen=3)
@@ -186,7 +186,7 @@ class RegisterMember(RegisterProcess):
 
     def _sends(self, original: Any, to: ReplicaId, message: Message) -> None:
         self._invariants.sent(self.id, message)
-        self.sent[type(message).__name__] += 1
+        self.sent_by_name[type(message).__name__] += 1
         original(to, message)
 
     def _adopts(self, original: Any, known: KnownConfiguration) -> None:

@@ -165,7 +165,7 @@ class RegisterRun(Life):
         counts.update({f"result {name}": count for name, count in self.history.outcomes.items()})
         for member in self.members.values():
             member.count()
-            counts.update({f"sent {kind}": n for kind, n in member.sent.items()})
+            counts.update({f"sent {kind}": n for kind, n in member.sent_by_name.items()})
             counts.update(member.rare)
         counts["chosen"] = self.invariants.chosen
         counts["erased"] = self.invariants.erased
