@@ -20,10 +20,8 @@ from raycons.cluster.joining import connect_cluster
 from raycons.cluster.markers import read_marker
 from raycons.cluster.rays import join_ray
 from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFound, RayconsError
-from raycons.etcd.gateway import Gateway
-from raycons.etcd.server.tls import Tls, server_context
+from raycons.etcd.gateway import Gateway, check_files
 from raycons.etcd.settings import FILES, EtcdSettings
-from raycons.etcd.users import read_users
 from raycons.member.clock import boottime
 from raycons.member.lookup import ask
 from raycons.member.rediscovery import REST_S
@@ -92,7 +90,7 @@ class BesideMembers:
             if _contents(self._settings) == self._files:
                 return ""
             try:
-                _check_files(self._settings)
+                check_files(self._settings)
             except BadArgument as error:
                 return str(error)
             await self._stop()
@@ -152,14 +150,6 @@ def _contents(settings: EtcdSettings) -> dict[str, bytes]:
             if path := getattr(settings, name):
                 contents[name] = Path(path).read_bytes()
     return contents
-
-
-def _check_files(settings: EtcdSettings) -> None:
-    """Raise BadArgument if a gateway could not open with the files as they are now."""
-    if settings.users:
-        read_users(settings.users)
-    if settings.certificate and settings.key:
-        server_context(Tls(settings.certificate, settings.key, settings.client_authority))
 
 
 async def charter_now(name: str) -> Charter:

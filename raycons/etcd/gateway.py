@@ -28,6 +28,7 @@ from raycons.etcd.pages import Pages
 from raycons.etcd.schema import METHODS, Message
 from raycons.etcd.server.contract import Call, Code, Listener, Routes, StatusError
 from raycons.etcd.server.listening import Server, Tls, listen
+from raycons.etcd.server.tls import server_context
 from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 from raycons.etcd.store import Store
 from raycons.etcd.users import Users, read_users
@@ -226,6 +227,14 @@ class Gateway:
             if self._leaderless:
                 for call in [*self._need_leader]:
                     abort(call, StatusError(statuses.NO_LEADER))
+
+
+def check_files(settings: EtcdSettings) -> None:
+    """Raise BadArgument if a gateway could not open with the files as they are now."""
+    if settings.users:
+        read_users(settings.users)
+    if settings.certificate and settings.key:
+        server_context(Tls(settings.certificate, settings.key, settings.client_authority))
 
 
 def _needs_leader(call: Call) -> bool:
