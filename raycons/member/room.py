@@ -30,6 +30,7 @@ from raycons.machines.kv.coordination import Add, Attach, Deferring, Expiring, H
 from raycons.machines.kv.etcd.messages import Set, Transact
 from raycons.machines.kv.formats import AnyOperations
 from raycons.machines.kv.queues.messages import Enqueue, Finish, SetSchedule, Tick, Together
+from raycons.machines.kv.reading import MALFORMED
 from raycons.machines.kv.weight import deleted_bytes
 from raycons.machines.sessions import Do, SessionCommand
 from raycons.member.protocol import Code, Cramped, Submit
@@ -128,7 +129,7 @@ def _operations(payload: bytes) -> AnyOperations:
     try:
         command = _decode_command(payload)
         return _decode_operations(command.body) if type(command) is Do else ()
-    except (msgspec.DecodeError, RecursionError):
+    except MALFORMED:
         return ()
 
 
@@ -150,7 +151,7 @@ def operation_adds(operation: Any, freeing: bool = False) -> bool:
         parts = (operation.operation, *operation.then, *operation.otherwise)
         return any(map(operation_adds, parts))
     if type(operation) is Finish:  # workers must be able to empty a queue
-        return sum(map(len, filter(None, operation.results))) > RECORD_BYTES
+        return any(len(result or b"") > RECORD_BYTES for result in operation.results)
     if type(operation) in (Enqueue, SetSchedule, Tick):
         return True
     return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)

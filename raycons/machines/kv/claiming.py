@@ -84,6 +84,9 @@ class Claiming:
 
     def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
         if isinstance(asked, Take):
+            self._claims.supplied(asked.name, time_us)  # expired items may have held up others
+            if self._claims.is_fourth and self._claims.is_awaited(asked.name):
+                return False
             return self._queues.first_free(asked.name, time_us) is not None
         return self._claims.free(asked.name, asked.units)
 
@@ -150,6 +153,8 @@ class Claiming:
             return present
         if self._is_released(asked):
             return Claimed(0, False)
+        if asked.former == asked.lease and self._claims.is_fourth:
+            return invalid("a claim is resumed under another lease than its former one")
         self._leases.end_for_resume(asked.former, asked.token, time_us)
         held = self._claims.resume((asked.lease, asked.number), asked.token, place, time_us)
         if held is None:

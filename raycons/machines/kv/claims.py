@@ -117,6 +117,10 @@ class Claims:
             not claimed.waiting and claimed.taken + units <= claimed.capacity
         )
 
+    def is_awaited(self, name: bytes) -> bool:
+        """Whether a claim on the name waits."""
+        return name in self._names and bool(self._names[name].waiting)
+
     def supplied(self, name: bytes, time_us: int) -> None:
         """Grant new free items of a queue to the claims that wait."""
         claimed = self._names.get(name)

@@ -82,6 +82,9 @@ _MOST_CARRIED_BYTES = 1024 * 1024
 
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
 _SOON_US = 1_100_000  # more than the time between two calls of `due`
+# The next leader counts on from the time of the last entry. So while an item has a timer, the log
+# is not quiet for longer than this: a delay of a day would begin again with each restart.
+_QUIET_US = 10_000_000
 
 
 class KeyValueMachine:
@@ -281,7 +284,9 @@ class KeyValueMachine:
         if not operations:
             other = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
             operations = () if other is None else (other,)
-        if self._queues.timers.next_us(time_us) <= time_us:  # beside these, so that none starves
+        timer_us = self._queues.timers.next_us(time_us)
+        is_quiet = timer_us < NEVER_US and time_us - self._leases.time_us >= _QUIET_US
+        if timer_us <= time_us or is_quiet:  # beside these, so that none starves
             operations += (Advance(),)
         return self._encoder.encode(operations) if operations else None
 

@@ -18,8 +18,8 @@ from raycons.machines.kv.transactions import refused_txn
 # The maximum number of operations, or queries, in one answer. Part of the log's format.
 MOST_AT_ONCE = 4096
 
-# msgspec raises these for invalid bytes; RecursionError is for deep nesting.
-MALFORMED = (msgspec.DecodeError, RecursionError)
+# msgspec raises these for invalid bytes, for deep nesting, and for a text that is not UTF-8.
+MALFORMED = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
 
 
 class Reader:

@@ -101,7 +101,8 @@ class SettleSome(_Wire, tag=74, frozen=True):
 class Advance(_Wire, tag=75, frozen=True):
     """Free delayed items, and delete expired items and old results: a limited number at a time.
 
-    The leader proposes it. The replicated time of the entry decides what is due.
+    The leader proposes it. The replicated time of the entry decides what is due, which may be
+    nothing: in a quiet group, the entry only records that time.
     """
 
 

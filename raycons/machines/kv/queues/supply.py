@@ -131,9 +131,10 @@ class Supply:
     def settle_some(self, asked: SettleSome, time_us: int) -> Settled:
         """Return items that were set aside, or delete items that are not taken."""
         name, queues = asked.name, self._queues
-        if not asked.retry:
-            return Settled(sum(queues.discard(name, place, time_us) for place in asked.places))
-        settled = sum(queues.retry(name, place) for place in asked.places)
+        if asked.retry:
+            settled = sum(queues.retry(name, place) for place in asked.places)
+        else:
+            settled = sum(queues.discard(name, place, time_us) for place in asked.places)
         self._claims.supplied(name, time_us)
         return Settled(settled)
 

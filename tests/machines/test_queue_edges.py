@@ -1,0 +1,70 @@
+"""Queues in a quiet group, behind many expired items, and with commands that no client sends."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from raycons.machines.kv.additions import Resume
+from raycons.machines.kv.commands import Failed
+from raycons.machines.kv.coordination import Claimed, Standing, Take
+from raycons.machines.kv.formats import AnyResults
+from raycons.machines.kv.queues import table
+from raycons.machines.kv.queues.messages import Ending, Finish, SettleSome, Stage
+from raycons.member.room import operation_adds
+
+from .test_leases import SECOND_US
+from .test_queue_terms import Work
+from .test_queues import JOBS
+
+
+def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
+    work = Work()
+    place = work.put(b"a", after_us=100 * SECOND_US)
+    logged_us, index = work.now_us, work.index
+    for _ in range(95):
+        before = work.index
+        work.pass_time(SECOND_US)
+        logged_us = work.now_us if work.index > before else logged_us
+    assert work.index - index < 10
+    work.now_us = logged_us  # where the next leader's time begins
+    work.restart()
+    work.pass_time(10 * SECOND_US)
+    assert work.stage(place) is Stage.FREE
+    assert work.machine.due(work.now_us + 1000 * SECOND_US) is None
+
+
+@pytest.mark.parametrize("discards", [False, True])
+def test_a_claim_that_waits_behind_expired_items_is_served_when_they_are_gone(
+    discards: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(table, "_MOST_TIMED", 2)
+    work = Work()
+    last = work.put(b"old", b"old", b"old", expires_us=1) + 2
+    work.put(b"new")
+    work.now_us += 1
+    assert work.do(Take(work.worker, 1, JOBS)) == Claimed(0, True)
+    if discards:
+        work.do(SettleSome(JOBS, (last,), retry=False))
+    else:
+        assert work.do(Take(work.worker, 2, JOBS, waits=False)) == Claimed(0, False)
+    assert work.ask(Standing(work.worker, 1)).item.value == b"new"
+
+
+def test_an_error_that_is_no_text_is_refused() -> None:
+    work = Work()
+    body = msgspec.msgpack.encode([Finish(work.worker, (1,), Ending.FAILED, error="why")])
+    answer = work.apply(body.replace(b"why", b"\xff\xff\xff"))
+    assert isinstance(msgspec.msgpack.decode(answer, type=AnyResults)[0], Failed)
+
+
+def test_a_claim_is_not_resumed_under_the_lease_that_this_would_end() -> None:
+    work = Work()
+    work.put(b"a")
+    token = work.do(Take(work.worker, 1, JOBS)).token
+    assert isinstance(work.do(Resume(work.worker, 2, work.worker, token)), Failed)
+
+
+def test_full_disks_accept_small_results_also_for_many_items() -> None:
+    assert not operation_adds(Finish(1, tuple(range(32)), Ending.DONE, (b"r" * 200,) * 32))
+    assert operation_adds(Finish(1, (1, 2), Ending.DONE, (None, b"r" * 5000)))

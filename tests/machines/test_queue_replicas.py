@@ -1,0 +1,123 @@
+"""Random commands on queues: a replica that restarts all the time stays equal to a steady one."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.machines.kv import KeyValueSettings
+from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
+from raycons.machines.kv.commands import Put, Txn
+from raycons.machines.kv.coordination import (
+    CarryOn,
+    Claimed,
+    End,
+    Grant,
+    Granted,
+    Lapse,
+    Lengths,
+    Release,
+    Settle,
+    Who,
+)
+from raycons.machines.kv.formats import AnyResults, Replies
+from raycons.machines.kv.queues import order, table
+from raycons.machines.kv.queues.messages import (
+    Advance,
+    Contents,
+    Ending,
+    Enqueue,
+    Enqueued,
+    Finish,
+    SettleSome,
+    Stage,
+    TakeMany,
+    Terms,
+    Together,
+)
+
+from .dict_state import rows
+from .test_leases import Group
+
+NAME = b"jobs"
+
+
+class Programs:
+    """Makes operations, most of which are about what earlier ones have made."""
+
+    def __init__(self, seed: int) -> None:
+        self.random = random.Random(seed)
+        self.leases, self.places = [0], [0]
+        self.claims, self.tokens = [(0, 1)], [(0, 1)]  # each with its lease
+        self.number = 1
+
+    def operation(self) -> Any:
+        pick = self.random.choice
+        lease, number, waits = pick(self.leases[-2:]), self.number, pick([True, False])
+        owner, old = pick(self.claims[-6:])
+        self.number += 4
+        terms = Terms(pick([0, 0, 1, -1]), pick([0, 0, 9]), pick([0, 12, 40]), pick([0, 5]))
+        key = b"%d" % self.random.randrange(99)
+        put = Enqueue(NAME, *pick([((b"a",), (key,)), ((b"b",) * pick([1, 4]), ())]), terms)
+        limits = pick([0, 0, 30]), pick([0, 1, 2]), pick([1, 3]), pick([(), (4, 20)])
+        take = TakeMany(lease, number, NAME, waits, *limits)
+        finish = Finish(owner, (old, old + 1)[: pick([1, 2])], pick([*Ending]), error="why")
+        settle = SettleSome(NAME, (pick(self.places[-12:]),), waits)
+        together = Together(Txn((), (Put(b"k", b"v"),), ()), (put, finish, settle), ())
+        rare = [Grant(10**9), Grant(10**9), End(lease), Lapse(), CarryOn(1), Settle(NAME, waits)]
+        old_ones = [Release(owner, old), PushOnce(NAME, b"c", key)]
+        others = [
+            TakeBeside(owner, number, NAME, old),
+            Resume(lease, number, *pick(self.tokens[-4:])),
+        ]
+        often = [put, take, take, finish, finish, settle, together, Advance()]
+        return pick([*often, *often, *rare, *old_ones, *others])
+
+    def note(self, operation: Any, result: Any) -> None:
+        if isinstance(result, Granted):
+            self.leases.append(result.lease)
+        elif isinstance(result, Enqueued):
+            self.places.append(result.first)
+        elif isinstance(result, Claimed) and (result.token or result.waits):
+            self.claims.append((operation.lease, operation.number))
+            self.tokens.append((operation.lease, result.token))
+            assert not result.waits or getattr(operation, "waits", False)
+
+
+def check_listings(group: Group) -> None:
+    """The lengths are those of the items, and no living claim waits beside a free item for ever."""
+    asked = msgspec.msgpack.encode((Contents(NAME), Lengths(NAME), Who(NAME)))
+    replies: Any = msgspec.msgpack.decode(group.machine.query(asked), type=Replies)
+    contents, lengths, who = replies
+    stages = Counter(item.stage for item in contents.items)
+    for each in lengths.queues if len(contents.items) < 100 else ():
+        counted = [stages[s] for s in (Stage.FREE, Stage.TAKEN, Stage.ASIDE, Stage.DELAYED)]
+        assert [each.free, each.taken, each.aside, each.delayed] == counted
+    if stages[Stage.FREE] and not all(claim.token for claim in who.claims):
+        assert group.machine.due(group.now_us) is not None
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_restarts_change_no_answer_and_no_record(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(order, "_LOOK_AHEAD", 2)
+    monkeypatch.setattr(order, "_MOST_KEPT", 3)
+    monkeypatch.setattr(table, "_MOST_TIMED", 2)
+    limits = KeyValueSettings(short_lease=2)
+    steady, restarted, programs = Group(limits), Group(limits), Programs(seed)
+    for _ in range(200):
+        operations = [programs.operation() for _ in range(programs.random.choice([1, 1, 4]))]
+        body = msgspec.msgpack.encode(operations)
+        steady.now_us = restarted.now_us = steady.now_us + programs.random.choice([0, 1, 3, 15])
+        answer = steady.apply(body)
+        restarted.restart()
+        assert restarted.apply(body) == answer
+        assert rows(restarted.state) == rows(steady.state)
+        for each in zip(operations, msgspec.msgpack.decode(answer, type=AnyResults), strict=True):
+            programs.note(*each)
+        check_listings(steady)
