@@ -24,6 +24,7 @@ Missed = Literal["latest", "all", "skip"]
 
 LATE_US = 10_000_000  # a tick that could not enter for so long is missed
 _SHORTEST_S, _LONGEST_S = 0.01, 1e9  # of an interval
+_MINUTE_US = 60_000_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
@@ -117,9 +118,12 @@ class Rule(msgspec.Struct, frozen=True):
             return count((after_us // self.interval_us + 1) * self.interval_us, self.interval_us)
         from cronsim import CronSim
 
-        times = CronSim(self.cron, time_of(after_us).astimezone(ZoneInfo(self.zone)))
-        # In an hour that occurs twice, the first time may be before the start.
-        return (tick for time in times if (tick := (time - _EPOCH) // _MICROSECOND) > after_us)
+        # CronSim follows Debian only with five fields, so it gets these, and seconds are added.
+        seconds = sorted(CronSim(self.cron, _EPOCH).seconds)
+        start = time_of(after_us - _MINUTE_US).astimezone(ZoneInfo(self.zone))
+        minutes = CronSim(" ".join(self.cron.split()[-5:]), start)
+        ticks = ((at - _EPOCH) // _MICROSECOND + s * 10**6 for at in minutes for s in seconds)
+        return (tick_us for tick_us in ticks if tick_us > after_us)
 
     def due(self, last_us: int, now_us: int) -> list[int]:
         """The first ticks that should enter at `now_us`, after the tick `last_us`."""

@@ -11,12 +11,15 @@ from typing import Any
 
 from raycons import errors
 from raycons.client.holding import answered
+from raycons.client.leases import Then
 from raycons.client.locks import AsyncLock
 from raycons.client.presence import Holder
 from raycons.client.wanted import WantedBeside
 from raycons.machines.kv.coordination import Item
 
 End = asyncio.Future[Any]  # True; False: another program has had the item; or an exception
+
+_RESULTS_BYTES = 512 * 1024  # an operation ends with the result that reaches this
 
 
 class Taking(AsyncLock):
@@ -87,9 +90,14 @@ class Taking(AsyncLock):
         """
         first, each_result = takings[0], iter(results)
         first.check_loop()
-        releases = []
+        releases: list[tuple[Holder, Then]] = []
+        size_bytes = 0
         for taking in takings:
+            if size_bytes >= _RESULTS_BYTES:
+                first._presence.release_all(releases, done=done)
+                releases, size_bytes = [], 0
             result = next(each_result, None)
+            size_bytes += len(result or b"")
             if taking._held:
                 holder = taking._held.pop()
                 holder.result, holder.error = result, error
