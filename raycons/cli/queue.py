@@ -69,7 +69,19 @@ class Shown(msgspec.Struct, frozen=True):
     key: str | msgspec.UnsetType | None = msgspec.UNSET
 
 
-@click.command(name="queue")
+class _Dashed(click.Command):
+    """Takes a program only after `--`: a mistaken `raycons queue mail ls` would empty the queue."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        dashed = args[args.index("--") + 1 :] if "--" in args else []
+        rest = super().parse_args(ctx, args)
+        program = [*(ctx.params.get("program") or ())]
+        if program and program != dashed[-len(program) :] and not ctx.resilient_parsing:
+            raise click.UsageError(f"to run {program[0]!r} for each item, put -- before it", ctx)
+        return rest
+
+
+@click.command(name="queue", cls=_Dashed)
 @click.argument("queue_name", metavar="[QUEUE]", required=False)
 @click.argument("program", metavar="[-- COMMAND]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--failed", is_flag=True, help="List the items that were set aside, with errors.")

@@ -58,6 +58,7 @@ def program(sandbox: Sandbox, text: str, release: Path = ROOT) -> Any:
         (["jobs", "--retry", "--discard"], "give either --retry or --discard"),
         (["jobs", "--after=1"], "--after needs --put"),
         (["jobs", "--put=a", "--at-most=1"], "--at-most needs COMMAND"),
+        (["jobs", "ls"], "to run 'ls' for each item, put -- before it"),
         (["jobs", "--id=7"], "--id needs --retry or --discard"),
     ],
 )
