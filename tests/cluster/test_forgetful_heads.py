@@ -64,6 +64,7 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
     keeper: Any = supervising.Supervising.__new__(supervising.Supervising)
     keeper._name, keeper._fleet, keeper._hosts = "prod", fleet, []
     keeper._losses, keeper._moves, keeper._leader = Losses(), Moves(), 0
+    keeper.gateways = SimpleNamespace(learn=lambda *_: None, notes=())
     for several in (False, True):
         assert asyncio.run(keeper._look_at_everyone(fleet))
         assert keeper.notes() == (machines.FORGETFUL,) * several
