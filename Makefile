@@ -69,7 +69,7 @@ test: check ## check, and the tests; under 12 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check newest-ray kubernetes ## the long tests too; under an hour
+test-full: check newest-ray kubernetes ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
 	--no-build-isolation -e '.[dev-aws,dev-etcd,dev-frameworks]'
