@@ -10,14 +10,19 @@ its own.
     format 3    resumed claims, keys of items, work in slices: `coordination`, `additions`
     format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`;
                 priorities, delays, results and schedules of queues: `queues.messages`
+    format 5    corrections of permits: `quotas.messages`
+
+The released formats list their operations by name. An operation or question that joins the union
+of its subject, such as `QueueOperation`, therefore belongs to the newest format.
 """
 
 from __future__ import annotations
 
-from typing import get_args
+from typing import Any, get_args
 
+from raycons.machines.contract import VERSION
 from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
-from raycons.machines.kv.commands import Failed, Operation, Range, Result
+from raycons.machines.kv.commands import Failed, Operation, Operations, Range, Result
 from raycons.machines.kv.coordination import (
     Add,
     Added,
@@ -57,22 +62,42 @@ from raycons.machines.kv.coordination import (
     Who,
 )
 from raycons.machines.kv.etcd.messages import (
+    Begin,
+    EndNamed,
     EtcdOperation,
     EtcdResult,
     Events,
     EventsDone,
     EventsPart,
+    GrantNamed,
     Hurried,
     Hurry,
+    InspectNamed,
+    ListNames,
+    RenewNamed,
+    Retire,
     Show,
+    Transact,
 )
 from raycons.machines.kv.queues.messages import (
+    Advance,
+    Contents,
+    Enqueue,
+    Finish,
     QueueOperation,
     QueueQuestion,
     QueueReply,
     QueueResult,
+    Schedules,
+    SetSchedule,
+    SettleSome,
+    TakeMany,
+    Tick,
+    Together,
+    Track,
+    Unschedule,
 )
-from raycons.machines.kv.quotas.messages import QuotaOperation, QuotaResult
+from raycons.machines.kv.quotas.messages import Age, Draw, QuotaOperation, QuotaResult
 
 COORDINATION = 2  # the first format with more than `commands`
 
@@ -80,12 +105,18 @@ _Second = (
     Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
 )
 _Third = Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
-_Fourth = EtcdOperation | QuotaOperation | QueueOperation
+_FourthOfEtcd = (
+    Begin | Transact | Retire | GrantNamed | RenewNamed | EndNamed | InspectNamed | ListNames
+)
+_FourthOfQueues = (
+    Enqueue | Finish | SettleSome | TakeMany | Advance | Together | SetSchedule | Unschedule | Tick
+)
+_Fourth = _FourthOfEtcd | Draw | Age | _FourthOfQueues
 
-Coordination = _Second | _Third | _Fourth
+Coordination = _Second | _Third | EtcdOperation | QuotaOperation | QueueOperation
 AnyOperation = Operation | Coordination
-_FourthResult = EtcdResult | QuotaResult | QueueResult
-AnyResult = Result | Granted | Renewed | Ended | Claimed | Added | Pushed | Settled | _FourthResult
+_SecondResult = Granted | Renewed | Ended | Claimed | Added | Pushed | Settled
+AnyResult = Result | _SecondResult | EtcdResult | QuotaResult | QueueResult
 Question = (
     Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events | Hurry | QueueQuestion
 )
@@ -106,21 +137,31 @@ Reply = (
 )
 
 # The bodies of entries, queries and their answers.
-SecondOperations = tuple[Operation | _Second, ...]
-ThirdOperations = tuple[Operation | _Second | _Third, ...]
 AnyOperations = tuple[AnyOperation, ...]
 AnyQueries = tuple[Range | Show, ...]
 AnyResults = tuple[AnyResult, ...]
 Replies = tuple[Reply, ...]
 
-# of operations and questions that are younger than format 2
+# The body of an entry in each format. In older entries, later operations must stay unreadable, as
+# they were to the releases that wrote these.
+OPERATIONS: dict[int, Any] = {
+    1: Operations,
+    2: tuple[Operation | _Second, ...],
+    3: tuple[Operation | _Second | _Third, ...],
+    4: tuple[Operation | _Second | _Third | _Fourth, ...],
+    5: AnyOperations,
+}
+
+# of the operations and questions of released formats
 _FIRST_FORMATS: dict[type, int] = {
+    **dict.fromkeys(get_args(Operation | _Second), COORDINATION),
+    **dict.fromkeys((Changes, Standing, Who, Alive, Lengths, Aside), COORDINATION),
     **dict.fromkeys((*get_args(_Third), Erased), 3),
-    **dict.fromkeys((*get_args(_Fourth), Events, Hurry, *get_args(QueueQuestion)), 4),
+    **dict.fromkeys((*get_args(_Fourth), Events, Hurry, Track, Contents, Schedules), 4),
 }
 
 
 def first_format(asked: Coordination | Question) -> int:
     """The first format of commands with this operation or question."""
     kind = type(asked.operation) if isinstance(asked, Holding) else type(asked)
-    return _FIRST_FORMATS.get(kind, COORDINATION)
+    return _FIRST_FORMATS.get(kind, VERSION)

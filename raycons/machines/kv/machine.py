@@ -63,7 +63,7 @@ from raycons.machines.kv.queues.operations import QueueOperations, items_bytes
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.supply import Supply
 from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.quotas.messages import Age, Draw
+from raycons.machines.kv.quotas.messages import QuotaOperation
 from raycons.machines.kv.quotas.table import Quotas
 from raycons.machines.kv.ranges import pairs_bytes, read_range, refused_range
 from raycons.machines.kv.reading import MALFORMED, MOST_AT_ONCE, Reader
@@ -173,7 +173,7 @@ class KeyValueMachine:
             return self._encoder.encode((invalid("these bytes are no operations"),))
         versions = self._versions
         versions.bonds.outlast_changes = command.version >= 3
-        versions.keeps_annals = command.version >= 4
+        versions.command_format = command.version
         before = versions.revision
         # A fast path for the most frequent command, which has up to hundreds of puts.
         if self._are_good_puts(operations):
@@ -381,7 +381,7 @@ class KeyValueMachine:
                 return self._writes.change_for(operation, time_us)
             case Holding(claims, inner):
                 return self._claiming.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
-            case Draw() | Age():
+            case _ if isinstance(operation, QuotaOperation):
                 return self._quotas.carry_out(operation, time_us)
             case _:
                 return self._etcd.carry_out(cast(EtcdOperation, operation), id, time_us)

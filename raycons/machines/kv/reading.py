@@ -9,9 +9,9 @@ from __future__ import annotations
 import msgspec
 
 from raycons.machines.contract import VERSION, Command
-from raycons.machines.kv.commands import Failed, Operations, Txn
+from raycons.machines.kv.commands import Failed, Txn
 from raycons.machines.kv.coordination import Deferring, Holding
-from raycons.machines.kv.formats import AnyOperations, SecondOperations, ThirdOperations
+from raycons.machines.kv.formats import OPERATIONS, AnyOperations
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.machines.kv.transactions import refused_txn
 
@@ -27,13 +27,8 @@ class Reader:
 
     def __init__(self, settings: KeyValueSettings) -> None:
         self._settings = settings
-        # By the format of commands. In older entries, later operations must stay unreadable, as
-        # they were to the releases that wrote these.
-        self._operations = {
-            1: msgspec.msgpack.Decoder[AnyOperations](Operations),
-            2: msgspec.msgpack.Decoder[AnyOperations](SecondOperations),
-            3: msgspec.msgpack.Decoder[AnyOperations](ThirdOperations),
-            4: msgspec.msgpack.Decoder[AnyOperations](AnyOperations),
+        self._operations: dict[int, msgspec.msgpack.Decoder[AnyOperations]] = {
+            version: msgspec.msgpack.Decoder(body) for version, body in OPERATIONS.items()
         }
         self._ahead: tuple[int, AnyOperations] | None = None  # of the next command, with its index
         self._checked: tuple[Txn, Failed | None] | None = None  # its transaction

@@ -53,9 +53,9 @@ class Versions(Present):
         "_recent_bytes",
         "_stored",
         "annals",
+        "command_format",
         "compacted",
         "deletes_at_once",
-        "keeps_annals",
         "puts_at_once",
         "recent",
         "revision",
@@ -70,7 +70,7 @@ class Versions(Present):
         self._delete = state.delete
         self.undo = UndoLog(state)
         self.annals = Annals(state)
-        self.keeps_annals = False  # whether the command's format is 4 or later
+        self.command_format = 0  # of the command that is being applied; 0 before the first
         self.recent = Recent(0, recent_bytes)
         self._recent_bytes = recent_bytes
         # The most records that the current operation changes at once; 0: any number.
@@ -187,7 +187,8 @@ class Versions(Present):
     def _cut(self, key: bytes) -> None:
         """Remove the bond of `key`, whose stored record is about to be superseded."""
         name = self.bonds.cut(key)
-        record = self._get(_CURRENT, PAIR + key) if name and self.keeps_annals else None
+        keeps_annals = name and self.command_format >= 4
+        record = self._get(_CURRENT, PAIR + key) if keeps_annals else None
         if record is not None:
             (mod,) = unpack_revision(record)
             self.annals.add_lease(key, mod, self.revision + 1, name)

@@ -1,0 +1,59 @@
+"""A released format of commands never changes: replicas of two releases must stay identical."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import get_args
+
+import msgspec
+import pytest
+from msgspec import inspect
+
+from raycons.machines.contract import VERSION
+from raycons.machines.kv.coordination import Holding
+from raycons.machines.kv.formats import OPERATIONS, Coordination, first_format
+
+# Of `layout`. Add the digest of a format when it is released, and never change one.
+RELEASED = {
+    1: "8adc0851928a1106",
+    2: "ff41f6679d2fa955",
+    3: "18edaa51554a1829",
+    4: "f8385b21a88ba373",
+}
+
+
+def layout(kind: inspect.Type, within: tuple[type, ...] = ()) -> object:
+    """What decides whether bytes can be decoded, and as what; names are not on the wire."""
+    match kind:
+        case inspect.StructType() if kind.cls in within:  # transactions nest
+            return kind.tag
+        case inspect.StructType():
+            within += (kind.cls,)
+            fields = [(layout(each.type, within), each.required) for each in kind.fields]
+            return kind.tag, fields
+        case inspect.UnionType():
+            return sorted(repr(layout(each, within)) for each in kind.types)
+        case inspect.VarTupleType():
+            return [layout(kind.item_type, within)]
+        case inspect.TupleType():
+            return tuple(layout(each, within) for each in kind.item_types)
+        case inspect.EnumType():
+            return [each.value for each in kind.cls]
+    return type(kind).__name__
+
+
+@pytest.mark.parametrize("version", RELEASED)
+def test_a_released_format_has_the_same_operations_and_fields(version: int) -> None:
+    text = repr(layout(inspect.type_info(OPERATIONS[version])))
+    assert hashlib.sha256(text.encode()).hexdigest()[:16] == RELEASED[version]
+
+
+def test_every_format_has_a_decoder() -> None:
+    assert [*OPERATIONS] == [*range(1, VERSION + 1)]
+
+
+@pytest.mark.parametrize("kind", [each for each in get_args(Coordination) if each is not Holding])
+def test_clients_wait_for_the_first_format_that_decodes_an_operation(kind: type) -> None:
+    blank = kind(*[None] * len(msgspec.structs.fields(kind)))
+    first = min(each for each, body in OPERATIONS.items() if kind in get_args(get_args(body)[0]))
+    assert first_format(blank) == first
