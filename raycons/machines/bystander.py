@@ -44,6 +44,9 @@ class Bystander:
     def holds(self, client: Client, data: bytes) -> None:
         """See Machine: no client relies on this replica."""
 
+    def leader_changed(self) -> None:
+        """See Machine."""
+
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine."""
         return None

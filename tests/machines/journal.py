@@ -71,6 +71,9 @@ class Journal:
     def holds(self, client: int, data: bytes) -> None:
         pass
 
+    def leader_changed(self) -> None:
+        pass
+
     def sustain(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
         return None
 

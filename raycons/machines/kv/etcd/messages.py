@@ -18,6 +18,11 @@ from raycons.machines.kv.coordination import Change, Changes, ChangesDone, Chang
 
 MOST_DEEP = 16  # transactions within each other. Part of the log's format
 
+# The values below this prefix hold passwords, environments and code, so they are empty for clients
+# of etcd. The gateway leaves them out of its responses. From format 5 on, conditions do, too.
+HIDDEN = b"raycons/"
+HIDES_FROM_FORMAT = 5
+
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass

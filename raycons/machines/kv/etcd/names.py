@@ -8,6 +8,8 @@ which names both does not reach the new one.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from raycons.machines.contract import State, Table
 
 _CURRENT = Table.CURRENT
@@ -30,6 +32,10 @@ class LeaseNames:
             int.from_bytes(key[len(_NAME) :]): int.from_bytes(row, signed=True) for key, row in rows
         }
         self._leases = {name: lease for lease, name in self._names.items()}
+
+    def __iter__(self) -> Iterator[int]:
+        """The ids of the leases that have a name."""
+        return iter(self._names)
 
     def add(self, lease: int, name: int) -> None:
         """Give a free name to a new lease."""

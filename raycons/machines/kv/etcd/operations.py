@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import assert_never
 
 from raycons.machines.kv.commands import Compact, Failed, Failure
 from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import End, Grant, Renew
 from raycons.machines.kv.etcd.messages import (
+    HIDES_FROM_FORMAT,
     Begin,
     EndNamed,
     EtcdOperation,
@@ -30,6 +32,7 @@ from raycons.machines.kv.settings import KeyValueSettings, invalid
 from raycons.machines.kv.versions import Versions
 
 _LONGEST_US = 2**62  # so that the end of a lease fits 64 bits
+_MAX_RENEWED = 1000  # leases in one command of a new leader
 
 
 class EtcdOperations:
@@ -48,13 +51,37 @@ class EtcdOperations:
         self._leases = leases
         self._compaction = compaction
         self._settings = settings
+        self._hides = False
+        self._unrenewed: dict[int, int] = {}  # each lease's renewals when the leader changed
+
+    def begin_command(self, version: int) -> None:
+        """The next operations belong to a command in this format."""
+        self._hides = version >= HIDES_FROM_FORMAT
+
+    def leader_changed(self) -> None:
+        """Let `renewal` restart the time of every named lease, as a new leader of etcd does.
+
+        A holder may have lost its gateway with the leader, and needs time to find another one.
+        """
+        self._unrenewed = {id: self._leases[id].renewals for id in self._leases.names}
+
+    def renewal(self) -> Renew | None:
+        """For named leases without a renewal since the leader changed; the same until applied."""
+        leases = self._leases
+        self._unrenewed = {
+            id: renewals
+            for id, renewals in self._unrenewed.items()
+            if id in leases and leases[id].renewals == renewals
+        }
+        return Renew(tuple(islice(self._unrenewed, _MAX_RENEWED))) if self._unrenewed else None
 
     def carry_out(self, asked: EtcdOperation, id: int, time_us: int) -> EtcdResult | Failed:
         """Carry out one operation; `id` is never used twice."""
         versions, leases = self._versions, self._leases
         match asked:
             case Transact():
-                return Transaction(versions, self._views, leases, self._settings).carry_out(asked)
+                txn = Transaction(versions, self._views, leases, self._settings, self._hides)
+                return txn.carry_out(asked)
             case RenewNamed():
                 return self._renew(asked, time_us)
             case GrantNamed():

@@ -29,6 +29,7 @@ from raycons.machines.kv.commands import (
     Relation,
 )
 from raycons.machines.kv.etcd.messages import (
+    HIDDEN,
     MOST_DEEP,
     Condition,
     Postponed,
@@ -73,11 +74,17 @@ class _RefusedError(Exception):
 
 
 class Transaction:
-    """One transaction, from its conditions to its results."""
+    """One transaction, from its conditions to its results; `hides`: see `HIDDEN`."""
 
     def __init__(
-        self, versions: Versions, views: Views, leases: Leases, settings: KeyValueSettings
+        self,
+        versions: Versions,
+        views: Views,
+        leases: Leases,
+        settings: KeyValueSettings,
+        hides: bool,
     ) -> None:
+        self._hides = hides
         self._versions = versions
         self._views = views
         self._leases = leases
@@ -152,7 +159,7 @@ class Transaction:
 
     def _property(self, subject: Subject, key: bytes, record: bytes) -> int | bytes:
         if subject is Subject.VALUE:
-            return record[HEADER_BYTES:]
+            return b"" if self._hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
         if subject is Subject.LEASE:
             return self._versions.bonds.name(key)
         mod, create, version = unpack_numbers(record)
