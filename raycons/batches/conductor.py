@@ -74,7 +74,7 @@ class Conductor:
         before, self._description = self._description, description
         # The reason for other options or another function may be runs that never end.
         is_mended = (before.options, before.source) != (description.options, description.source)
-        if description.is_cancelled or is_mended:
+        if description.is_stopped or is_mended:
             self._hands.stop()
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
@@ -87,7 +87,7 @@ class Conductor:
             while not self._is_deleted:
                 description = self._description
                 try:
-                    if not description.is_cancelled:
+                    if not description.is_stopped:
                         await self._work(description)
                 except Deleted:
                     break

@@ -26,6 +26,12 @@ class Description(msgspec.Struct, frozen=True):
     is_cancelled: bool = False
     is_keyed: bool = False  # units are known by their keys
     selection: bytes = b""  # the units of the inputs, packed, if they have keys; see `selection`
+    paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether no unit may run."""
+        return self.is_cancelled or bool(self.paused)
 
 
 class Deleted(BadArgument):

@@ -32,7 +32,7 @@ class Outlook:
             raise Cancelled(
                 f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
             )
-        trouble = (await self._records.pace()).trouble
+        trouble = description.paused or (await self._records.pace()).trouble
         if trouble and trouble != self._trouble:
             log.warning("event=batch-waits batch=%s reason=%s", description.name, trouble)
         self._trouble = trouble

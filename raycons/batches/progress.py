@@ -43,8 +43,9 @@ async def progress_of(records: BatchRecords, selection: Selection) -> Progress:
         return counts._replace(left_s=0.0)
     if description.is_cancelled:
         return counts._replace(cancelled=True)
-    if pace.trouble or not pace.units_per_s:
-        return counts._replace(trouble=pace.trouble)
+    trouble = description.paused or pace.trouble
+    if trouble or not pace.units_per_s:
+        return counts._replace(trouble=trouble)
     left_s = (counts.total - recorded) / pace.units_per_s
     return counts._replace(per_second=pace.units_per_s, left_s=left_s)
 

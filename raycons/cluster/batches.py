@@ -140,7 +140,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         async with limited(timeout, OutcomeUnknown):
             batches, selection = Batches(self._client), await self._selection()
             count = await retry_failures(batches, self._records, selection)
-            await self._change(is_cancelled=False)
+            await self._change(is_cancelled=False, paused="")
         return count
 
     async def cancel(self, *, timeout: float | None = None) -> None:

@@ -148,9 +148,10 @@ def test_readers_learn_why_a_batch_waits(
     assert "event=batch-waits batch=squares reason=no module named 'torch'" in caplog.text
 
 
-def test_a_cancelled_batch_stops_until_it_goes_on() -> None:
+@pytest.mark.parametrize("stopped", [{"is_cancelled": True}, {"paused": "it was restored"}])
+def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, Any]) -> None:
     async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
-        conductor.update(msgspec.structs.replace(SQUARES, is_cancelled=True))
+        conductor.update(msgspec.structs.replace(SQUARES, **stopped))
         await asyncio.sleep(0.05)
         assert await records.pages() == {}
         conductor.update(SQUARES)
