@@ -7,7 +7,7 @@ import pytest
 
 from raycons.machines.kv.additions import Resume
 from raycons.machines.kv.commands import Failed
-from raycons.machines.kv.coordination import Claimed, Standing, Take
+from raycons.machines.kv.coordination import Claimed, End, Standing, Take
 from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues import table
 from raycons.machines.kv.queues.messages import Ending, Finish, SettleSome, Stage
@@ -31,6 +31,7 @@ def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
     work.restart()
     work.pass_time(10 * SECOND_US)
     assert work.stage(place) is Stage.FREE
+    work.do(End(work.worker))
     assert work.machine.due(work.now_us + 1000 * SECOND_US) is None
 
 

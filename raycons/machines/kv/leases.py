@@ -254,6 +254,11 @@ class Leases:
             self._first_end_us = min(ends, default=NEVER_US)
         return min(self._first_end_us, self.claims.next_end_us(), self._bonds.next_end_us())
 
+    @property
+    def any_expires(self) -> bool:
+        """Whether there is a lease, or a key with a time to live."""
+        return bool(self._leases) or self._bonds.next_end_us() < NEVER_US
+
     def _end(self, id: int, time_us: int) -> None:
         del self._leases[id]
         self.names.remove(id)

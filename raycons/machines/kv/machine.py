@@ -16,6 +16,7 @@ import msgspec
 from raycons.machines.contract import Client, Command, Live, State, Table, Tell, Ticket
 from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
 from raycons.machines.kv.bonds import NEVER_US
+from raycons.machines.kv.checkpoints import TimeCheckpoints
 from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import (
     Append,
@@ -82,9 +83,6 @@ _MOST_CARRIED_BYTES = 1024 * 1024
 
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
 _SOON_US = 1_100_000  # more than the time between two calls of `due`
-# The next leader counts on from the time of the last entry. So while an item has a timer, the log
-# is not quiet for longer than this: a delay of a day would begin again with each restart.
-_QUIET_US = 10_000_000
 
 
 class KeyValueMachine:
@@ -128,6 +126,7 @@ class KeyValueMachine:
             self._timetable,
             self._settings,
         )
+        self._checkpoints = TimeCheckpoints()
         self._encoder = msgspec.msgpack.Encoder()
         self._reader = Reader(self._settings)
         self._queries = msgspec.msgpack.Decoder(AnyQueries)
@@ -269,6 +268,10 @@ class KeyValueMachine:
             leases = ()
         self._leases.owners.update(client, leases)
 
+    def leader_changed(self) -> None:
+        """See Machine."""
+        self._checkpoints.leader_changed()
+
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine: a renewal of leases."""
         renewal = self._leases.sustain(time_us, reaches)
@@ -285,9 +288,11 @@ class KeyValueMachine:
             other = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
             operations = () if other is None else (other,)
         timer_us = self._queues.timers.next_us(time_us)
-        is_quiet = timer_us < NEVER_US and time_us - self._leases.time_us >= _QUIET_US
-        if timer_us <= time_us or is_quiet:  # beside these, so that none starves
-            operations += (Advance(),)
+        is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
+        if timer_us <= time_us or (is_quiet and timer_us < NEVER_US):
+            operations += (Advance(),)  # beside these, so that none starves
+        elif is_quiet and not operations and self._leases.any_expires:
+            operations = (Renew(()),)  # it only records the time, and is as old as leases
         return self._encoder.encode(operations) if operations else None
 
     @property
