@@ -48,6 +48,7 @@ class Planned(msgspec.Struct, frozen=True):
     zone: str
     missed: str
     next: str | None
+    paused: bool
 
 
 class Overview(msgspec.Struct, frozen=True):
@@ -90,6 +91,7 @@ class _Dashed(click.Command):
 @click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
 @click.option("--limit", default=100, show_default=True, help="List so many items; 0: all.")
 @click.option("--unschedule", metavar="SCHEDULE", help="Cancel the schedule with this name.")
+@click.option("--resume", metavar="SCHEDULE", help="Let this paused schedule tick again.")
 @click.option("--put", metavar="TEXT", help='Add an item; "-" reads it from stdin.')
 @click.option("--key", help="With --put: add it only once for this key.")
 @click.option("--priority", type=int, help="With --put: a higher one goes first.")
@@ -134,14 +136,14 @@ def command(
         else:
             report, words = _change(cluster.queue(queue_name, "bytes"), action, given, options)
             emit({"name": queue_name, **report}, form, lambda: Text(words))
-            return 1 if report.get("unscheduled") is False else 0
+            return 1 if any(outcome is False for outcome in report.values()) else 0
     return 0
 
 
 def _action(queue_name: str | None, program: Sequence[str], given: dict[str, Any]) -> str:
     """The option that says what to do, "COMMAND", or "" for a listing; raises UsageError."""
     chosen = [f"--{flag}" for flag in ("failed", "retry", "discard") if given[flag]]
-    chosen += [f"--{option}" for option in ("put", "unschedule") if given[option] is not None]
+    chosen += [f"--{key}" for key in ("put", "unschedule", "resume") if given[key] is not None]
     chosen += ["COMMAND"] if program else []
     if len(chosen) > 1:
         raise click.UsageError(f"give either {chosen[0]} or {chosen[1]}")
@@ -169,6 +171,11 @@ def _change(
         existed = queue.unschedule(schedule)
         words = "cancelled" if existed else f"queue {queue.name!r} has no schedule {schedule!r}"
         return {"unscheduled": existed}, words
+    if action == "--resume":
+        schedule = given["resume"]
+        paused = queue.resume(schedule)
+        words = "resumed" if paused else f"queue {queue.name!r} has no paused schedule {schedule!r}"
+        return {"resumed": paused}, words
     verb, settle = ("retried", queue.retry) if action == "--retry" else ("discarded", queue.discard)
     number = settle(given["ids"] or None)
     return {verb: number}, f"{verb} {number:,} items"
@@ -183,7 +190,8 @@ def _overview(cluster: Cluster) -> Overview:
     except Unsupported:  # by a member of an earlier release, so there are none
         schedules = []
     planned = [
-        Planned(*each[:-1], each.next.isoformat() if each.next else None) for each in schedules
+        Planned(*each[:-1], each.next.isoformat() if each.next else None, each.paused)
+        for each in schedules
     ]
     return Overview(queues, planned)
 
@@ -200,7 +208,8 @@ def _overview_tables(overview: Overview) -> RenderableType:
         schedules.add_column(column, overflow="fold")
     for each in overview.schedules:
         when = each.when if isinstance(each.when, str) else f"{each.when:g} s"
-        schedules.add_row(each.queue, each.name, when, each.zone, each.missed, each.next or "-")
+        next_tick = "paused" if each.paused else each.next or "-"
+        schedules.add_row(each.queue, each.name, when, each.zone, each.missed, next_tick)
     return Group(queues, schedules) if overview.schedules else queues
 
 

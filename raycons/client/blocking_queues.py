@@ -316,6 +316,7 @@ class Queue(NotPicklable, Generic[V]):
     discard = forward(AsyncQueue[V].discard)
     every = forward(AsyncQueue[V].every)
     schedules = forward(AsyncQueue[V].schedules)
+    resume = forward(AsyncQueue[V].resume)
     unschedule = forward(AsyncQueue[V].unschedule)
 
     def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:

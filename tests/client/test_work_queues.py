@@ -6,6 +6,7 @@ import asyncio
 import enum
 import functools
 import pickle
+import warnings
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -15,13 +16,14 @@ import pytest
 from raycons import errors
 from raycons.client.codecs import codec_named
 from raycons.client.kv import AsyncKv
-from raycons.client.queues import AsyncQueue, Length
+from raycons.client.queues import AsyncQueue, Length, handle
 from raycons.client.queues.builder import QueueBuilder
 from raycons.client.queues.rules import LATE_US
 from raycons.client.queues.ticking import Ticker, wall_us
 from raycons.client.shell import AsyncClient
-from raycons.machines.contract import VERSION, Command
+from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv.coordination import End
+from raycons.machines.kv.queues import schedules
 from raycons.machines.kv.queues.messages import Tick
 from raycons.member.protocol import AWAITED, Answer, Read, Submit
 
@@ -426,6 +428,73 @@ async def test_each_tick_enters_once_and_missed_ones_as_chosen(
     assert (await queue.length()).free == 0
 
 
+@pytest.mark.parametrize("skew_s", [-3600, 3600])
+@in_an_office
+async def test_a_schedule_starts_by_the_clock_of_the_proposer_even_if_that_comes_later(
+    office: Office, skew_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_us = (60 * 10**6 + 30) * SECOND_US
+    monkeypatch.setattr(handle, "wall_us", lambda: now_us + skew_s * SECOND_US)
+    queue = office.queue()
+    await queue.every(60, "first rule", name="report", missed="all")
+    office.pass_time(120)
+    now_us += 120 * SECOND_US
+    await propose(office, now_us)
+    assert await drained(queue) == ["first rule"] * 2
+    await queue.every(20, "second rule", name="report", missed="all")
+    for after_s in (0, 20):
+        await propose(office, now_us + after_s * SECOND_US)
+    assert await drained(queue) == ["second rule"]
+
+
+@in_an_office
+async def test_a_schedule_without_a_name_warns_when_it_replaces_another_value_or_zone(
+    office: Office,
+) -> None:
+    queue = office.queue()
+    with warnings.catch_warnings(action="error"):
+        for value in ({"a": 1, "b": 2}, {"b": 2, "a": 1}):  # equal, with different pickles
+            await queue.every("0 6 * * *", value)
+        for number in range(2):
+            await queue.every("0 6 * * *", number, name="named")
+    with pytest.warns(RuntimeWarning, match="replaced one with the value {'a': 1, 'b': 2}"):
+        await queue.every("0 6 * * *", "report")
+    with pytest.warns(RuntimeWarning, match="the zone 'UTC'.*name="):
+        await queue.every("0 6 * * *", "report", zone="Asia/Tokyo")
+
+
+@pytest.mark.parametrize("by_every", [False, True])
+@in_an_office
+async def test_a_paused_schedule_ticks_only_from_its_resumption_on(
+    office: Office, by_every: bool
+) -> None:
+    queue, state = office.queue(), office.key_value._state
+    now_us = wall_us() + 600 * SECOND_US
+    await queue.every(60, "report", missed="all")
+    await propose(office, wall_us())
+    await drained(queue)
+    for key, record in [*state.scan(Table.CURRENT, b"", b"\xff")]:
+        state.put(Table.CURRENT, key, schedules.paused(key, schedules.paused(key, record)))
+    office.key_value._timetable.load()
+    await propose(office, now_us)
+    assert [(each.paused, each.next) for each in await queue.schedules()] == [(True, None)]
+    assert await (queue.every(60, "report", missed="all") if by_every else queue.resume("60"))
+    for after_s in (0, 60):
+        await propose(office, now_us + after_s * SECOND_US)
+    assert await drained(queue) == ["report"]
+    assert [each.paused for each in await queue.schedules()] == [False]
+    assert not await queue.resume("60")
+
+
+@in_an_office
+async def test_a_group_with_format_4_has_schedules(office: Office) -> None:
+    office.version = 4
+    queue = office.queue()
+    await queue.every(60, "report")
+    await propose(office, wall_us() + 60 * SECOND_US)
+    assert await drained(queue) == ["report"]
+
+
 @in_an_office
 async def test_a_running_proposer_learns_of_a_new_schedule(office: Office) -> None:
     running = asyncio.ensure_future(Ticker(office.connect()).run())
@@ -444,6 +513,7 @@ async def test_a_tick_that_is_to_be_skipped_does_not_enter_after_its_proposer_wa
 ) -> None:
     queue = office.queue()
     await queue.every(10, "now or never", missed="skip")
+    await propose(office, wall_us())
     submit, clock_us = AsyncClient.submit, [wall_us() + 10 * SECOND_US]
 
     async def paused(client: AsyncClient, operation: Any, *timeout: Any) -> Any:

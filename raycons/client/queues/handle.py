@@ -7,11 +7,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import logging
+import warnings
 from collections.abc import Callable, Iterable
 from contextlib import aclosing
 from typing import Any, Generic, TypeVar
 
 from raycons import errors
+from raycons.client.codecs import ValueCodec
 from raycons.client.locks import OnLost
 from raycons.client.names import name_bytes, name_of
 from raycons.client.not_picklable import NotPicklable, Origin
@@ -24,12 +26,17 @@ from raycons.client.queues.steps import QueueSteps, first_id
 from raycons.client.queues.tickets import AsyncTicket
 from raycons.client.queues.ticking import wall_us
 from raycons.client.shell import AsyncClient
+from raycons.legible import brief
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.coordination import Ended, Push, Pushed, Settle, Settled
 from raycons.machines.kv.queues.messages import (
     MOST_ITEMS,
     Enqueue,
     Enqueued,
+    Replaced,
+    ReplaceSchedule,
+    ResumeSchedule,
+    Scheduled,
     Schedules,
     SchedulesDone,
     SetSchedule,
@@ -279,7 +286,8 @@ class AsyncQueue(NotPicklable, Generic[V]):
             when: a cron expression, or an interval in seconds, which ticks at its multiples.
             value: what the worker gets; `item.tick` has the time.
             name: the name of the schedule; None: `when`, as text. It replaces the queue's schedule
-                with the same name, so a program can make this call whenever it starts.
+                with the same name, so a program can make this call whenever it starts. Without a
+                name, it warns if that schedule had another value or zone.
             zone: the time zone of the cron expression, such as "Europe/Berlin".
             missed: which of the ticks enter that are more than 10 s late, as after a stop of the
                 cluster: the "latest" (unless a later one is on time), "all", or none: "skip".
@@ -288,33 +296,73 @@ class AsyncQueue(NotPicklable, Generic[V]):
             timeout: the seconds to wait for the cluster.
         """
         builder, rule = self._builder, Rule.of(when, zone, missed)
+        is_named = name is not None
         name = (rule.cron or f"{rule.when:.15g}") if name is None else name
         terms = builder.terms(priority, 0.0, expires, kept=False)
         named, data = name_bytes("a schedule", name), builder.encoded(value)
-        asked = SetSchedule(builder.label, named, rule.stored(), wall_us(), data, terms)
-        ticked: Ticked = await self._client.submit(asked, timeout)
+        fields = builder.label, named, rule.stored(), wall_us(), data, terms
+        try:
+            ticked: Ticked = await self._client.submit(ReplaceSchedule(*fields), timeout)
+        except errors.Unsupported:  # by a member of an earlier release
+            ticked = await self._client.submit(SetSchedule(*fields), timeout)
+        if isinstance(ticked, Replaced) and not is_named:
+            if change := _change(ticked, rule, data, builder.codec):
+                warnings.warn(
+                    f"schedule {name!r} of queue {self.name!r} has replaced one with {change},"
+                    " which ticks no more; to keep both, give each its own name=",
+                    RuntimeWarning,
+                    stacklevel=2,
+                )
         return rule.schedule(self.name, name, ticked.last_us)
 
     async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
         """The schedules of this queue, by name."""
         return [each for each in await schedules(self._client, timeout) if each.queue == self.name]
 
+    async def resume(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
+        """Let a paused schedule tick from now on; returns whether it was paused."""
+        resume = ResumeSchedule(self._builder.label, _schedule_name(name), wall_us())
+        resumed: Ended = await self._client.submit(resume, timeout)
+        return resumed.ended
+
     async def unschedule(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
         """Cancel a schedule; returns whether it existed. Its items stay in the queue."""
-        named = name_bytes("a schedule", name.name if isinstance(name, Schedule) else name)
-        ended: Ended = await self._client.submit(Unschedule(self._builder.label, named), timeout)
+        unschedule = Unschedule(self._builder.label, _schedule_name(name))
+        ended: Ended = await self._client.submit(unschedule, timeout)
         return ended.ended
 
 
 async def schedules(client: AsyncClient, timeout: float | None = None) -> list[Schedule]:
     """The schedules of all queues."""
     listing: SchedulesDone = await client.ask(Schedules(), timeout)
-    return [
-        Rule.read(each.rule).schedule(
-            listings.queue_name(each.queue), name_of(each.name), each.last_us
-        )
-        for each in listing.schedules
-    ]
+    return [_schedule(each) for each in listing.schedules]
+
+
+def _schedule(listed: Scheduled) -> Schedule:
+    queue, name = listings.queue_name(listed.queue), name_of(listed.name)
+    schedule = Rule.read(listed.rule).schedule(queue, name, listed.last_us)
+    if listed.paused:
+        schedule = schedule._replace(next=None)
+        schedule.paused = True
+    return schedule
+
+
+def _schedule_name(name: Schedule | str) -> bytes:
+    return name_bytes("a schedule", name.name if isinstance(name, Schedule) else name)
+
+
+def _change(old: Replaced, rule: Rule, data: bytes, codec: ValueCodec[Any]) -> str:
+    """The value or zone of a replaced schedule in words, if the new one has another; else ""."""
+    try:
+        if old.value is not None:
+            value = codec.decode(old.value)
+            # Equal values may have different pickles, and some values are equal only as pickles.
+            if codec.encode(value) != data and value != codec.decode(data):
+                return f"the value {brief(value)}"
+        zone = Rule.read(old.rule).zone
+    except Exception:  # noqa: BLE001 - a codec or a comparison may raise anything
+        return "another value or zone"
+    return "" if zone == rule.zone else f"the zone {zone!r}"
 
 
 def report_failure(queue: str, id: int, error: Exception) -> None:

@@ -29,15 +29,27 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 
-class Schedule(NamedTuple):
-    """A schedule of a queue; made by `queue.every`, which explains the fields."""
-
+class _Schedule(NamedTuple):
     queue: str
     name: str
     when: str | float
     zone: str
     missed: Missed
     next: datetime | None  # the first tick that has not entered, in `zone`; None: there is no more
+
+
+class Schedule(_Schedule):
+    """A schedule of a queue: the tuple `queue`, `name`, `when`, `zone`, `missed`, `next`.
+
+    `queue.every` makes it, and explains the fields. The attribute `paused` is True in a cluster
+    that was restored under another name, until `queue.resume`; `next` is None until then.
+    """
+
+    paused = False
+
+    def __repr__(self) -> str:
+        plain = super().__repr__()
+        return f"{plain[:-1]}, paused=True)" if self.paused else plain
 
 
 class Rule(msgspec.Struct, frozen=True):

@@ -15,13 +15,21 @@ from raycons import errors
 from raycons.client.names import name_of
 from raycons.client.queues.rules import LATE_US, Rule
 from raycons.client.shell import QUESTION_S, AsyncClient
-from raycons.machines.kv.queues.messages import Scheduled, Schedules, SchedulesDone, Tick, Ticked
+from raycons.machines.kv.queues.messages import (
+    Scheduled,
+    Schedules,
+    SchedulesDone,
+    StartSchedule,
+    Tick,
+    Ticked,
+)
 from raycons.member.clock import time_of_day
 
 _log = logging.getLogger(__name__)
 
 LOOK_S = 1.0  # the longest time between two looks at the wall clock, which may be set
 RETRY_S = 0.5
+MAX_SKEW_US = 1_000_000  # a provisional start stays if it is so close to this host's clock
 
 
 def wall_us() -> int:
@@ -36,6 +44,9 @@ class _Followed:
         self.scheduled = scheduled
         self.rule = Rule.read(scheduled.rule)
         self.passed(scheduled.last_us)
+        self.set_us = scheduled.set_us  # None: its start is not provisional
+        if self.set_us is not None:
+            self.next_us = -math.inf
 
     def passed(self, last_us: int) -> None:
         """No tick up to this time is left to propose."""
@@ -54,7 +65,7 @@ class Ticker:
     def __init__(self, client: AsyncClient, now_us: Callable[[], int] = wall_us) -> None:
         self._client = client
         self._now_us = now_us
-        self._followed: dict[int, _Followed | None] = {}  # by id; None: its rule is unreadable
+        self._followed: dict[int, _Followed | None] = {}  # by id; None: paused or unreadable
 
     async def run(self) -> None:
         """Propose ticks until the client is closed."""
@@ -88,6 +99,9 @@ class Ticker:
             await asyncio.gather(changed, return_exceptions=True)
 
     async def _propose(self, followed: _Followed) -> None:
+        if followed.set_us is not None:
+            await self._start(followed, followed.set_us)
+            return
         until_us = 0
         if followed.rule.missed == "skip":
             # If this process is paused after it has read its clock, the ticks must not enter late.
@@ -104,8 +118,24 @@ class Ticker:
         else:  # it was changed or cancelled, and the next listing follows
             followed.next_us = math.inf
 
+    async def _start(self, followed: _Followed, set_us: int) -> None:
+        """Start a schedule at the time that this host's clock showed when the schedule was set."""
+        scheduled = followed.scheduled
+        present: Ticked = await self._client.submit(followed.tick([]))
+        since_us = self._now_us() - (present.time_us - set_us)
+        if abs(since_us - scheduled.last_us) <= MAX_SKEW_US:
+            since_us = scheduled.last_us  # keep the first tick that `every` has returned
+        start = StartSchedule(scheduled.queue, scheduled.name, scheduled.id, since_us)
+        started: Ticked = await self._client.submit(start)
+        followed.set_us = None
+        followed.passed(started.last_us)
+        if started.id != scheduled.id:
+            followed.next_us = math.inf
+
 
 def _follow(scheduled: Scheduled) -> _Followed | None:
+    if scheduled.paused:
+        return None
     try:
         return _Followed(scheduled)
     except (errors.BadArgument, OverflowError) as error:

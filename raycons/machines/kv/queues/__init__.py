@@ -1,6 +1,6 @@
 """Work queues. A claim (`kv.claims`) holds each item that a program works on.
 
-messages    the operations, questions and results of format 4
+messages    the operations, questions and results of formats 4 and 5
 items       the stored form of items
 table       all queues, and what happens to their items
 order       which free item is next

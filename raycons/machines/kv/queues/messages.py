@@ -1,4 +1,4 @@
-"""The operations on queues that format 4 of the log added; see `kv.coordination` for the others.
+"""The operations on queues that formats 4 and 5 added; see `kv.coordination` for the others.
 
 An operation on several items uses one of its command's ids for each (`ids_needed`).
 
@@ -156,7 +156,34 @@ class Tick(_Wire, tag=79, frozen=True):
     until_us: int = 0  # 0: at any time
 
 
-QueueOperation = QueueStep | TakeMany | Advance | Together | SetSchedule | Unschedule | Tick
+class ReplaceSchedule(SetSchedule, tag=83, frozen=True):
+    """A `SetSchedule` that returns what it replaces, and whose `since_us` is provisional.
+
+    The caller's clock may be wrong, so a proposer corrects that time with `StartSchedule`.
+    """
+
+
+class ResumeSchedule(_Wire, tag=84, frozen=True):
+    """Let a paused schedule tick after the provisional time `since_us`; the answer is `Ended`."""
+
+    queue: bytes
+    name: bytes
+    since_us: int
+
+
+class StartSchedule(_Wire, tag=85, frozen=True):
+    """Replace the provisional start of a schedule, unless it has ticked or has another `id`."""
+
+    queue: bytes
+    name: bytes
+    id: int
+    since_us: int
+
+
+ScheduleOperation = (
+    SetSchedule | ReplaceSchedule | ResumeSchedule | StartSchedule | Unschedule | Tick
+)
+QueueOperation = QueueStep | TakeMany | Advance | Together | ScheduleOperation
 
 
 def ids_needed(operation: object) -> int:
@@ -245,6 +272,13 @@ class Ticked(_Wire, tag=79, frozen=True):
     time_us: int
 
 
+class Replaced(Ticked, tag=83, frozen=True):
+    """Also the schedule that `ReplaceSchedule` has replaced, if there was one."""
+
+    rule: bytes
+    value: bytes | None  # None: the same as the new one
+
+
 class Tracked(_Wire, tag=80, frozen=True):
     """Where an item is."""
 
@@ -280,6 +314,8 @@ class Scheduled(_Wire, frozen=True):
     id: int  # changes whenever the schedule is changed
     rule: bytes
     last_us: int
+    paused: bool = False
+    set_us: int | None = None  # while `last_us` is provisional: the replicated time of that start
 
 
 class SchedulesDone(_Wire, tag=82, frozen=True):
@@ -288,5 +324,5 @@ class SchedulesDone(_Wire, tag=82, frozen=True):
     schedules: tuple[Scheduled, ...]
 
 
-QueueResult = Enqueued | ClaimedMany | Finished | Advanced | TogetherDone | Ticked
+QueueResult = Enqueued | ClaimedMany | Finished | Advanced | TogetherDone | Ticked | Replaced
 QueueReply = Tracked | ContentsDone | SchedulesDone

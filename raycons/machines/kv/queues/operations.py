@@ -1,4 +1,4 @@
-"""Carries out the operations on queues that format 4 added."""
+"""Carries out the operations on queues that formats 4 and 5 added."""
 
 from __future__ import annotations
 
@@ -19,8 +19,11 @@ from raycons.machines.kv.queues.messages import (
     Finished,
     QueueOperation,
     QueueStep,
+    Replaced,
+    ResumeSchedule,
     SetSchedule,
     SettleSome,
+    StartSchedule,
     TakeMany,
     Tick,
     Together,
@@ -68,6 +71,11 @@ class QueueOperations:
                 return self._together(operation, id, time_us)
             case SetSchedule():
                 return self._timetable.set(operation, id, time_us)
+            case ResumeSchedule():
+                resumed = self._timetable.resume(operation, id, time_us)
+                return Ended(self._versions.revision, resumed)
+            case StartSchedule():
+                return self._timetable.start(operation, time_us)
             case Unschedule():
                 return Ended(self._versions.revision, self._timetable.delete(operation))
             case Tick():
@@ -123,6 +131,8 @@ def items_bytes(result: AnyResult) -> int:
         case ClaimedMany(_, _, Item(_, _, value), beside):
             return len(value) + sum([len(item.value) for item in beside])
         case Claimed(_, _, Item(_, _, value)):
+            return len(value)
+        case Replaced(value=bytes(value)):
             return len(value)
         case TogetherDone(done):
             return pairs_bytes(done)

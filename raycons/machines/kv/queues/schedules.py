@@ -6,11 +6,15 @@
 Ticks depend on calendars, time zones and wall clocks, on which replicas need not agree. So clients
 compute them (`client.queues.ticking`), and any number may propose the same. This file has one
 rule: a tick enters only if it is later than the schedule's last one, so none enters twice.
+
+A schedule starts by the clock of the program that sets it. That start is provisional: a proposer
+replaces it by its own clock's, but never by a time before a tick that has entered.
 """
 
 from __future__ import annotations
 
 import msgspec
+from msgspec.structs import astuple
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Failed
@@ -18,9 +22,13 @@ from raycons.machines.kv.queues.items import stored_key
 from raycons.machines.kv.queues.messages import (
     MOST_ITEMS,
     Enqueue,
+    Replaced,
+    ReplaceSchedule,
+    ResumeSchedule,
     Scheduled,
     SchedulesDone,
     SetSchedule,
+    StartSchedule,
     Terms,
     Tick,
     Ticked,
@@ -38,6 +46,17 @@ MOST_SCHEDULES = 2000
 MOST_TEXT_BYTES = 1024  # of a schedule's queue, name and rule together
 MOST_TICKED_BYTES = 1 << 20  # the ticks of one operation end with the value that reaches this
 
+# Precedes the stored rule of a paused schedule. To `SetSchedule` that is another rule in every
+# release, so the schedule resumes without the ticks that it has missed.
+_PAUSED = b"paused "
+
+
+class _Provisional(msgspec.Struct, array_like=True):
+    """What is needed to correct the start of a schedule."""
+
+    set_us: int  # the replicated time of the start
+    earliest_us: int  # the last tick before it
+
 
 class _Schedule(msgspec.Struct, array_like=True):
     """A schedule in its stored form."""
@@ -48,6 +67,37 @@ class _Schedule(msgspec.Struct, array_like=True):
     rule: bytes
     last_us: int
     terms: Terms
+    provisional: _Provisional | None = None
+
+    def stored(self) -> bytes:
+        """Its record, which is that of format 4 unless its start is provisional."""
+        return msgspec.msgpack.encode(self if self.provisional else astuple(self)[:-1])
+
+    def restart(self, since_us: int, time_us: int) -> None:
+        """Skip the ticks up to a provisional time."""
+        earliest_us = self.provisional.earliest_us if self.provisional else self.last_us
+        self.provisional = _Provisional(time_us, earliest_us)
+        self.last_us = max(earliest_us, since_us)
+
+    def listed(self) -> Scheduled:
+        """The schedule in a listing."""
+        rule = self.rule.removeprefix(_PAUSED)
+        set_us = self.provisional.set_us if self.provisional else None
+        return Scheduled(
+            self.queue, self.name, self.id, rule, self.last_us, rule != self.rule, set_us
+        )
+
+
+_decode = msgspec.msgpack.Decoder(_Schedule).decode
+
+
+def paused(key: bytes, record: bytes) -> bytes:
+    """A record of a backup for a copy whose schedules are paused; others stay as they are."""
+    if not key.startswith(_SCHEDULE):
+        return record
+    schedule = _decode(record)
+    schedule.rule = _PAUSED + schedule.rule.removeprefix(_PAUSED)
+    return schedule.stored()
 
 
 class Timetable:
@@ -56,14 +106,12 @@ class Timetable:
     def __init__(self, state: State, supply: Supply) -> None:
         self._state = state
         self._supply = supply
-        self._encode = msgspec.msgpack.Encoder().encode
         self._schedules: dict[tuple[bytes, bytes], _Schedule] = {}
         self._changed = False
 
     def load(self) -> None:
         """Read the schedules from the state."""
-        decode = msgspec.msgpack.Decoder(_Schedule).decode
-        found = (decode(row) for _, row in self._state.scan(_CURRENT, _SCHEDULE, _AFTER_SCHEDULES))
+        found = (_decode(row) for _, row in self._state.scan(_CURRENT, _SCHEDULE, _AFTER_SCHEDULES))
         self._schedules = {(each.queue, each.name): each for each in found}
 
     def set(self, asked: SetSchedule, id: int, time_us: int) -> Ticked | Failed:
@@ -79,15 +127,47 @@ class Timetable:
         old = self._schedules.get((asked.queue, asked.name))
         if old is None and len(self._schedules) >= MOST_SCHEDULES:
             return invalid(f"there are {MOST_SCHEDULES} schedules, which is the limit; cancel some")
-        last_us = asked.since_us
+        new = _Schedule(asked.queue, asked.name, id, asked.rule, 0, asked.terms)
         if old is not None:
-            last_us = old.last_us if old.rule == asked.rule else max(old.last_us, last_us)
-        new = _Schedule(asked.queue, asked.name, id, asked.rule, last_us, asked.terms)
+            new.last_us, new.provisional = old.last_us, old.provisional
+        if old is None or old.rule != asked.rule:
+            if isinstance(asked, ReplaceSchedule):
+                new.restart(asked.since_us, time_us)
+            else:
+                new.last_us = max(old.last_us, asked.since_us) if old else asked.since_us
+                new.provisional = None
+        ticked = Ticked(id, new.last_us, time_us)
+        if old is not None and isinstance(asked, ReplaceSchedule):
+            value = self._state.get(_CURRENT, _key(_VALUE, old))
+            other = None if value == asked.value else value
+            ticked = Replaced(id, new.last_us, time_us, old.listed().rule, other)
         self._schedules[asked.queue, asked.name] = new
-        self._state.put(_CURRENT, _key(_SCHEDULE, new), self._encode(new))
+        self._save(new)
         self._state.put(_CURRENT, _key(_VALUE, new), asked.value)
         self._changed = True
-        return Ticked(id, last_us, time_us)
+        return ticked
+
+    def resume(self, asked: ResumeSchedule, id: int, time_us: int) -> bool:
+        """Let a schedule tick again; returns whether it was paused."""
+        schedule = self._schedules.get((asked.queue, asked.name))
+        if schedule is None or not schedule.rule.startswith(_PAUSED):
+            return False
+        schedule.id, schedule.rule = id, schedule.rule.removeprefix(_PAUSED)
+        schedule.restart(asked.since_us, time_us)
+        self._save(schedule)
+        self._changed = True
+        return True
+
+    def start(self, asked: StartSchedule, time_us: int) -> Ticked:
+        """Correct a provisional start."""
+        schedule = self._schedules.get((asked.queue, asked.name))
+        if schedule is None:
+            return Ticked(0, 0, time_us)
+        if schedule.provisional and schedule.id == asked.id:
+            schedule.last_us = max(schedule.provisional.earliest_us, asked.since_us)
+            schedule.provisional = None
+            self._save(schedule)
+        return Ticked(schedule.id, schedule.last_us, time_us)
 
     def delete(self, asked: Unschedule) -> bool:
         """Delete a schedule; returns whether it existed."""
@@ -111,8 +191,8 @@ class Timetable:
             del new[1 + MOST_TICKED_BYTES // (1 + len(value)) :]
             items = Enqueue(asked.queue, (value,) * len(new), (), schedule.terms)
             self._supply.enqueue(items, first, time_us, new)
-            schedule.last_us = new[-1]
-            self._state.put(_CURRENT, _key(_SCHEDULE, schedule), self._encode(schedule))
+            schedule.last_us, schedule.provisional = new[-1], None
+            self._save(schedule)
         return Ticked(schedule.id, schedule.last_us, time_us)
 
     def take_changed(self) -> bool:
@@ -122,10 +202,10 @@ class Timetable:
 
     def listing(self) -> SchedulesDone:
         """All schedules."""
-        schedules = (each for _, each in sorted(self._schedules.items()))
-        return SchedulesDone(
-            tuple(Scheduled(s.queue, s.name, s.id, s.rule, s.last_us) for s in schedules)
-        )
+        return SchedulesDone(tuple(each.listed() for _, each in sorted(self._schedules.items())))
+
+    def _save(self, schedule: _Schedule) -> None:
+        self._state.put(_CURRENT, _key(_SCHEDULE, schedule), schedule.stored())
 
 
 def _key(kind: bytes, schedule: _Schedule) -> bytes:

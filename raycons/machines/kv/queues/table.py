@@ -67,6 +67,7 @@ class Queues:
 
     def __init__(self, state: State) -> None:
         self._state = state
+        self.command_format = 0  # of the present command
         self.timers = Timers(state)
         self.settled: list[int] = []  # the places of items that this command ended or set aside
         self._known = KnownKeys(state)
