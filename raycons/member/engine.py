@@ -139,6 +139,7 @@ class Engine:
         # The engine's own deadlines.
         self._due_at = now + DUE_INTERVAL_S if duty == Duty.REPLICA else NEVER
         self._due_proposed: Index = 0
+        self._due_term = 0  # in which the state machine was last asked
 
         self._role_changes: deque[RoleChange] = deque(maxlen=ROLE_CHANGES_TOLD)
         self.snapshots_installed = 0
@@ -425,7 +426,7 @@ class Engine:
             self._due_at = NEVER
             return
         self._due_at = now + DUE_INTERVAL_S
-        if self._due_proposed > self.state.applied[0] or replica.commit < replica.term_start:
+        if self.state.applied[0] < max(self._due_proposed, replica.term_start):
             return
         data = self._due_command(now)
         if data is None:
@@ -437,6 +438,9 @@ class Engine:
             self._due_at = now + self.settings.due_pause_s
 
     def _due_command(self, now: float) -> bytes | None:
+        if self._due_term != self.replica.term:
+            self._due_term = self.replica.term
+            self._machine.leader_changed()  # type: ignore[attr-defined, unused-ignore]
         time_us = self.replica.replicated_time_us(now)
         return self._machine.sustain(time_us, self._ports.reaches) or self._machine.due(time_us)
 

@@ -122,6 +122,10 @@ class Sessions:
         """See Machine."""
         self._inner.holds(client, data)
 
+    def leader_changed(self) -> None:
+        """See Machine."""
+        self._inner.leader_changed()  # type: ignore[attr-defined, unused-ignore]
+
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine."""
         body = self._inner.sustain(time_us, reaches)

@@ -9,7 +9,6 @@ from raycons.machines.kv.commands import Compact, Failed, Failure
 from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import End, Grant, Renew
 from raycons.machines.kv.etcd.messages import (
-    HIDES_FROM_FORMAT,
     Begin,
     EndNamed,
     EtcdOperation,
@@ -51,12 +50,7 @@ class EtcdOperations:
         self._leases = leases
         self._compaction = compaction
         self._settings = settings
-        self._hides = False
         self._unrenewed: dict[int, int] = {}  # each lease's renewals when the leader changed
-
-    def begin_command(self, version: int) -> None:
-        """The next operations belong to a command in this format."""
-        self._hides = version >= HIDES_FROM_FORMAT
 
     def leader_changed(self) -> None:
         """Let `renewal` restart the time of every named lease, as a new leader of etcd does.
@@ -80,8 +74,7 @@ class EtcdOperations:
         versions, leases = self._versions, self._leases
         match asked:
             case Transact():
-                txn = Transaction(versions, self._views, leases, self._settings, self._hides)
-                return txn.carry_out(asked)
+                return Transaction(versions, self._views, leases, self._settings).carry_out(asked)
             case RenewNamed():
                 return self._renew(asked, time_us)
             case GrantNamed():

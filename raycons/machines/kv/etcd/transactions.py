@@ -30,6 +30,7 @@ from raycons.machines.kv.commands import (
 )
 from raycons.machines.kv.etcd.messages import (
     HIDDEN,
+    HIDES_FROM_FORMAT,
     MOST_DEEP,
     Condition,
     Postponed,
@@ -74,17 +75,11 @@ class _RefusedError(Exception):
 
 
 class Transaction:
-    """One transaction, from its conditions to its results; `hides`: see `HIDDEN`."""
+    """One transaction, from its conditions to its results."""
 
     def __init__(
-        self,
-        versions: Versions,
-        views: Views,
-        leases: Leases,
-        settings: KeyValueSettings,
-        hides: bool,
+        self, versions: Versions, views: Views, leases: Leases, settings: KeyValueSettings
     ) -> None:
-        self._hides = hides
         self._versions = versions
         self._views = views
         self._leases = leases
@@ -159,7 +154,8 @@ class Transaction:
 
     def _property(self, subject: Subject, key: bytes, record: bytes) -> int | bytes:
         if subject is Subject.VALUE:
-            return b"" if self._hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
+            hides = self._versions.command_format >= HIDES_FROM_FORMAT
+            return b"" if hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
         if subject is Subject.LEASE:
             return self._versions.bonds.name(key)
         mod, create, version = unpack_numbers(record)
