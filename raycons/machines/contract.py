@@ -126,6 +126,9 @@ class Machine(Protocol):
     def holds(self, client: Client, data: bytes) -> None:
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
 
+    def leader_changed(self) -> None:
+        """The group has a new leader. Called before `sustain` is first called in its term."""
+
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """A command that keeps what connected clients hold, though they are silent, or None.
 

@@ -184,6 +184,7 @@ class KeyValueMachine:
             versions.put_all(operations)
         else:
             self._leases.begin_command(command.version)
+            self._queues.command_format = command.version
             self._quotas.begin_command(command)
             answer = self._encoder.encode(self._carry_out_all(operations, command))
             self._queues.save()
@@ -271,10 +272,11 @@ class KeyValueMachine:
     def leader_changed(self) -> None:
         """See Machine."""
         self._checkpoints.leader_changed()
+        self._etcd.leader_changed()
 
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine: a renewal of leases."""
-        renewal = self._leases.sustain(time_us, reaches)
+        renewal = self._leases.sustain(time_us, reaches) or self._etcd.renewal()
         return None if renewal is None else self._encoder.encode((renewal,))
 
     def woken(self) -> Sequence[Ticket]:
