@@ -130,7 +130,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
             async with asyncio.timeout(timeout if waits else timeout or ANSWER_S):
                 token = await granted
         except TimeoutError:
-            self._presence.release(holder, lambda held: None)
+            self._withdraw(holder)
             if waits or timeout:
                 return None
             raise errors.Unavailable(
@@ -138,7 +138,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
                 " it was not acquired: a majority of the members may be down"
             ) from None
         except asyncio.CancelledError:
-            self._presence.release(holder, lambda held: None)
+            self._withdraw(holder)
             raise
         if not token:
             return None
@@ -148,6 +148,10 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if lost:  # between the grant and now
             self._lose(holder, lost[0])
         return holder
+
+    def _withdraw(self, holder: Holder) -> None:
+        holder.unseen = True  # an item that was granted at this moment costs no attempt
+        self._presence.release(holder, lambda held: None)
 
     async def release(self, *, timeout: float | None = None) -> None:
         """Release the lock; raises NotHeld if it was not held.
