@@ -8,9 +8,11 @@ handlers come first, then this work, and then Ray's end.
 from __future__ import annotations
 
 import atexit
+import signal
 import sys
 import threading
 from collections.abc import Callable
+from types import FrameType
 
 _work: list[Callable[[], None]] = []
 _waits = False  # for the end of the program
@@ -39,6 +41,18 @@ def others_run() -> bool:
         each is not threading.main_thread() and not each.name.startswith(ours)
         for each in threading.enumerate()
     )
+
+
+def exit_on_sigterm(number: int, frame: FrameType | None) -> None:
+    """The handler for a program without one: its `finally` blocks and exit handlers run."""
+    sys.exit(number)
+
+
+def has_sigterm_handler() -> bool:
+    """Whether the program itself handles or ignores SIGTERM, and not raycons or Ray for it."""
+    handler = signal.getsignal(signal.SIGTERM)
+    is_rays = getattr(handler, "__module__", "") == "ray._private.worker"
+    return not is_rays and handler not in (signal.SIG_DFL, exit_on_sigterm)
 
 
 def _wait_for_the_end() -> None:

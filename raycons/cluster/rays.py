@@ -17,6 +17,7 @@ from typing import Any
 
 from raycons.cluster.addresses import address_to_join, is_node_gone
 from raycons.cluster.naming import running_clusters, running_members
+from raycons.cluster.sigterm import native_handler_restored, sigterm_kept_from_init
 from raycons.cluster.tokens import REMEDY, private_token, read_settings_again, unwritable
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
 from raycons.member.lookup import connection
@@ -120,12 +121,10 @@ def end_unused_ray() -> None:
 
     It goes on if it has a member, which may only be late, or if other calls use it, too.
     """
-    import ray
-
     with _connecting, contextlib.suppress(Unavailable):
         ours = _started and _started == connection() and _uses == 1
         if ours and not any(map(running_members, running_clusters())):
-            ray.shutdown()
+            _shutdown()
 
 
 def _is_connected() -> bool:
@@ -143,8 +142,15 @@ def _is_connected() -> bool:
                 "that leaves"
             )
         log.info("event=ray-left")
-        ray.shutdown()
+        _shutdown()
     return bool(ray.is_initialized())
+
+
+def _shutdown() -> None:
+    import ray
+
+    with native_handler_restored():
+        ray.shutdown()
 
 
 def start_local_ray() -> None:
@@ -231,7 +237,7 @@ def _join(name: str, path: str | None) -> bool:
 
 
 def _init(address: str, **settings: Any) -> None:
-    """`ray.init` without its report that it has connected.
+    """`ray.init` without its report that it has connected, and without its handler for SIGTERM.
 
     Everything else is as after the user's own `ray.init()`: what tasks print appears here.
     """
@@ -243,7 +249,8 @@ def _init(address: str, **settings: Any) -> None:
     logger = logging.getLogger("ray")
     chosen = logger.level
     try:
-        ray.init(address=address, logging_level=logging.ERROR, **_output, **settings)
+        with sigterm_kept_from_init():
+            ray.init(address=address, logging_level=logging.ERROR, **_output, **settings)
     finally:
         logger.setLevel(chosen or LOGGER_LEVEL.upper())
 
