@@ -16,6 +16,7 @@ class DictState:
         }
         self.puts = 0
         self.reads = 0  # pairs that scans gave
+        self.read_bytes = 0  # of their values
         self.writes = 0
 
     def get(self, table: Table, key: bytes) -> bytes | None:
@@ -54,6 +55,7 @@ class DictState:
         for key in rows.irange(start, end, inclusive=(True, False), reverse=reverse):
             assert self.writes == opened_at, "a scan was used after a write"
             self.reads += 1
+            self.read_bytes += len(rows[key])
             yield key, rows[key]
 
 

@@ -29,6 +29,7 @@ from raycons.machines.kv.coordination import (
     Who,
 )
 from raycons.machines.kv.formats import AnyOperation, Replies
+from raycons.machines.kv.keys import SIZES
 
 from .test_leases import Group
 
@@ -82,7 +83,7 @@ def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) 
     group.apply(msgspec.msgpack.encode([Put(b"a", b"") for _ in range(4)]))  # of one command
     group.do(Compact(MANY + 3))
     finish(group)
-    assert len(group.state.tables[Table.HISTORY]) == 1
+    assert len(group.state.tables[Table.HISTORY].keys() - {SIZES}) == 1
 
 
 def test_entries_of_the_second_format_delete_all_keys_themselves(group: Group) -> None:

@@ -5,9 +5,15 @@ landmark (see `undo`) is then dead if its record ended at or before that revisio
 overwritten records is dead if this holds for all of them. Sweeps delete both: each is a command
 that checks some pages, beginning with the oldest, and advances a cursor in the state. Dead records
 do not belong to the logical state, so a comparison of two replicas does not depend on their sweeps.
+
+The leader compacts by itself when the history has too many revisions or bytes. Bytes can pile up
+within seconds, so it first gives the scans and watches that are in progress some time to read them.
 """
 
 from __future__ import annotations
+
+from itertools import zip_longest
+from math import inf
 
 import msgspec
 
@@ -21,14 +27,22 @@ from raycons.machines.kv.commands import (
     Sweep,
     SweepDone,
 )
-from raycons.machines.kv.keys import ERASED, PAGE, REPLACED, SWEEP, page_key
+from raycons.machines.kv.keys import ERASED, PAGE, REPLACED, SIZES, SWEEP, page_key
 from raycons.machines.kv.records import REVISION_BYTES, pack_revision, unpack_revision
-from raycons.machines.kv.settings import KeyValueSettings, invalid
+from raycons.machines.kv.settings import MIB, KeyValueSettings, invalid
 from raycons.machines.kv.undo import Item, items_of, landmark_of, listed_from
 from raycons.machines.kv.versions import Versions
 
 # Limits the work of one entry, regardless of the client's request. Part of the log's format.
 _MOST_RECORDS_A_SWEEP = 4096
+_MAX_SWEEP_BYTES = 4 * MIB  # of pages, since format 5
+
+# Landmarks are read in order to delete them as a range, which is worthwhile for many small ones.
+_MIN_COMPARED = 32
+_MAX_COMPARED_BYTES = MIB // 8
+
+GRACE_US = 30_000_000  # for which history beyond `keep_bytes` stays
+FAR_TOO_LARGE = 4  # times `keep_bytes`; a larger history is compacted at once
 
 
 class _Progress(msgspec.Struct, frozen=True, array_like=True):
@@ -48,6 +62,7 @@ class Compaction:
         self._settings = settings
         self._progress = _Progress()
         self._decoder = msgspec.msgpack.Decoder(_Progress)
+        self._planned = (0, 0)  # a compaction by size, and its time; only this replica knows it
 
     def load(self) -> None:
         """Read the progress from the state."""
@@ -83,18 +98,20 @@ class Compaction:
             return SweepDone(0, True)
         self._versions.undo.save()  # or the cursor could pass records that are not written yet
         left = min(command.records, _MOST_RECORDS_A_SWEEP)
+        left_bytes = _MAX_SWEEP_BYTES if self._versions.command_format >= 5 else inf
         dead: list[bytes] = []
         deleted = 0
         swept, cursor = compacted, page_key(compacted + 1)
         for stored_key, page in self._state.scan(Table.HISTORY, self._progress.cursor, cursor):
             (last,) = unpack_revision(page)
-            if last > compacted or deleted >= left:
+            if last > compacted or deleted >= left or left_bytes <= 0:
                 cursor = stored_key
                 if last <= compacted:
                     swept = self._progress.swept
                 break
             items = items_of(page)
             deleted += len(items)
+            left_bytes -= len(page)
             dead.append(stored_key)
             dead += [landmark for item in items if (landmark := landmark_of(item)) is not None]
         for stored_key in dead:
@@ -137,22 +154,50 @@ class Compaction:
 
     def _delete_landmarks(self, landmarks: list[bytes]) -> None:
         end = landmarks[-1] + b"\0"
-        between = self._state.scan(Table.HISTORY, landmarks[0], end)
-        if landmarks == [stored_key for stored_key, _ in between]:
+        if len(landmarks) >= _MIN_COMPARED and self._are_adjacent(landmarks, end):
             self._state.clear(Table.HISTORY, landmarks, end)
             return
         for landmark in landmarks:
             self._state.delete(Table.HISTORY, landmark)
 
-    def due(self) -> Compact | Sweep | None:
+    def _are_adjacent(self, landmarks: list[bytes], end: bytes) -> bool:
+        """Whether no other record lies between them; False if that takes too long to find out."""
+        left_bytes = _MAX_COMPARED_BYTES
+        between = self._state.scan(Table.HISTORY, landmarks[0], end)
+        for landmark, (stored_key, record) in zip_longest(landmarks, between, fillvalue=(b"", b"")):
+            left_bytes -= len(record)
+            if stored_key != landmark or left_bytes < 0:
+                return False
+        return True
+
+    @property
+    def is_sweeping(self) -> bool:
+        """Whether dead records are left."""
+        return self._progress.swept < self._versions.compacted
+
+    def due(self, time_us: int = 0) -> Compact | Sweep | None:
         """The command that the leader should propose now, if any."""
-        if self._progress.swept < self._versions.compacted:
+        too_large = self._too_large(time_us)
+        if too_large:  # before the sweeps, so that the bound holds while they lag
+            return Compact(too_large)
+        if self.is_sweeping:
             return Sweep(self._settings.sweep_records)
         keep = self._settings.keep_revisions
         # Compact in large steps, so that there are few commands, and sweeps can delete whole pages.
         if keep and self._versions.revision - self._versions.compacted > 2 * keep:
             return Compact(self._versions.revision - keep)
         return None
+
+    def _too_large(self, time_us: int) -> int:
+        """The revision to compact now because of the history's size; 0: none."""
+        size, keep_bytes = self._versions.history_size, self._settings.keep_bytes
+        excess = size.excess(keep_bytes)
+        if not excess or size.excess(FAR_TOO_LARGE * keep_bytes):
+            return excess
+        if self._planned[0] <= self._versions.compacted:
+            self._planned = excess, time_us + GRACE_US
+        revision, at_us = self._planned
+        return min(revision, excess) if time_us >= at_us else 0
 
     def liveness(self) -> Live:
         """See Machine: a function that is False for dead records."""
@@ -161,6 +206,8 @@ class Compaction:
         def live(table: Table, key: bytes, value: bytes) -> bool:
             if table != Table.HISTORY:
                 return key != SWEEP
+            if key == SIZES:
+                return True
             if key.startswith(PAGE):
                 (last,) = unpack_revision(value)
                 return bool(last > compacted)

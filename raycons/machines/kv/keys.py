@@ -9,6 +9,7 @@ r"""The layout of the key-value store's state: the first byte of a stored key is
     HISTORY  03 until key                  keys that an erasure deleted: see `undo`
     HISTORY  04 until key                  keys that a long transaction set
     HISTORY  05 and 06                     see `annals`
+    HISTORY  07                            the size of the history: see `history_size`
 
 Revisions and page numbers are big-endian, so that they sort as bytes. A key before a revision needs
 a prefix-free encoding that keeps the order of keys: 00 becomes 00 ff, and 00 00 ends the key.
@@ -27,6 +28,11 @@ AFTER_REPLACED = b"\x05"
 REVISIONS = b"\x01revisions"
 SWEEP = b"\x01sweep"
 FLOOR = b"\x01floor"
+SIZES = b"\x07"
+
+# The inputs and results of batches, which may be gigabytes that nobody reads after their deletion.
+# Since format 5, the history keeps only the names of these keys when they are deleted.
+BULK = b"raycons/batches/data/"
 
 _TERMINATOR = b"\0\0"
 

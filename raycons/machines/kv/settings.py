@@ -16,9 +16,9 @@ _MAX_DIGITS = 18  # of a counter, so that it fits 64 bits. Part of the log's for
 class KeyValueSettings(msgspec.Struct, frozen=True):
     """The limits for keys, values and answers.
 
-    All except `keep_revisions`, `sweep_records`, `carried_records`, `recent_bytes` and `part_work`
-    affect the result of commands. So they must be the same on all replicas, and must not change
-    while a log can be replayed.
+    All except `keep_revisions`, `keep_bytes`, `sweep_records`, `carried_records`, `recent_bytes`
+    and `part_work` affect the result of commands. So they must be the same on all replicas, and
+    must not change while a log can be replayed.
     """
 
     max_key_bytes: int = 8 * KIB
@@ -27,6 +27,8 @@ class KeyValueSettings(msgspec.Struct, frozen=True):
     max_queries_bytes: int = 8 * MIB  # after this many bytes, the next queries have no result
     max_txn_read_bytes: int = 7 * MIB  # of pairs that one transaction reads
     keep_revisions: int = 100_000  # the leader compacts when there are twice as many; 0: never
+    keep_bytes: int = 256 * MIB  # of history; the leader compacts the rest: see `compaction`
+    bucket_bytes: int = 8 * MIB  # the steps in which the history's size is counted
     recent_bytes: int = 8 * MIB  # of recent changes, kept in memory for watches
     # The work for one part of a long range or history, about a microsecond each, so that the
     # requests of others wait for some milliseconds at most. See `ranges` and `history`.

@@ -29,10 +29,12 @@ import msgspec
 
 from raycons.errors import StoreCorrupt
 from raycons.machines.contract import State, Table
+from raycons.machines.kv.history_size import HistorySize
 from raycons.machines.kv.keys import ERASED, PAGE, landmark_prefix, page_key
 from raycons.machines.kv.records import (
     REVISION_BYTES,
     is_milestone,
+    pack_numbers,
     pack_revision,
     unpack_revision,
 )
@@ -44,6 +46,10 @@ ListedPage = tuple[bytes, list[Item]]
 PAGE_ITEMS = 512
 PAGE_BYTES = 64 * 1024
 _ITEM_BYTES = 16  # of an item in a page, without its key and record, rounded up
+
+# The landmark of a deleted record whose value is not kept. It was written before any revision that
+# a watch asks for, and created after any that a range asks for, so both skip it.
+DISCARDED = pack_numbers(0, 2**64 - 1, 1)
 
 _NEAR_PAGES = 8  # reading this many pages in sequence is faster than a seek
 _STEP_BYTES = 256  # a step back takes about as long as reading this many bytes
@@ -84,12 +90,14 @@ class UndoLog:
         "_one_revision_twice",
         "_pending",
         "_pending_bytes",
+        "_size",
         "_state",
         "read_bytes",
     )
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, size: HistorySize) -> None:
         self._state = state
+        self._size = size
         # The state of the current command:
         self._pending: list[Item] = []
         self._pending_bytes = 0
@@ -133,6 +141,7 @@ class UndoLog:
     def set_landmark(self, until: int, key: bytes, record: bytes) -> None:
         """Also store `record` separately, as a landmark."""
         self._state.put(Table.HISTORY, landmark_prefix(key) + pack_revision(until), record)
+        self._size.add(until, len(key) + len(record))
 
     def save(self) -> None:
         """Write the pages at the end of a command."""
@@ -170,6 +179,7 @@ class UndoLog:
     def _write_page(self, items: list[Item], number: int) -> None:
         page = pack_revision(items[-1][0]) + _encode(items)
         self._state.put(Table.HISTORY, page_key(items[0][0], number), page)
+        self._size.add(items[-1][0], len(page))
 
     # --- reading ----------------------------------------------------------------------------------
 

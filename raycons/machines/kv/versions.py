@@ -3,7 +3,8 @@
 Rules of this file
 - `revision` is that of the last change. Writes receive their revision as an argument, and the
   caller updates `revision` afterwards, so that all writes of a transaction share one.
-- A record moves to the history when it is superseded, and never changes.
+- A record moves to the history when it is superseded, and never changes. Only deleted `BULK`
+  records do not: watches see their deletion, but reads of older revisions no longer find them.
 - Every command ends with `save`.
 - Before a change of a key, `_finish` carries out what earlier commands left for later (`present`).
 """
@@ -16,7 +17,8 @@ from collections.abc import Iterable, Sequence
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.annals import Annals
 from raycons.machines.kv.commands import Delete, DeleteDone, Erasing, Put
-from raycons.machines.kv.keys import ERASED, PAIR, REPLACED, REVISIONS, current_bounds
+from raycons.machines.kv.history_size import HistorySize
+from raycons.machines.kv.keys import BULK, ERASED, PAIR, REPLACED, REVISIONS, current_bounds
 from raycons.machines.kv.present import Examined, Present, next_record
 from raycons.machines.kv.recent import Recent
 from raycons.machines.kv.records import (
@@ -26,7 +28,7 @@ from raycons.machines.kv.records import (
     pack_numbers,
     unpack_revision,
 )
-from raycons.machines.kv.undo import Item, UndoLog
+from raycons.machines.kv.undo import DISCARDED, Item, UndoLog
 
 _COUNTERS = struct.Struct(">QQ")
 _CURRENT = Table.CURRENT
@@ -40,6 +42,9 @@ _MOST_EXAMINED = 5000
 
 _MOST_BONDS = 1000  # with more, a transaction leaves nothing for later. Part of the log's format
 _MOST_INTERVALS = 64  # that one command empties. Part of the log's format
+# A record that is not copied to the history is only read, and counts as this many times smaller.
+# Part of the log's format.
+_UNCOPIED_SHARE = 4
 
 
 class Versions(Present):
@@ -56,19 +61,21 @@ class Versions(Present):
         "command_format",
         "compacted",
         "deletes_at_once",
+        "history_size",
         "puts_at_once",
         "recent",
         "revision",
         "undo",
     )
 
-    def __init__(self, state: State, recent_bytes: int) -> None:
+    def __init__(self, state: State, recent_bytes: int, bucket_bytes: int = 8 << 20) -> None:
         super().__init__(state)
         self._get_all = state.get_all
         self._put = state.put
         self._put_all = state.put_all
         self._delete = state.delete
-        self.undo = UndoLog(state)
+        self.history_size = HistorySize(state, bucket_bytes)
+        self.undo = UndoLog(state, self.history_size)
         self.annals = Annals(state)
         self.command_format = 0  # of the command that is being applied; 0 before the first
         self.recent = Recent(0, recent_bytes)
@@ -83,6 +90,7 @@ class Versions(Present):
         """Read the counters from the state, and what was left for later."""
         super().load()
         self.annals.load()
+        self.history_size.load()
         stored = self._get(_CURRENT, REVISIONS)
         self._stored = (0, 0) if stored is None else _COUNTERS.unpack(stored)
         self.revision, self.compacted = self._stored
@@ -91,6 +99,7 @@ class Versions(Present):
     def save(self) -> None:
         """Write the overwritten records of the command, and the counters if they changed."""
         self.undo.save()
+        self.history_size.save(self.command_format, self.compacted)
         self.erasures.save()
         counters = (self.revision, self.compacted)
         if counters != self._stored:
@@ -177,12 +186,16 @@ class Versions(Present):
             if end is not None:
                 self._finish(each)
             self.recent.add(revision, each, None)
-            self.undo.add_deleted(revision, each, record)
+            self.undo.add_deleted(revision, each, self._kept(each, record))
             if self.bonds.any:
                 self._cut(each)
             self._delete(_CURRENT, PAIR + each)
             deleted += 1
         return deleted
+
+    def _kept(self, key: bytes, record: bytes) -> bytes:
+        """What the history keeps of a record that is deleted."""
+        return DISCARDED if self.command_format >= 5 and key.startswith(BULK) else record
 
     def _cut(self, key: bytes) -> None:
         """Remove the bond of `key`, whose stored record is about to be superseded."""
@@ -284,9 +297,9 @@ class Versions(Present):
         (key, end), id = self.erasures.first()
         if self.erasures.revision(id) <= self.compacted:
             return 0
-        return next(
-            (len(row) for _, row in self.state.scan(_CURRENT, *current_bounds(key, end))), 0
-        )
+        for stored_key, record in self.state.scan(_CURRENT, *current_bounds(key, end)):
+            return 0 if self._kept(stored_key[len(PAIR) :], record) is DISCARDED else len(record)
+        return 0
 
     def _erase(self, records: int, size_bytes: int) -> int:
         """Delete about this many of the hidden records, up to about this size; returns the
@@ -302,24 +315,31 @@ class Versions(Present):
         return deleted
 
     def _erase_first(self, records: int, size_bytes: int) -> list[int]:
-        """Delete records from the first interval; returns their sizes."""
+        """Delete records from the first interval; returns the size that each counts as."""
         (key, end), id = self.erasures.first()
         start, stop = current_bounds(key, end)
         doomed: list[tuple[bytes, bytes]] = []
+        sizes: list[int] = []
         reached: bytes | None = None
         for stored_key, record in self.state.scan(_CURRENT, start, stop):
             if len(doomed) == records or size_bytes <= 0:
                 reached = stored_key[len(PAIR) :]
                 break
             doomed.append((stored_key, record))
-            size_bytes -= len(record)
+            sizes.append(self._erased_bytes(id, stored_key[len(PAIR) :], record))
+            size_bytes -= sizes[-1]
         for stored_key, record in doomed:
             self._note_erased(id, stored_key[len(PAIR) :], record)
         if doomed:
             last = stop if reached is None else PAIR + reached
             self.state.clear(_CURRENT, [stored_key for stored_key, _ in doomed], last)
         self.erasures.shorten(reached)
-        return [len(record) for _, record in doomed]
+        return sizes
+
+    def _erased_bytes(self, id: int, key: bytes, record: bytes) -> int:
+        is_dead = self.command_format >= 5 and self.erasures.revision(id) <= self.compacted
+        is_copied = not is_dead and self._kept(key, record) is record
+        return len(record) if is_copied else len(record) // _UNCOPIED_SHARE
 
     def _delete_erased(self, key: bytes) -> None:
         """Before a change of `key`: carry out the erasure that hides its record, if any."""
@@ -340,7 +360,7 @@ class Versions(Present):
 
     def _note_deleted(self, revision: int, key: bytes, record: bytes) -> None:
         if revision > self.compacted:  # otherwise nobody can read the record any more
-            self.undo.add_later(ERASED, revision, key, record)
+            self.undo.add_later(ERASED, revision, key, self._kept(key, record))
         if self.bonds.any:
             self._cut(key)
 
