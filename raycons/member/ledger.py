@@ -30,7 +30,7 @@ from raycons.member.log_size import LogSize
 from raycons.member.regions import sweep
 from raycons.member.state import CHUNK_BYTES, CHUNK_OPERATIONS, WriteBehindState
 from raycons.member.state_view import Staging
-from raycons.store.contract import Batch, Space, Store
+from raycons.store.contract import Batch, Freed, Space, Store
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -153,7 +153,9 @@ class Ledger:
         keys = self._keys
         first = self.log.base.index + 1
         batch = Batch()
-        batch.delete_range(Space.LOG, keys.entry(first), keys.entry(cut.through + 1))
+        start, end = keys.entry(first), keys.entry(cut.through + 1)
+        batch.delete_range(Space.LOG, start, end)
+        batch.freed = (Freed(Space.LOG, start, end, cut.size_bytes),)
         self._begin_log_after(cut.through, batch)
         self._store.write(batch)
         return cut.through

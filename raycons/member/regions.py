@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raycons.store.contract import Batch, Space, Store, after
+from raycons.store.contract import Batch, Freed, Space, Store, after
 
 SPACES: Final = (Space.CURRENT, Space.HISTORY)  # indexed by table
 PREFIX_BYTES: Final = 8
@@ -36,6 +36,7 @@ def sweep(store: Store, group: int, keep_generation: int) -> bool:
         for start, end in ((first, kept), (after(kept), last)):
             if next(store.scan(space, start, end), None) is not None:
                 batch.delete_range(space, start, end)
+                batch.freed += (Freed(space, start, end, store.size_bytes()),)  # at most
     if not len(batch):
         return False
     store.write(batch)

@@ -24,7 +24,7 @@ from raycons.machines.contract import Table
 from raycons.member.regions import PREFIX_BYTES, SPACES, state_prefix, sweep
 from raycons.member.state_view import Digest, Staging, StateView
 from raycons.provocation import buggify
-from raycons.store.contract import DELETE, PUT, Batch, Operation, Space, Store
+from raycons.store.contract import DELETE, PUT, Batch, Freed, Operation, Space, Store
 
 __all__ = ["Digest", "Staging", "StateView", "WriteBehindState", "state_prefix", "sweep"]
 
@@ -35,6 +35,11 @@ _RECORD_OVERHEAD_BYTES = 150  # the memory of a pair in a dict, without its byte
 CHUNK_OPERATIONS = 4000
 CHUNK_BYTES = 2 * 1024 * 1024
 WORTH_CLEARING = 32  # readers pass a few tombstones of keys faster than one of a range
+
+# The size of what a chunk deletes is estimated from a sample, which ends at one of these limits.
+_SAMPLE_KEYS = 64
+_SAMPLE_BYTES = 1024 * 1024
+_GOLDEN = 0.6180339887  # steps of this share of a list spread over it evenly, however few they are
 
 MakeHeader = Callable[[int, int, int], bytes]
 
@@ -185,7 +190,7 @@ class WriteBehindState:
     def clear(self, table: Table, keys: Sequence[bytes], end: bytes) -> None:
         """See State: in the store, one tombstone takes the place of many."""
         (self._history if table else self._current).update(dict.fromkeys(keys))
-        if len(keys) >= WORTH_CLEARING:
+        if keys:
             self._open.cleared.append((table, keys, end))
 
     def scan(
@@ -251,7 +256,10 @@ class WriteBehindState:
         batch = Batch()
         prefix = self._prefix
         operations: list[Operation] = batch.operations
+        batch.freed = self._freed(chunk)
         for cleared, keys, end in chunk.cleared:
+            if len(keys) < WORTH_CLEARING:
+                continue
             batch.delete_range(SPACES[cleared], prefix + keys[0], prefix + end)
             changes = chunk.tables[cleared]
             for key in keys:
@@ -276,6 +284,31 @@ class WriteBehindState:
         return StateView(self._store.view(), self._group, self.generation)
 
     # --- internals --------------------------------------------------------------------------------
+
+    def _freed(self, chunk: _Chunk) -> tuple[Freed, ...]:
+        """What a chunk is about to delete from the store.
+
+        Ranges are apart from single keys, which may lie anywhere in their table.
+        """
+        freed: list[Freed] = []
+        for table, space in enumerate(SPACES):
+            ranges = [key for each, keys, _ in chunk.cleared if each == table for key in keys]
+            in_ranges = set(ranges)
+            deleted = [key for key, value in chunk.tables[table].items() if value is None]
+            for keys in filter(None, (ranges, [key for key in deleted if key not in in_ranges])):
+                start, end = self._prefix + min(keys), self._prefix + max(keys)
+                freed.append(Freed(space, start, end, self._stored_bytes(space, keys)))
+        return tuple(freed)
+
+    def _stored_bytes(self, space: Space, keys: Sequence[bytes]) -> int:
+        """About the size of these keys and their values in the store."""
+        sampled = size_bytes = 0
+        while sampled < min(len(keys), _SAMPLE_KEYS) and size_bytes < _SAMPLE_BYTES:
+            sampled += 1
+            key = self._prefix + keys[int(sampled * _GOLDEN % 1 * len(keys))]
+            value = self._store.get(space, key)
+            size_bytes += 0 if value is None else len(key) + len(value)
+        return size_bytes * len(keys) // sampled
 
     def _sealed_to(self) -> tuple[int, int]:
         if not self._sealed:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator
-from typing import Protocol, runtime_checkable
+from typing import NamedTuple, Protocol, runtime_checkable
 
 
 class Space(enum.IntEnum):
@@ -32,13 +32,23 @@ PUT, DELETE, DELETE_RANGE = 0, 1, 2
 Operation = tuple[int, Space, bytes, bytes]  # what to do, where, key or start, value or end
 
 
+class Freed(NamedTuple):
+    """About how much a batch deletes from `start` to `end`: a hint for when to rewrite tables."""
+
+    space: Space
+    start: bytes
+    end: bytes
+    size_bytes: int
+
+
 class Batch:
     """Writes that become visible and durable together, applied in the order they were added."""
 
-    __slots__ = ("operations",)
+    __slots__ = ("freed", "operations")
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
+        self.freed: tuple[Freed, ...] = ()
 
     def put(self, space: Space, key: bytes, value: bytes) -> None:
         """Set `key` to `value`."""

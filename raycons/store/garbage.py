@@ -1,22 +1,33 @@
 """Frees the space of deleted data by rewriting tables.
 
 A deletion only adds a tombstone. RocksDB drops it, together with the deleted data, when it merges
-tables, which it does when there are many new ones. A full disk gets none, so there the members
-themselves have the tables merged.
+tables, which it does when there are many new ones. An idle store gets none, and neither does a full
+disk, so the members themselves have the tables merged:
+
+- on a disk that is nearly full, whenever that may free anything (`Garbage`);
+- on any disk, when that frees a good part of what it rewrites (`LargeDeletions`).
 """
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 from time import monotonic
+from typing import NamedTuple
 
 from rocksdict import Rdict
 
+from raycons.store.contract import Freed
 from raycons.store.tuning import MIB
 
 WORTH_BYTES = 4 * MIB  # less is not worth rewriting tables at once
 PAUSE_S = 10.0  # before they are rewritten for less
 PAUSES = 20  # times the duration of the last time, if that is longer
+
+LARGE_BYTES = 16 * MIB  # on a disk with room, less is left to RocksDB
+MAX_REWRITTEN = 8  # bytes in the tables that are rewritten, for each one that is freed
+QUIET_S = 3.0  # without another deletion, so that a long one is freed in one go
+MAX_WAIT_S = 30.0  # for that
 
 
 class Garbage:
@@ -67,7 +78,7 @@ class Garbage:
         """Whether it takes much space, and the disk has enough to rewrite the tables."""
         if self._ranges or not self._keys:
             return self._ranges  # of a log, so that almost nothing is left to write
-        stored_bytes = self._family.property_int_value("rocksdb.total-sst-files-size") or 0
+        stored_bytes = _stored_bytes(self._family)
         entries = self._family.property_int_value("rocksdb.estimate-num-keys") or 0
         if min(stored_bytes, self._merge_bytes) > free_bytes:
             return False
@@ -90,3 +101,72 @@ class Garbage:
         if failures() != failed:  # there was no room for it, so repeat it after a pause
             self.add(start)
             self.add(end)
+
+
+class _Span(NamedTuple):
+    """Deletions between two keys: their size, and the times of the first and the last."""
+
+    start: bytes
+    end: bytes
+    size_bytes: int
+    first_at: float
+    last_at: float
+
+
+class LargeDeletions:
+    """The hints (`Freed`) for one family. One thread may add to them while another frees them."""
+
+    def __init__(self, family: Rdict) -> None:
+        self._family = family
+        self._lock = threading.Lock()
+        # Large hints are apart from small ones, which would widen their span to the whole family.
+        self._spans: dict[bool, _Span] = {}
+
+    def add(self, freed: Freed) -> None:
+        """A batch deleted this."""
+        now, is_large = monotonic(), freed.size_bytes >= MIB
+        with self._lock:
+            span = self._spans.get(is_large) or _Span(freed.start, freed.end, 0, now, now)
+            self._spans[is_large] = _Span(
+                min(span.start, freed.start),
+                max(span.end, freed.end),
+                span.size_bytes + freed.size_bytes,
+                span.first_at,
+                now,
+            )
+
+    def are_due(self) -> bool:
+        """Whether `free` has anything to do."""
+        return bool(self._due())
+
+    def free(self) -> None:
+        """Rewrite the tables for which this is worthwhile now. This takes a while."""
+        for is_large in self._due():
+            with self._lock:
+                span = self._spans.pop(is_large)
+            self._family.compact_range(span.start, span.end)
+
+    def _due(self) -> list[bool]:
+        now = monotonic()
+        with self._lock:
+            spans = dict(self._spans)
+        return [
+            is_large
+            for is_large, span in spans.items()
+            if span.size_bytes >= LARGE_BYTES
+            and now >= min(span.last_at + QUIET_S, span.first_at + MAX_WAIT_S)
+            and self._table_bytes(span) <= MAX_REWRITTEN * span.size_bytes
+        ]
+
+    def _table_bytes(self, span: _Span) -> int:
+        """The size of the tables with keys in the span, at most."""
+        overlapping = sum(
+            int(table["size"])
+            for table in self._family.live_files()  # those of all families, without saying which
+            if table["start_key"] <= span.end and span.start <= table["end_key"]
+        )
+        return min(overlapping, _stored_bytes(self._family))
+
+
+def _stored_bytes(family: Rdict) -> int:
+    return family.property_int_value("rocksdb.total-sst-files-size") or 0

@@ -41,7 +41,7 @@ from raycons.errors import StoreCorrupt, StoreError
 from raycons.store import wal
 from raycons.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.store.failures import store_error
-from raycons.store.garbage import Garbage
+from raycons.store.garbage import Garbage, LargeDeletions
 from raycons.store.privacy import DIRECTORY
 from raycons.store.tuning import (
     BLOCK_CACHE_BYTES,
@@ -124,6 +124,7 @@ class RocksStore:
         )
         self._families = [self._db.get_column_family(name) for name in names]
         self._garbage = [Garbage(self._families[space], merged_bytes(size)) for space in Space]
+        self._deletions = [LargeDeletions(self._families[space]) for space in Space]
         self._handles = [self._db.get_column_family_handle(name) for name in names]
         self._unlogged = WriteOptions()
         self._unlogged.disable_wal = True  # type: ignore[method-assign,assignment]  # no method
@@ -171,6 +172,8 @@ class RocksStore:
             raise self._again()
         try:
             operations = batch.operations
+            for freed in batch.freed:
+                self._deletions[freed.space].add(freed)
             self._waiting_bytes += self._log.append(operations)
             self._waiting.append((operations, self._log.position))
             if len(self._waiting) >= MAX_WAITING or self._waiting_bytes >= MAX_WAITING_BYTES:
@@ -249,6 +252,18 @@ class RocksStore:
             for garbage in self._garbage:
                 if self._failure is None and self._is_worth_freeing(garbage):
                     _quietly(partial(garbage.free, self._background_errors))
+
+    def has_large_deletions(self) -> bool:
+        """Whether `free_large_deletions` has work; blocks while tables are rewritten."""
+        with self._reclaiming:
+            return self._failure is None and any(each.are_due() for each in self._deletions)
+
+    def free_large_deletions(self) -> None:
+        """As `reclaim`, but only as far as it is worthwhile on a disk with room."""
+        with self._reclaiming:
+            for deletions in self._deletions:
+                if self._failure is None:
+                    _quietly(deletions.free)
 
     def trim_log(self) -> None:
         """Free the space that large batches took in the log. Call it on the thread that writes."""

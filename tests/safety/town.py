@@ -224,7 +224,8 @@ def wrap_stores(patch: pytest.MonkeyPatch, wrap: WrapStore) -> None:
     def open_store(held: directory.MemberDirectory) -> Any:
         store = original(held)
         wrapped: Any = wrap(held.identity.replica, store)
-        for name in ("path", "has_garbage", "reclaim", "trim_log"):  # what frees a full disk
+        frees = ("has_garbage", "reclaim", "has_large_deletions", "free_large_deletions")
+        for name in ("path", "trim_log", *frees):
             setattr(wrapped, name, getattr(store, name))
         return wrapped
 
