@@ -16,11 +16,13 @@ import msgspec
 
 from raycons.batches.description import Deleted, Description
 from raycons.batches.records import DATA, DRAFTS, MADE, ROOT, BatchRecords
+from raycons.client.deferring import commit_uncounted
 from raycons.client.holding import Leased
 from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Step
+from raycons.machines.kv.commands import Txn
 
 NAMES = ROOT + b"names/"
 _AFTER_DATA = ROOT + b"data0"  # "0" comes after "/"
@@ -78,11 +80,15 @@ class Batches:
                 return changed
 
     async def delete(self, name: str, id: str) -> bool:
-        """Delete the batch with this name and identity; returns whether it existed."""
+        """Delete the batch with this name and identity; returns whether it existed.
+
+        The members free the space of its data afterwards.
+        """
         kv, key = self._kv, _name_key(name)
-        txn = kv.txn().when(kv.key(key).value == id.encode())
-        txn.then(kv.op.delete(key), kv.op.delete(MADE + id.encode()))
-        return (await txn.then(self._delete_data(id.encode())).commit()).succeeded
+        is_same = kv.key(key).value == id.encode()
+        steps = kv.op.delete(key), kv.op.delete(MADE + id.encode()), self._delete_data(id.encode())
+        txn = Txn((is_same.compare,), tuple(step.operation for step in steps), ())
+        return await commit_uncounted(self._client, txn)
 
     async def sweep(self) -> int:
         """Delete the data of drafts whose programs have ended; returns their number."""

@@ -5,14 +5,18 @@ The keys of a long range are counted only then, and a deletion waits for their n
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
+from math import inf
 from typing import Any
 
 import msgspec
 
+from raycons.client.leases import RETRY_S, is_passing
 from raycons.client.shell import QUESTION_S, AsyncClient
-from raycons.errors import NotApplied, OutcomeUnknown
+from raycons.errors import NotApplied, OutcomeUnknown, Unreachable, Unsupported
 from raycons.machines.kv.commands import Delete, DeleteDone, Erasing, Txn, TxnDone
-from raycons.machines.kv.coordination import Erased, Holding
+from raycons.machines.kv.coordination import Deferring, Erased, Holding
 from raycons.member.clock import boottime
 
 LONG = 1000  # steps of a transaction
@@ -33,6 +37,16 @@ def may_be_long(operation: Any) -> bool:
             return may_be_long(guarded)
         case _:
             return False
+
+
+async def commit_uncounted(client: AsyncClient, txn: Txn) -> bool:
+    """Carry out a transaction without waiting for the numbers of the keys that it deletes.
+
+    Returns whether its conditions held.
+    """
+    with suppress(Unsupported):  # in that case nothing was done
+        return bool((await client.submit(Deferring(txn))).succeeded)
+    return bool((await client.submit(txn)).succeeded)
 
 
 async def with_numbers(client: AsyncClient, done: Any, deadline: float) -> Any:
@@ -58,7 +72,11 @@ async def _deleted(client: AsyncClient, erasure: int, deadline: float) -> int:
             left_s = max(deadline - boottime(), _SHORTEST_S)
             counted = await client.ask(Erased(erasure), min(left_s, QUESTION_S))
         except NotApplied as error:
-            raise _uncounted(error) from error
+            is_lasting = not is_passing(error) or isinstance(error, Unreachable)
+            if is_lasting or not boottime() < deadline < inf:
+                raise _uncounted(error) from error
+            await asyncio.sleep(RETRY_S)
+            continue
         if counted.finished:
             return int(counted.deleted)
         idle = idle + 1 if counted.deleted == known else 0

@@ -7,11 +7,15 @@ from typing import Any
 
 import pytest
 
+from raycons.batches.catalogue import NAMES, Batches
+from raycons.batches.records import DATA
+from raycons.client import deferring
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
 from raycons.errors import OutcomeUnknown
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
+from raycons.machines.kv.keys import BULK
 from raycons.machines.sessions import Sessions
 from raycons.member.protocol import AWAITED, Read
 from tests.machines.dict_state import DictState
@@ -89,6 +93,44 @@ def test_a_deletion_does_not_wait_for_its_number_for_ever(
             with pytest.raises(OutcomeUnknown, match="deleted, but their number is unknown"):
                 await kv.delete_range(prefix="k", timeout=timeout)
         assert await kv.get("k") is None
+        await client.close()
+
+    asyncio.run(use())
+
+
+def test_a_deletion_asks_for_its_number_until_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Silent(WorkingCluster):
+        ignored = 0
+
+        def carry_out(self, member: int, message: Any) -> Any:
+            if isinstance(message, Read) and message.level == AWAITED and self.ignored < 3:
+                self.ignored += 1
+                return None
+            return super().carry_out(member, message)
+
+    async def use() -> None:
+        cluster = Silent()
+        cluster.version = VERSION
+        client = AsyncClient(cluster.transport, ADDRESSES)
+        kv = AsyncKv(client)
+        await kv.put("k", bytes(300_000))
+        assert await kv.delete_range(prefix="k", timeout=100) == 1
+        await client.close()
+
+    monkeypatch.setattr(deferring, "QUESTION_S", 0.05)
+    asyncio.run(use())
+
+
+def test_the_deletion_of_a_batch_does_not_wait_for_its_space() -> None:
+    async def use() -> None:
+        client = AsyncClient(FullCluster(answers=False).transport, ADDRESSES)
+        kv = AsyncKv(client)
+        await kv.put(NAMES + b"large", b"id")
+        await kv.put(DATA + b"id/out/0", bytes(300_000))
+        assert DATA == BULK, "the state machine recognizes the data of batches by their keys"
+        assert await Batches(client).delete("large", "id")
+        assert not await kv.range(prefix="")
+        assert not await Batches(client).delete("large", "id")
         await client.close()
 
     asyncio.run(use())
