@@ -11,11 +11,13 @@ format of stores needs one migration, for stores and backups alike.
 
 from __future__ import annotations
 
+import operator
 import os
 import struct
 import tempfile
 import zlib
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from hashlib import blake2b
 from pathlib import Path
 from typing import IO, Self
@@ -111,21 +113,18 @@ class BackupReader:
             self._in: IO[bytes] = open(file, "rb")  # noqa: SIM115  # `close` closes it
         except OSError as error:
             raise BadArgument(f"{file}: {error.strerror}") from None
-        if self._in.read(len(MAGIC)) != MAGIC:
-            raise BadArgument(f"{file} is not a backup of this or an earlier version of raycons")
-        self.header = self._header()
+        try:
+            self._check_magic()
+            self.header = self._header()
+        except BaseException:
+            self.close()
+            raise
         self._first_piece = self._in.tell()
 
     def check(self, progress: Callable[[int], None] = lambda _: None) -> None:
         """Raise StoreCorrupt unless the file is whole; `progress` gets the bytes checked so far."""
-        end = os.fstat(self._in.fileno()).st_size - DIGEST_BYTES
-        digest = blake2b(digest_size=DIGEST_BYTES)
-        self._in.seek(0)
-        while left := end - self._in.tell():
-            digest.update(self._in.read(min(left, _AT_ONCE)))
-            progress(self._in.tell())
-        if digest.digest() != self._in.read():
-            raise StoreCorrupt(f"{self._file} is damaged or incomplete: use another backup")
+        if not self._matches_digest(progress):
+            raise self._damaged()
 
     def count(self) -> int:
         """The number of pieces."""
@@ -156,12 +155,35 @@ class BackupReader:
         """Close the file."""
         self._in.close()
 
+    def _check_magic(self) -> None:
+        magic = self._in.read(len(MAGIC))
+        if magic == MAGIC:
+            return
+        is_similar = sum(map(operator.eq, magic, MAGIC)) > len(MAGIC) // 2
+        if is_similar and (MAGIC.startswith(magic) or self._matches_digest()):
+            raise self._damaged()
+        raise BadArgument(f"{self._file} is not a backup of this or an earlier version of raycons")
+
+    def _matches_digest(self, progress: Callable[[int], None] = lambda _: None) -> bool:
+        """Whether the file has the digest of `MAGIC` and of what follows its own first line."""
+        end = self.size_bytes - DIGEST_BYTES
+        digest = blake2b(MAGIC, digest_size=DIGEST_BYTES)
+        self._in.seek(len(MAGIC))
+        while (left := end - self._in.tell()) > 0:
+            digest.update(self._in.read(min(left, _AT_ONCE)))
+            progress(self._in.tell())
+        return digest.digest() == self._in.read()
+
+    def _damaged(self) -> StoreCorrupt:
+        return StoreCorrupt(f"{self._file} is damaged or incomplete: use another backup")
+
     def _header(self) -> Header:
         try:
             header = msgspec.msgpack.decode(self._frame(), type=Header)
         except (struct.error, ValueError, msgspec.MsgspecError):
             raise StoreCorrupt(f"{self._file} is damaged: its header cannot be read") from None
         if header.store_format != FORMAT or header.version > VERSION:
+            self.check()  # a flipped bit looks the same
             raise StoreFormatMismatch(
                 f"{self._file} was made by a newer version of raycons, with format "
                 f"{header.store_format}.{header.version}; this one reads up to {FORMAT}.{VERSION}"
@@ -169,7 +191,7 @@ class BackupReader:
         return header
 
     def _frame(self) -> bytes:
-        return self._in.read(self._length())
+        return self._in.read(min(self._length(), self.size_bytes))  # the length may be damaged
 
     def _length(self) -> int:
         (length,) = _LENGTH.unpack(self._in.read(_LENGTH.size))
@@ -177,7 +199,7 @@ class BackupReader:
 
 
 def header_of(file: Path) -> Header:
-    """The header of a backup; raises as `BackupReader`."""
-    reader = BackupReader(file)
-    reader.close()
-    return reader.header
+    """The header of a backup that is whole; raises as `BackupReader`."""
+    with closing(BackupReader(file)) as reader:
+        reader.check()  # the header has no checksum of its own
+        return reader.header

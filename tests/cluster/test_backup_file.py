@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raycons.cluster.backup_file import BackupReader, BackupWriter, Header
+from raycons.cluster.backup_file import BackupReader, BackupWriter, Header, header_of
 from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch
 from raycons.machines.contract import VERSION
 from raycons.store.directory import FORMAT
@@ -105,7 +105,17 @@ def test_a_damaged_backup_is_refused(tmp_path: Path, place: int) -> None:
         BackupReader(file).check()
 
 
-@pytest.mark.parametrize("length", [18, 100, 1000, -33, -1])
+def test_any_flipped_bit_before_the_pieces_is_called_damage(tmp_path: Path) -> None:
+    file = written(tmp_path / "prod.backup")
+    whole = file.read_bytes()
+    for place in range(whole.index(b"time_us") + 16):
+        for bit in range(8):
+            file.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << bit]) + whole[place + 1 :])
+            with pytest.raises(StoreCorrupt, match="damaged"):
+                header_of(file)
+
+
+@pytest.mark.parametrize("length", [12, 18, 100, 1000, -33, -1])
 def test_a_backup_that_was_cut_short_is_refused(tmp_path: Path, length: int) -> None:
     file = written(tmp_path / "prod.backup")
     file.write_bytes(file.read_bytes()[:length])
