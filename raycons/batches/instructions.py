@@ -1,0 +1,139 @@
+"""What the instructions of a function do, read and change, apart from their file and lines."""
+
+from __future__ import annotations
+
+import dis
+from collections.abc import Iterator, Sequence
+from functools import lru_cache
+from inspect import CO_VARARGS, CO_VARKEYWORDS
+from types import CodeType
+from typing import Any, NamedTuple
+
+_MUTATORS = frozenset(
+    {"add", "append", "appendleft", "clear", "discard", "extend", "insert", "move_to_end"}
+    | {"pop", "popitem", "popleft", "remove", "setdefault", "update"}
+)
+_VARIABLE_LOADS = ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF", "LOAD_FAST", "STORE_FAST_LOAD_FAST")
+_ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
+_CONSTANT_LOADS = ("LOAD_CONST", "LOAD_SMALL_INT")
+
+Path = tuple[str, ...]  # a variable, and its attributes: ("self", "cache")
+
+
+class Write(NamedTuple):
+    """A statement that assigns to a variable or an attribute, or changes its content."""
+
+    path: Path
+    is_assignment: bool
+    is_update: bool = False  # the assignment reads the old value, as `n += 1` does
+    key: object = None  # of the only item that changes; None: any may
+
+
+class Analysis(NamedTuple):
+    """A function's code, with that of the functions and classes inside it."""
+
+    instructions: tuple[Any, ...]
+    globals: frozenset[str]  # that it reads or assigns
+    attributes: frozenset[str]  # of any object
+    imports: frozenset[str]  # absolute names of what may be modules
+    writes: tuple[Write, ...]
+
+
+@lru_cache(maxsize=1024)
+def analysis(code: CodeType) -> Analysis:
+    """Analyze the code of a function.
+
+    >>> found = analysis((lambda page: seen.add(page.strip())).__code__)
+    >>> sorted(found.globals), sorted(found.attributes), [each.path for each in found.writes]
+    (['seen'], ['add', 'strip'], [('seen',)])
+    """
+    steps = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
+    inner = [analysis(each) for each in code.co_consts if isinstance(each, CodeType)]
+
+    def names(*opnames: str) -> frozenset[str]:
+        return frozenset(each.argval for each in steps if each.opname in opnames)
+
+    return Analysis(
+        _instructions(code, steps),
+        names("LOAD_GLOBAL", "LOAD_NAME", "STORE_GLOBAL").union(*(each.globals for each in inner)),
+        names(*_ATTRIBUTE_LOADS).union(*(each.attributes for each in inner)),
+        frozenset(_imports(steps)).union(*(each.imports for each in inner)),
+        (*_writes(steps), *(write for each in inner for write in each.writes)),
+    )
+
+
+def _instructions(code: CodeType, steps: Sequence[dis.Instruction]) -> tuple[Any, ...]:
+    count = code.co_argcount + code.co_kwonlyargcount
+    found: list[Any] = [code.co_varnames[:count], code.co_flags & (CO_VARARGS | CO_VARKEYWORDS)]
+    # A NOP only marks a line. So jumps count instructions without them, and not bytes.
+    numbers, count = {}, 0
+    for step in steps:
+        numbers[step.offset] = count
+        count += step.opname != "NOP"
+    for step, following in zip(steps, [*steps[1:], steps[-1]], strict=True):
+        if step.opname == "NOP" or following.argval == "__firstlineno__":
+            continue
+        argument = step.argval
+        if step.opcode in dis.hasconst:
+            argument = code.co_consts[step.arg or 0]
+        elif step.opcode in dis.hasjrel:
+            argument = min(numbers.get(step.argval + skip, count) for skip in (0, 2, 4))
+        if isinstance(argument, CodeType):
+            argument = analysis(argument).instructions
+        found.append((step.opname, argument))
+    return tuple(found)
+
+
+def _imports(steps: Sequence[dis.Instruction]) -> Iterator[str]:
+    module = ""
+    for step in steps:
+        if step.opname == "IMPORT_NAME":
+            module = step.argval
+            yield module
+        elif step.opname == "IMPORT_FROM":
+            yield f"{module}.{step.argval}"
+
+
+def _writes(steps: Sequence[dis.Instruction]) -> Iterator[Write]:
+    reads: list[tuple[Path, int | None]] = []  # with their lines
+    assignments: list[tuple[Path, int | None]] = []
+    for at, step in enumerate(steps):
+        line = step.positions.lineno if step.positions else None
+        if step.opname in ("STORE_GLOBAL", "STORE_DEREF"):
+            assignments.append(((step.argval,), line))
+        if not step.opname.startswith(_VARIABLE_LOADS):
+            continue
+        # Some instructions load two variables.
+        path: Path = (step.argval[-1] if isinstance(step.argval, tuple) else step.argval,)
+        end = at + 1
+        while steps[end].opname in _ATTRIBUTE_LOADS:
+            path, end = (*path, steps[end].argval), end + 1
+        reads += [(path[:length], line) for length in range(1, len(path) + 1)]
+        if len(path) > 1 and path[-1] in _MUTATORS:
+            yield Write(path[:-1], is_assignment=False)
+        elif steps[end].opname == "STORE_ATTR":
+            assignments.append(((*path, steps[end].argval), line))
+        elif _is_copy(steps[end], 1) and steps[end + 1].opname == "LOAD_ATTR":  # self.calls += 1
+            yield Write((*path, steps[end + 1].argval), is_assignment=True, is_update=True)
+        elif length := _key_length(steps, end):
+            is_constant = length == 1 and steps[end].opname in _CONSTANT_LOADS
+            yield Write(path, is_assignment=False, key=steps[end].argval if is_constant else None)
+    for path, line in assignments:
+        yield Write(path, is_assignment=True, is_update=(path, line) in reads)
+
+
+def _key_length(steps: Sequence[dis.Instruction], first: int) -> int:
+    """How many instructions compute the key, if the value on the stack gets an item; else 0."""
+    above = 0  # values on the stack
+    for at in range(first, len(steps)):
+        step = steps[at]
+        if above == 1 and (step.opname in ("STORE_SUBSCR", "DELETE_SUBSCR") or _is_copy(step, 2)):
+            return at - first
+        above += dis.stack_effect(step.opcode, step.arg, jump=False)
+        if above < 1:
+            break
+    return 0
+
+
+def _is_copy(step: dis.Instruction, depth: int) -> bool:
+    return step.opname == "COPY" and step.arg == depth

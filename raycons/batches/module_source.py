@@ -1,0 +1,120 @@
+"""The statements that define the variables of a program's own modules.
+
+Workers import these modules anew from their text. So what a variable holds in the program at the
+moment, such as a connection or the time of the import, has no effect on results.
+"""
+
+from __future__ import annotations
+
+import ast
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from importlib.machinery import PathFinder
+from importlib.util import resolve_name
+from types import ModuleType
+from typing import Any, NamedTuple
+
+from raycons.batches.functions import _is_own as is_own
+from raycons.client.origins import MAIN
+
+
+class Definition(NamedTuple):
+    """How a module computes a variable."""
+
+    statements: list[Any]  # their text, or their value if it is a literal
+    uses: set[tuple[str, str]]  # other variables, each after the name of its module
+    attributes: set[str]  # that the statements name
+
+
+def is_own_module(module: object) -> bool:
+    """Whether this is a module of the program, and of no installed package."""
+    if not isinstance(module, ModuleType):
+        return False
+    variables = object.__getattribute__(module, "__dict__")  # without loading a lazy module
+    name, file = variables.get("__name__", ""), variables.get("__file__")
+    if name.partition(".")[0] in ("raycons", "ray"):
+        return False
+    places = [file] if file else [*variables.get("__path__", ())]
+    return name == MAIN or (bool(places) and all(map(is_own, places)))
+
+
+def definitions(module: ModuleType) -> dict[str, Definition]:
+    """The definitions of a module's variables, apart from `def` and `class`."""
+    found: defaultdict[str, Definition] = defaultdict(lambda: Definition([], set(), set()))
+    for statement in _statements(_parsed(module.__spec__)):
+        nodes = [*ast.walk(statement)]
+        for node in nodes:
+            if isinstance(node, ast.ImportFrom):
+                with suppress(ImportError):
+                    origin = resolve_name(
+                        "." * node.level + (node.module or ""), module.__package__
+                    )
+                    for alias in node.names:
+                        found[alias.asname or alias.name].uses.add((origin, alias.name))
+        read = {each.id for each in nodes if isinstance(each, ast.Name)}
+        for name in {*_targets(nodes)}:
+            found[name].statements.append(_value_or_text(statement))
+            found[name].uses.update((module.__name__, each) for each in read - {name})
+            found[name].attributes.update(a.attr for a in nodes if isinstance(a, ast.Attribute))
+    return dict(found)
+
+
+def text_of_import(name: str) -> str:
+    """The code of the own module that `import name` would load; "" for any other."""
+    spec, folders, parts = None, None, name.split(".")
+    if parts[0] in ("raycons", "ray", *sys.builtin_module_names):
+        return ""
+    for part in parts:
+        spec = PathFinder.find_spec(part, folders) if part else None
+        if spec is None or not is_own(spec.origin or ""):
+            return ""
+        folders = [*(spec.submodule_search_locations or ())]
+    return ast.unparse(_parsed(spec))
+
+
+def _parsed(spec: Any) -> ast.Module:
+    try:
+        text: bytes = spec.loader.get_data(spec.origin)
+        return ast.parse(text)
+    except (AttributeError, OSError, SyntaxError, TypeError, ValueError):  # it has no Python text
+        return ast.Module([], [])
+
+
+def _statements(module: ast.Module) -> Iterator[ast.stmt]:
+    """Those that an import runs."""
+    for statement in module.body:
+        if isinstance(statement, ast.If) and "__name__ ==" in ast.unparse(statement.test):
+            yield from statement.orelse
+        elif not isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield statement
+
+
+def _targets(nodes: list[ast.AST]) -> Iterator[str]:
+    """The variables that get a value, an item or an attribute, or whose method is a statement."""
+    local = {
+        id(name)
+        for node in nodes
+        if isinstance(node, ast.comprehension)
+        for name in ast.walk(node.target)
+    }
+    for node in nodes:
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Call):
+            target: ast.AST = node.value.func
+        elif isinstance(getattr(node, "ctx", None), ast.Store) and id(node) not in local:
+            target = node
+        else:
+            continue
+        while isinstance(target, ast.Attribute | ast.Subscript):
+            target = target.value
+        if isinstance(target, ast.Name):
+            yield target.id
+
+
+def _value_or_text(statement: ast.stmt) -> Any:
+    match statement:
+        case ast.Assign([ast.Name()], value) | ast.AnnAssign(ast.Name(), _, ast.expr() as value):
+            with suppress(ValueError, TypeError):
+                return ast.literal_eval(value)
+    return ast.unparse(statement)
