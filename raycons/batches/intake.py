@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import reprlib
 from array import array
 from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
 from typing import NamedTuple
 
 from raycons.batches.keys import DIGEST_BYTES, Input, Marks, digests_of, split
 from raycons.batches.records import BatchRecords
-from raycons.batches.sameness import same
+from raycons.batches.sameness import difference, same
 from raycons.batches.unitsets import PAGE
 from raycons.client.pickles import loads
+from raycons.legible import brief
 
 HELD_BYTES = 4 << 20  # of inputs that wait in memory for the next write
 
@@ -139,10 +140,9 @@ class Intake:
         return await self._records.unpacked(inputs[unit - first])
 
     async def _difference(self, new: Input, place: int) -> str:
-        now = _shown(new.pickled)
         if place >= self._marks.total:
-            return f"it has {self._marks.total} inputs, and {now} comes after them"
-        return f"its input {place} was {_shown(await self._pickled(place))} and is {now}"
+            return f"it has {self._marks.total} inputs, and {_shown(new.pickled)} comes after them"
+        return f"its input {place} {_changed(await self._pickled(place), new.pickled)}"
 
 
 def _is_same(old: bytes, new: bytes) -> bool:
@@ -152,8 +152,17 @@ def _is_same(old: bytes, new: bytes) -> bool:
         return False
 
 
+def _changed(old: bytes, new: bytes) -> str:
+    """How an input has changed, at the first place where it has."""
+    with suppress(Exception):  # as above
+        if found := difference(loads(old), loads(new)):
+            place = f"differs at {found.path}, which " if found.path else ""
+            return f"{place}was {found.left} and is {found.right}"
+    return f"was {_shown(old)} and is {_shown(new)}"
+
+
 def _shown(pickled: bytes) -> str:
     try:
-        return reprlib.repr(loads(pickled))
+        return brief(loads(pickled))
     except Exception as error:  # noqa: BLE001  as above
         return f"one that cannot be loaded any more ({error!r})"

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from collections import OrderedDict
+from collections import OrderedDict, namedtuple
 from dataclasses import dataclass, field
+from datetime import date
 from functools import cached_property
 from typing import Any
 
 import numpy
+import pandas
 import pytest
 
-from raycons.batches.sameness import same
+from raycons.batches.sameness import difference, same
 from raycons.client.pickles import loads
 
 
@@ -83,6 +85,93 @@ def test_equal_content_is_the_same(make: Any) -> None:
 )
 def test_other_content_is_not(left: Any, right: Any) -> None:
     assert not same(left, right)
+
+
+def local_instance(value: int, factor: int = 1) -> Any:
+    @dataclass
+    class Local:
+        number: int
+        FACTOR = factor
+
+    return Local(value)
+
+
+def adder(amount: int) -> Any:
+    return lambda number: number + amount
+
+
+def row(fields: str, *values: Any) -> Any:
+    return namedtuple("Row", fields)(*values)
+
+
+def frame(**columns: Any) -> Any:
+    """With one block for each column; the constructor joins those of one type."""
+    table = pandas.DataFrame(index=[0, 1])
+    for name, column in columns.items():
+        table[name] = column
+    return table
+
+
+COLUMNS = {
+    "a": [1, 2],
+    "b": [3, 4],
+    "text": ["x", None],
+    "mixed": [[1], {"k"}],
+    "nullable": pandas.array([1, None]),
+    "kind": pandas.Categorical(["u", "v"]),
+    "time": pandas.to_datetime(["2026-01-01", None], utc=True),
+}
+GRID = numpy.arange(6.0).reshape(2, 3)
+
+
+@pytest.mark.parametrize(
+    ("left", "right"),
+    [
+        (local_instance(1), local_instance(1)),
+        ({row("a b", 1, 2)}, {row("a b", 1, 2)}),
+        (adder(1), adder(1)),
+        (frame(**COLUMNS), pandas.DataFrame(COLUMNS)),
+        (frame(**COLUMNS)["a"], pandas.Series([1, 2], name="a")),
+        (GRID, numpy.asfortranarray(GRID)),
+        (numpy.array([numpy.nan]), -numpy.array([numpy.nan])),
+        (GRID.astype(object), numpy.asfortranarray(GRID.astype(object))),
+    ],
+)
+def test_how_a_value_was_made_does_not_count(left: Any, right: Any) -> None:
+    assert difference(left, right) is None
+
+
+@pytest.mark.parametrize(
+    ("left", "right", "shown"),
+    [
+        ([*range(99), 1], [*range(99), 2], ("[99]", "1", "2")),
+        ([1], [1, 2], ("[1]", "missing", "2")),
+        ({"a": 1}, {"b": 1}, ("['a']", "1", "missing")),
+        ({1, 2}, {1, 3}, ("{...}", "2", "3")),
+        ("x" * 99 + "a", "x" * 99 + "b", ("[79:119]", repr("x" * 20 + "a"), repr("x" * 20 + "b"))),
+        ([Page(1)], [Page(2)], ("[0].number", "1", "2")),
+        (local_instance(1), local_instance(2), (".number", "1", "2")),
+        (row("a b", 1, 2), row("a b", 1, 3), (".b", "2", "3")),
+        (row("a", 1), row("b", 1), ("", "Row(a=1)", "Row(b=1)")),
+        ([date.min], [date.max], ("[0]", repr(date.min), repr(date.max))),
+        (GRID, numpy.where(GRID == 5, 0, GRID), ("[1, 2]", "5.0", "0.0")),
+        (GRID, GRID.T, (".shape[0]", "2", "3")),
+        (frame(a=[1, 2], b=[3, 4]), frame(a=[1, 2], b=[3, 5]), ("['b'][1]", "4", "5")),
+        (frame(a=[1, 2]), frame(a=[1.0, 2.0]), ("['a'].dtype", "'int64'", "'float64'")),
+        (frame(a=[1, 2]), frame(b=[1, 2]), (".columns[0]", "'a'", "'b'")),
+    ],
+)
+def test_a_difference_is_shown_at_its_place(left: Any, right: Any, shown: Any) -> None:
+    assert difference(left, right) == shown
+
+
+@pytest.mark.parametrize(
+    ("left", "right"), [(local_instance(1), local_instance(1, factor=2)), (adder(1), adder(2))]
+)
+def test_values_that_look_the_same_are_not_shown_so(left: Any, right: Any) -> None:
+    found = difference(left, right)
+    assert found is not None
+    assert found.left != found.right
 
 
 def test_the_order_of_a_dictionary_does_not_count() -> None:
