@@ -15,6 +15,7 @@ from rich.table import Table
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.session import connected, running_option
 from raycons.errors import BadArgument
+from raycons.legible import printable
 
 if TYPE_CHECKING:
     from raycons.cluster.blocking import Cluster
@@ -139,13 +140,14 @@ def _table(found: Sequence[Shown]) -> RenderableType:
         table.add_column(column, justify="right")
     for each in found:
         table.add_row(
-            each.name,
+            printable(each.name),
             each.state,
             *(f"{count:,}" for count in (each.done, each.failed, each.total)),
             rate(each.per_second) if each.per_second else "",
             duration(each.left_s) if each.left_s else "",
         )
-    return Group(table, *(f"{each.name} waits: {each.trouble}" for each in found if each.trouble))
+    waiting = [f"{printable(each.name)} waits: {each.trouble}" for each in found if each.trouble]
+    return Group(table, *waiting)
 
 
 def _failures(batch: Batch[Any]) -> list[Failure]:

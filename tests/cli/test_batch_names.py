@@ -1,0 +1,18 @@
+"""The name of a batch stays in its line, wherever it is printed."""
+
+from __future__ import annotations
+
+import io
+
+from raycons.batches.progress import Progress
+from raycons.cli.batch import Shown, _table
+from raycons.cli.output import Terminal
+from raycons.cluster.batch_bar import Bar, Log
+
+
+def test_a_newline_in_a_name_is_escaped() -> None:
+    file = io.StringIO()
+    waiting = Shown("one\ntwo", "waiting", 0, 0, 1, 0.0, None, "no GPU")
+    Terminal(file=file, width=200).print(_table([waiting]))
+    Bar(waiting.name, Log(file)).show(Progress(0, 0, 1))
+    assert file.getvalue().count(r"one\ntwo") == file.getvalue().count("two") == 3
