@@ -53,12 +53,20 @@ class _Stored(msgspec.Struct, array_like=True):
 class Answer:
     """A stored result."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, name: str, data: bytes) -> None:
+        self._name = name
         self._data = data
 
     def value(self) -> Any:
         """The result, as a new object each time."""
-        return loads(self._data)
+        try:
+            return loads(self._data)
+        except Exception as error:  # a module is missing, or a user's class raises
+            error.add_note(
+                f"this program cannot unpickle the result of step {self._name!r}; after "
+                f"cluster.once.forget({self._name!r}) the step runs again"
+            )
+            raise
 
 
 class Answers:
@@ -89,7 +97,7 @@ class Answers:
             if part is None:
                 return None  # it was deleted in the meantime
             parts.append(part)
-        return Answer(b"".join(parts))
+        return Answer(name, b"".join(parts))
 
     async def keep(
         self, name: str, step: Callable[..., Any], answer: Any, holding: Held, token: int
@@ -118,9 +126,11 @@ class Answers:
     async def forget(self, name: str, timeout: float | None) -> bool:
         """Delete a result; returns whether there was one."""
         key = self._key(name)
-        deleted = await self._kv.delete(key, timeout=timeout)
-        await self._kv.delete_range(prefix=key + b"/", timeout=timeout)
-        return deleted > 0
+        kv = self._kv
+        txn = kv.txn().when(kv.key(key).version > 0)
+        parts = kv.op.delete_range(prefix=key + b"/")
+        done = await txn.then(kv.op.delete(key), parts).otherwise(parts).commit(timeout=timeout)
+        return done.succeeded
 
     def _key(self, name: Any) -> bytes:
         check_step(name, self._settings)
