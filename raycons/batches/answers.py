@@ -80,6 +80,16 @@ def _in_words(error: BaseException) -> str:
     return f"{name}: {message}" if message else name
 
 
+def unreadable_result(number: int, batch: str, error: Exception) -> UnitFailed:
+    """What stands for a result on which `decode_result` has raised this error."""
+    failure = UnitFailed(
+        f"unit {number} of batch {batch!r} has a result that this program cannot unpickle: "
+        f"{_in_words(error)}"
+    )
+    failure.__cause__ = error
+    return failure
+
+
 def decode_result(data: bytes) -> Any:
     """What the unit returned."""
     return loads(data)

@@ -26,6 +26,16 @@ class Description(msgspec.Struct, frozen=True):
     is_cancelled: bool = False
     is_keyed: bool = False  # units are known by their keys
     selection: bytes = b""  # the units of the inputs, packed, if they have keys; see `selection`
+    fingerprint: str = ""  # of the function with all that it uses; earlier releases drop it
+    data_fingerprint: str = ""  # of a part of that, for other versions of Python; see `fingerprint`
+    redone: int = 0  # changes when answers of other code are removed; see `provenance`
+
+    def has_other_code(self, before: Description) -> bool:
+        """Whether the function has changed since that description."""
+        if self.fingerprint and before.fingerprint and self.fingerprint != before.fingerprint:
+            return True
+        return self.source != before.source
+
     paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
 
     @property

@@ -1,4 +1,4 @@
-"""Lists the failed units of a batch, and has them run again."""
+"""Lists the failed units of a batch, and removes answers so that their units run again."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ import msgspec
 from raycons.batches.catalogue import Batches
 from raycons.batches.coverage import Coverage
 from raycons.batches.execution import Answer, Record, Store
-from raycons.batches.records import BatchRecords
+from raycons.batches.records import BatchRecords, inlined
 from raycons.batches.selection import Selection
 from raycons.batches.unitsets import PAGE, span, spans
+from raycons.client.transactions import Condition
 
 
 class Failure(NamedTuple):
@@ -63,23 +64,58 @@ async def release_failures(records: BatchRecords, until: int) -> None:
         if coverage.failed:
             async for revision, record in records.answers_of(page):
                 if revision <= until:
-                    await _release(records, page, record, revision)
+                    answers = enumerate(record.answers, record.first % PAGE)
+                    failed = sum(1 << place for place, answer in answers if answer.failed)
+                    await _release(records, page, record, revision, failed)
 
 
-async def _release(records: BatchRecords, page: int, record: Record, revision: int) -> None:
-    """Replace a record by those of its results."""
-    first = record.first - page * PAGE
-    failed = sum(1 << place for place, answer in enumerate(record.answers, first) if answer.failed)
-    results = span(first, first + len(record.answers)) & ~failed
+async def remove_answers(
+    records: BatchRecords, page: int, units: int, condition: Condition
+) -> None:
+    """Remove the answers of these units of a page, as long as the condition holds."""
+    state = await records.page(page)
+    if not state.coverage.recorded & ~units:  # one write instead of one for each record
+        long = [
+            answer.data
+            async for _, record in records.answers_of(page)
+            for answer in record.answers
+            if inlined(answer.data) is None
+        ]
+        if await records.clear(page, state, condition):
+            for packed in long:
+                await records.drop_long(packed)
+            return
+    async for revision, record in records.answers_of(page):
+        if await _release(records, page, record, revision, units, condition):
+            for place, answer in enumerate(record.answers, record.first % PAGE):
+                if units >> place & 1:
+                    await records.drop_long(answer.data)
+
+
+async def _release(
+    records: BatchRecords,
+    page: int,
+    record: Record,
+    revision: int,
+    units: int,
+    *conditions: Condition,
+) -> bool:
+    """Replace a record by its parts without these units; returns whether this call did it."""
+    first = record.first % PAGE
+    whole = span(first, first + len(record.answers))
+    if not (units := units & whole):
+        return False
     parts = [
         Record(page * PAGE + start, record.answers[start - first : end - first])
-        for start, end in spans(results)
+        for start, end in spans(whole & ~units)
     ]
     state = await records.page(page)
-    while failed:
-        recorded, others = state.coverage
-        change = Store(Coverage(recorded & ~failed, others & ~failed), parts)
-        is_done, now = await records.replace(page, state, change, record.first, revision)
+    while True:
+        recorded, failed = state.coverage
+        change = Store(Coverage(recorded & ~units, failed & ~units), parts)
+        is_done, now = await records.replace(
+            page, state, change, record.first, revision, *conditions
+        )
         if is_done or now == state:  # or another process has released them
-            return
+            return is_done
         state = now

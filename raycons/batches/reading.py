@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from functools import cached_property
 
 from raycons.batches.description import Description
 from raycons.batches.execution import Answer, Record
@@ -31,6 +32,11 @@ class _Wanted:
         self.units = selection.units
         self.outlook = Outlook(records, selection)
         self._left = {**selection.pages}
+
+    @cached_property
+    def numbers(self) -> dict[int, int]:
+        """The numbers of the inputs, by unit."""
+        return {unit: number for number, unit in enumerate(self.units)}
 
     def of(self, record: Record) -> Answers:
         """Those in a record that were not taken."""
@@ -64,6 +70,24 @@ class Reading(ABC):
             selection = await self._records.selection(self._description)
             self._wanted = _Wanted(self._records, selection)
         return await self._next(self._wanted)
+
+    @property
+    def name(self) -> str:
+        """The name of the batch."""
+        return self._description.name
+
+    def number_of(self, unit: int) -> int:
+        """The place in the list of inputs, from 0, of a unit that `next` has returned."""
+        assert self._wanted is not None
+        return self._wanted.numbers[unit] if self._description.is_keyed else unit
+
+    async def again(self, unit: int) -> Answer:
+        """The next answer of a unit whose answer was removed after `next` had returned it."""
+        assert self._wanted is not None
+        while (record := await self._records.record_with(unit)) is None:
+            if not await self._records.wait_for_answer(unit):
+                await self._wanted.outlook.check()
+        return record.answers[unit - record.first]
 
     @abstractmethod
     async def _next(self, wanted: _Wanted) -> Answers: ...

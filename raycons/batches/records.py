@@ -5,6 +5,7 @@ raycons/batches/data/ID/in/UNIT      the inputs from this unit on
 raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
 raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `coverage`
 raycons/batches/data/ID/out/UNIT     the answers from this unit on
+raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 
@@ -174,6 +175,8 @@ class BatchRecords:
                 end=self._at("in", end),
                 page=RECORDS_AT_ONCE,
             ):
+                if _unit(entry.key) != first + len(found):
+                    break  # the batch was deleted meanwhile, and the history keeps none of its data
                 found += _inputs(entry)
         if len(found) < end - first:
             raise self._deleted()
@@ -212,6 +215,38 @@ class BatchRecords:
             _, present = await self.description()
             raise replaced(present) from None
 
+    # --- the versions of the function -------------------------------------------------------------
+
+    async def code(self) -> tuple[int, bytes | None]:
+        """The record of `provenance`, after the revision that has stored it; 0: there is none."""
+        entry = await self._kv.get_entry(self._data + b"code")
+        return (0, None) if entry is None else (entry.mod_revision, entry.value)
+
+    def has_code(self, revision: int) -> Condition:
+        """The condition that `code` still returns this revision."""
+        return self._kv.key(self._data + b"code").mod_revision == revision
+
+    async def put_first_code(self, code: bytes) -> None:
+        """Store that record for a draft."""
+        await self._write([self._kv.op.put(self._data + b"code", code)])
+
+    async def put_code(
+        self, code: bytes | None, revision: int, description: Description | None, described_at: int
+    ) -> bool:
+        """Replace that record, the description, or both; None leaves one as it is.
+
+        Returns False unless the present ones were stored by `revision` and `described_at`.
+        """
+        kv = self._kv
+        txn = kv.txn().when(
+            self.has_code(revision), kv.key(self._owner).mod_revision == described_at
+        )
+        if code is not None:
+            txn.then(kv.op.put(self._data + b"code", code))
+        if description is not None:
+            txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(description)))
+        return (await txn.commit()).succeeded
+
     # --- answers ----------------------------------------------------------------------------------
 
     async def page(self, page: int) -> PageState:
@@ -223,14 +258,7 @@ class BatchRecords:
         found = await self._kv.range(prefix=self._data + b"pages/")
         return {_unit(entry.key): _state(entry).coverage for entry in found}
 
-    async def store(self, page: int, before: PageState, change: Store) -> tuple[bool, PageState]:
-        """Store answers if the page is still in the state `before`.
-
-        Returns whether it was, and the state now. Raises Deleted.
-        """
-        return await self._change(page, before, change)
-
-    async def _change(
+    async def store(
         self,
         page: int,
         before: PageState,
@@ -238,6 +266,10 @@ class BatchRecords:
         conditions: Iterable[Condition] = (),
         steps: Iterable[Step] = (),
     ) -> tuple[bool, PageState]:
+        """Store answers, and take the steps, if the page is still in the state `before`.
+
+        Returns whether it was and the conditions held, and the state now. Raises Deleted.
+        """
         kv, key = self._kv, self._page(page)
         txn = kv.txn().when(kv.key(self._owner).version > 0, *conditions)
         txn.when(kv.key(key).mod_revision == before.revision)
@@ -294,7 +326,13 @@ class BatchRecords:
         return await self._kv.range(start=start, end=end, limit=RECORDS_AT_ONCE, counted=False)
 
     async def replace(
-        self, page: int, before: PageState, change: Store, first: int, revision: int
+        self,
+        page: int,
+        before: PageState,
+        change: Store,
+        first: int,
+        revision: int,
+        *conditions: Condition,
     ) -> tuple[bool, PageState]:
         """Store answers instead of the record that begins with the unit `first`.
 
@@ -305,7 +343,13 @@ class BatchRecords:
             [] if any(each.first == first for each in change.records) else [self._kv.op.delete(key)]
         )
         is_same = self._kv.key(key).mod_revision == revision
-        return await self._change(page, before, change, [is_same], steps)
+        return await self.store(page, before, change, [is_same, *conditions], steps)
+
+    async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
+        """Delete all answers of a page; as `store`."""
+        start, end = self._at("out", page * PAGE), self._at("out", (page + 1) * PAGE)
+        steps = [self._kv.op.delete_range(start=start, end=end)]
+        return (await self.store(page, before, Store(Coverage(), []), [condition], steps))[0]
 
     async def put_pace(self, pace: Pace) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""

@@ -12,6 +12,8 @@ with another content run, and the results are those of the present ones, in thei
 has run keeps its result until the batch is deleted: a shorter list only leaves results out, and the
 next longer one has them again.
 
+The function may change, too; `provenance` records which answers are of which version.
+
 A new batch whose inputs were stored without coming to the end is dropped by `close`, or with the
 program.
 """
@@ -29,8 +31,9 @@ from raycons.batches.catalogue import Batches
 from raycons.batches.description import Deleted, Description
 from raycons.batches.intake import HELD_BYTES, Intake, stored_inputs
 from raycons.batches.keys import Input, Recognition
+from raycons.batches.provenance import IfChanged, Provenance, Stale, Version, store_first
 from raycons.batches.records import BatchRecords, Pace, with_inlined
-from raycons.batches.selection import encode
+from raycons.batches.selection import Selection, encode
 from raycons.batches.unitsets import PAGE
 from raycons.client.holding import AsyncLease
 from raycons.client.shell import AsyncClient
@@ -48,9 +51,11 @@ class Starting:
         description: Description,
         function: bytes,
         key: Callable[[Any], object] | None = None,
+        if_changed: IfChanged = "keep",
     ) -> None:
-        """`description` lacks the number of inputs; `key` returns the key of an input."""
-        self.is_other_source = False  # whether the function's text has changed since the last start
+        """`description` lacks the number of inputs; see `cluster.map` for the last two."""
+        self.stale = Stale()  # the answers of other code that the batch keeps for these inputs
+        self._if_changed = if_changed
         self._batches = Batches(client)
         self._client = client
         self._wanted = msgspec.structs.replace(
@@ -94,13 +99,15 @@ class Starting:
     async def end(self) -> tuple[str, Description]:
         """All inputs were added. Returns the identity and the description of the batch.
 
-        Raises BadArgument if there is a batch of this name with other inputs, and no `key`.
+        Raises BadArgument if there is a batch of this name with other inputs and no `key`, or with
+        answers of other code and `if_changed="raise"`.
         """
         await self.flush()
         await self._intake.end()
         while self._found is None:
             assert self._draft is not None
             await self._draft.put_pace(Pace())
+            await store_first(self._draft, self._wanted)
             made = await self._described(self._draft)
             if await self._batches.make(self._draft, made):
                 self._found = self._draft
@@ -145,21 +152,25 @@ class Starting:
 
     async def _renew(self, records: BatchRecords) -> Description:
         """Use the present inputs, function and options."""
+        version, selection = Version.of(self._wanted), Selection.decode(encode(self._intake.units))
+        renewed, is_stored = self._wanted, False
+        # Count again after the change: workers of the previous function store answers until then.
         while True:
-            revision, before = await records.description()
-            self.is_other_source = before.source != self._wanted.source
+            provenance = await Provenance.read(records)
+            self.stale, before = await provenance.stale(version, selection), provenance.description
+            if any(self.stale) and self._if_changed == "raise":
+                raise self._has_stale()
+            redo = any(self.stale) and self._if_changed == "redo"
+            if is_stored and not redo:
+                return renewed
             renewed = await self._described(records, before)
-            if renewed == before:
-                return before
-            is_done = await self._batches.replace(records.id, revision, renewed)
+            is_stored = await provenance.replace(renewed, redo=redo)
             for old, new in (
                 (before.selection, renewed.selection),
                 (before.function, renewed.function),
             ):
                 if old != new:
-                    await records.drop_long(old if is_done else new)
-            if is_done:
-                return renewed
+                    await records.drop_long(old if is_stored else new)
 
     async def _described(
         self, records: BatchRecords, before: Description | None = None
@@ -167,7 +178,7 @@ class Starting:
         """The description with the present inputs."""
         wanted = msgspec.structs.replace(self._wanted, total=len(self._intake.units))
         if before is not None:
-            wanted = msgspec.structs.replace(wanted, retried=before.retried)
+            wanted = msgspec.structs.replace(wanted, retried=before.retried, redone=before.redone)
         if before is not None and before.code == wanted.code:
             wanted = msgspec.structs.replace(
                 wanted, function=before.function, program=before.program
@@ -189,6 +200,12 @@ class Starting:
             return description
         selection = with_inlined(encode(self._intake.units))
         return msgspec.structs.replace(description, selection=selection)
+
+    def _has_stale(self) -> BadArgument:
+        return BadArgument(
+            f"{self.stale.describe(self._wanted.name)}. Choose another name, or pass "
+            'if_changed="redo" to run these inputs again, or "keep" to accept them'
+        )
 
     def _changed(self, difference: str) -> BadArgument:
         return self._refused(f"began with other inputs: {difference}")

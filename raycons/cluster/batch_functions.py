@@ -11,14 +11,24 @@ from pickle import PicklingError
 from types import CodeType
 from typing import Any
 
+from raycons.batches.contents import is_instance
 from raycons.batches.description import Description
+from raycons.batches.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.functions import StoredFunction, is_loading, makes_function, stored_function
 from raycons.client.names import check_quoted
 from raycons.client.pickles import dumps
 from raycons.cluster.batch_options import job_environment
 from raycons.errors import BadArgument
+from raycons.numeric import real_number, whole_number
 
 LONGEST_NAME = 7000  # bytes, so that keys have at most 8 KiB
+
+_TABLES = (
+    ("pandas", "DataFrame", 'itertuples() or table.to_dict("records")'),
+    ("polars", "DataFrame", "iter_rows(named=True)"),
+    ("pyarrow", "Table", "to_pylist()"),
+    ("pyarrow", "RecordBatch", "to_pylist()"),
+)
 
 # The rest of Ray's options are for calls, and raycons makes these.
 _KEPT = frozenset(
@@ -50,10 +60,9 @@ def wanted_batch(
             '`if __name__ == "__main__":`'
         )
     check_quoted("a batch", name, LONGEST_NAME)
-    for what, number in (("parallel", 1 if parallel is None else parallel), ("attempts", attempts)):
-        if isinstance(number, bool) or not isinstance(number, int) or number < 1:
-            raise BadArgument(f"{what} is {number!r}; give a whole number from 1 on")
-    if isinstance(delay, bool) or not isinstance(delay, int | float) or not 0 <= delay < math.inf:
+    parallel = None if parallel is None else _count("parallel", parallel)
+    attempts, delay_s = _count("attempts", attempts), real_number(delay)
+    if delay_s is None or not 0 <= delay_s < math.inf:
         raise BadArgument(f"delay is {delay!r}; give the seconds between two attempts")
     code, given = _unwrapped(function)
     options = {key: value for key, value in given.items() if key in _KEPT and value is not None}
@@ -65,8 +74,10 @@ def wanted_batch(
         name,
         total=0,
         attempts=attempts,
-        delay_s=float(delay),
+        delay_s=delay_s,
         source=_source_of(code),
+        fingerprint=fingerprint(code),
+        data_fingerprint=data_fingerprint(code),
         parallel=parallel or int(is_class),
         options=dumps(options) if options else b"",
         environment=job_environment(),
@@ -94,6 +105,23 @@ def _unwrapped(function: Any) -> tuple[Any, dict[str, Any]]:
     if not callable(code):
         raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
     return code, options
+
+
+def check_inputs(inputs: object) -> None:
+    """Raise BadArgument for a table, over which a loop gets columns instead of rows."""
+    for module, name, rows in _TABLES:
+        if is_instance(inputs, module, name):
+            raise BadArgument(
+                f"the inputs are a {name}, and a loop over it gets its columns: pass its rows with "
+                f"table.{rows}, one column with table[name], or a list of smaller tables"
+            )
+
+
+def _count(what: str, given: Any) -> int:
+    count = whole_number(given)
+    if count is None or not 1 <= count < 1 << 63:
+        raise BadArgument(f"{what} is {given!r}; give a whole number from 1 on")
+    return count
 
 
 def _source_of(code: Any) -> str:

@@ -10,7 +10,8 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Literal, TypeVar
 
-from raycons.batches.answers import decode_failure, decode_result
+from raycons.batches.answers import decode_failure, decode_result, unreadable_result
+from raycons.batches.description import Deleted
 from raycons.batches.execution import Answer
 from raycons.batches.progress import Progress
 from raycons.batches.reading import Reading
@@ -45,7 +46,7 @@ class Results(AsyncIterator[R]):
         self._records = records
         self._raises = errors == "raise"
         self._progress = progress
-        self._answers: deque[Answer] = deque()  # that were read
+        self._answers: deque[tuple[int, Answer]] = deque()  # that were read, by unit
         self._fetching: asyncio.Task[None] | None = None
 
     async def __anext__(self) -> R:
@@ -57,13 +58,13 @@ class Results(AsyncIterator[R]):
         if self.is_ready:
             return self.take()
         if self.bar.was_shown:
-            self.bar.end(await self.progress())
+            self.bar.end(await self.last_progress())
         raise StopAsyncIteration
 
     @property
     def is_ready(self) -> bool:
         """Whether `take` has the next result."""
-        return bool(self._answers) and inlined(self._answers[0].data) is not None
+        return bool(self._answers) and inlined(self._answers[0][1].data) is not None
 
     async def wait(self, since: float) -> Progress | None:
         """Wait for the next result, or the end. Returns the progress if the bar is due before.
@@ -96,24 +97,39 @@ class Results(AsyncIterator[R]):
         """The progress of the batch, as soon as the cluster answers."""
         return await patiently(self._progress)
 
+    async def last_progress(self) -> Progress:
+        """The progress after the last result."""
+        async with time_limit(self._timeout_s, time.monotonic(), "its last progress"):
+            return await self.progress()
+
     def take(self) -> R:
         """The next result; raises what the unit raised, unless the user wants it as a result."""
-        answer = self._answers.popleft()
+        unit, answer = self._answers.popleft()
         data = inlined(answer.data) or b""
-        if not answer.failed:
-            return decode_result(data)  # type: ignore[no-any-return]
-        error = decode_failure(data)
+        if answer.failed:
+            error = decode_failure(data)
+        else:
+            try:
+                return decode_result(data)  # type: ignore[no-any-return]
+            except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
+                error = unreadable_result(self._reading.number_of(unit), self._reading.name, cause)
         if self._raises:
             raise error
         return error  # type: ignore[return-value]
 
     async def _fetch(self) -> None:
         if not self._answers:
-            self._answers.extend(answer for _, answer in await patiently(self._reading.next))
-        if self._answers and not self.is_ready:
-            packed, failed = self._answers[0]
-            data = await patiently(partial(self._records.long, packed))
-            self._answers[0] = Answer(with_inlined(data), failed)
+            self._answers.extend(await patiently(self._reading.next))
+        while self._answers and not self.is_ready:
+            unit, answer = self._answers[0]
+            try:
+                data = await patiently(partial(self._records.long, answer.data))
+                self._answers[0] = unit, Answer(with_inlined(data), answer.failed)
+            except Deleted:  # the batch, or only this answer: another program has it run again
+                present = await patiently(partial(self._reading.again, unit))
+                if present == answer:
+                    raise
+                self._answers[0] = unit, present
 
 
 @asynccontextmanager

@@ -14,9 +14,9 @@ import asyncio
 import sys
 import time
 import warnings
-from collections.abc import AsyncIterable, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Generic, NamedTuple, TypeVar
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any, Generic, NamedTuple, TypeVar, get_args
 
 import msgspec
 
@@ -26,12 +26,14 @@ from raycons.batches.description import Description
 from raycons.batches.failures import failures, retry_failures
 from raycons.batches.outlook import Outlook
 from raycons.batches.progress import Progress, progress_of
+from raycons.batches.provenance import IfChanged
 from raycons.batches.reading import AsTheyCome, InOrder
 from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
 from raycons.batches.starting import Starting
 from raycons.client.foreign import Unreadable
 from raycons.client.not_picklable import NotPicklable
+from raycons.client.patience import served
 from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_bar import Bar, Log, find_screen
@@ -42,6 +44,7 @@ from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 
 R = TypeVar("R")
+T = TypeVar("T")
 
 SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
 
@@ -55,12 +58,12 @@ class Reader(NamedTuple):
     timeout_s: float | None = None
 
     def checked(self) -> Reader:
-        """Itself; raises BadArgument if it is invalid."""
-        if self.timeout_s is not None:
-            check_seconds("timeout", self.timeout_s)
+        """Itself, with a timeout that is a float; raises BadArgument if it is invalid."""
         if self.errors not in ("raise", "return"):
             raise BadArgument(f'errors is {self.errors!r}; give "raise" or "return"')
-        return self
+        if self.timeout_s is None:
+            return self
+        return self._replace(timeout_s=check_seconds("timeout", self.timeout_s))
 
 
 class FailedUnit(NamedTuple):
@@ -74,7 +77,8 @@ class FailedUnit(NamedTuple):
 class AsyncBatch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results.
+    Iterating over it returns the results. The `timeout` of a method is the seconds for which it
+    waits for the cluster; None: the client's own limit applies to each request.
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
@@ -105,8 +109,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         Raises:
             BadArgument: the batch was deleted.
         """
-        async with limited(timeout):
-            return await progress_of(self._records, await self._selection())
+        return await limited(self._progress, timeout)
 
     async def watch(self, *, timeout: float | None = None) -> Progress:
         """Show a progress bar until all units have a result or have failed; returns the end.
@@ -126,32 +129,37 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
         """The units that have failed, in the order of the inputs."""
-        found = []
-        async with limited(timeout):
-            for place, unit, answer in await failures(self._records, await self._selection()):
-                (packed,) = await self._records.inputs(unit, unit + 1)
-                value = readable(await self._records.unpacked(packed))
-                error = decode_failure(await self._records.unpacked(answer.data))
-                found.append(FailedUnit(place, value, error))
-        return found
+        return await limited(self._failed, timeout)
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
-        async with limited(timeout, OutcomeUnknown):
-            batches, selection = Batches(self._client), await self._selection()
-            count = await retry_failures(batches, self._records, selection)
-            await self._change(is_cancelled=False, paused="")
-        return count
+        return await limited(self._retry, timeout, OutcomeUnknown)
 
     async def cancel(self, *, timeout: float | None = None) -> None:
         """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
-        async with limited(timeout, OutcomeUnknown):
-            await self._change(is_cancelled=True)
+        await limited(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
 
     async def forget(self, *, timeout: float | None = None) -> bool:
         """Delete the batch with its results; returns whether it existed."""
-        async with limited(timeout, OutcomeUnknown):
-            return await Batches(self._client).delete(self.name, self._records.id)
+        delete = partial(Batches(self._client).delete, self.name, self._records.id)
+        return await limited(delete, timeout, OutcomeUnknown)
+
+    async def _progress(self) -> Progress:
+        return await progress_of(self._records, await self._selection())
+
+    async def _failed(self) -> list[FailedUnit]:
+        found = []
+        for place, unit, answer in await failures(self._records, await self._selection()):
+            (packed,) = await self._records.inputs(unit, unit + 1)
+            value = readable(await self._records.unpacked(packed))
+            error = decode_failure(await self._records.unpacked(answer.data))
+            found.append(FailedUnit(place, value, error))
+        return found
+
+    async def _retry(self) -> int:
+        count = await retry_failures(Batches(self._client), self._records, await self._selection())
+        await self._change(is_cancelled=False, paused="")
+        return count
 
     async def _change(self, **fields: Any) -> None:
         await Batches(self._client).change(
@@ -172,7 +180,7 @@ class Watching:
 
     def __init__(self, batch: AsyncBatch[Any], timeout_s: float | None) -> None:
         if timeout_s is not None:
-            check_seconds("timeout", timeout_s)
+            timeout_s = check_seconds("timeout", timeout_s)
         self._timeout_s, self._since = timeout_s, time.monotonic()
         screen = find_screen() or Log(sys.stderr)
         self.bar = Bar(batch.name, screen)
@@ -191,13 +199,16 @@ class Watching:
             return await patiently(self._batch.progress)
 
 
-def limited(
-    timeout_s: float | None, error: type[RayconsError] = Unavailable
-) -> AbstractAsyncContextManager[None]:
-    """A limit for all requests of a call; None: each has the client's own."""
+async def limited(
+    call: Callable[[], Awaitable[T]],
+    timeout_s: float | None,
+    error: type[RayconsError] = Unavailable,
+) -> T:
+    """Repeat `call` until the cluster answers or the time is over; None: call it once."""
     if timeout_s is None:
-        return nullcontext()
-    return within(timeout_s, "the cluster did not answer: repeat the call", error)
+        return await call()
+    async with within(timeout_s, "the cluster did not answer: repeat the call", error):
+        return await served(call)
 
 
 def readable(pickled: bytes) -> Any:
@@ -213,21 +224,28 @@ async def begun(
     wanted: Description,
     code: bytes,
     key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
 ) -> Starting:
     """Begin to store the inputs of a batch."""
-    starting = Starting(client, wanted, code, key)
+    if if_changed not in get_args(IfChanged):
+        raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
+    starting = Starting(client, wanted, code, key, if_changed)
     await starting.begin()
     return starting
 
 
 def warn_of_change(starting: Starting, name: str) -> None:
-    """Say that the function is another one than when the batch began."""
-    if starting.is_other_source:
-        warnings.warn(
-            f"the function of batch {name!r} has changed: the results that there are stay, and the "
-            "new function runs for the other inputs",
+    """Say how many answers are of other code, at the line that has called `map`."""
+    if any(starting.stale):
+        caller = sys._getframe(3)
+        # Without a registry: `warnings.warn` shows a text only once for each line of a process.
+        warnings.warn_explicit(
+            f"{starting.stale.describe(name)}. They stay, and the present function runs for inputs "
+            'without one; if_changed="redo" runs them again',
             RuntimeWarning,
-            stacklevel=4,
+            caller.f_code.co_filename,
+            caller.f_lineno,
+            caller.f_globals.get("__name__", "<string>"),
         )
 
 
@@ -238,9 +256,10 @@ async def start_batch(
     code: bytes,
     inputs: Iterable[Any] | AsyncIterable[Any],
     key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
 ) -> tuple[str, Description]:
     """Store a batch unless it exists, and have it run; returns its identity and description."""
-    starting = await begun(client, wanted, code, key)
+    starting = await begun(client, wanted, code, key, if_changed)
     try:
         if isinstance(inputs, AsyncIterable):
             async for each in inputs:
@@ -251,10 +270,10 @@ async def start_batch(
                 if starting.add(each):
                     await starting.flush()
         found = await starting.end()
-        warn_of_change(starting, wanted.name)
     finally:
         await starting.close()
     await start_coordinator(client, cluster)
+    warn_of_change(starting, wanted.name)
     return found
 
 
@@ -271,6 +290,5 @@ async def all_batches(
     client: AsyncClient, timeout_s: float | None
 ) -> list[tuple[str, Description]]:
     """The identities and descriptions of all batches, by name."""
-    async with limited(timeout_s):
-        found = await Batches(client).all()
+    found = await limited(Batches(client).all, timeout_s)
     return sorted(found.items(), key=lambda each: each[1].name)

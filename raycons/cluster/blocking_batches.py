@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 
 from raycons.batches.description import Description
 from raycons.batches.progress import Progress
+from raycons.batches.provenance import IfChanged
 from raycons.client.blocking import BlockingClient, documented_like
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
@@ -34,7 +35,8 @@ T = TypeVar("T")
 class Batch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results.
+    Iterating over it returns the results. The `timeout` of a method is the seconds for which it
+    waits for the cluster; None: the client's own limit applies to each request.
     """
 
     def __init__(
@@ -104,7 +106,7 @@ class BlockingResults(Iterator[R]):
         if results.is_ready:
             return results.take()
         if bar.was_shown:
-            bar.end(self._client.run(lambda _: results.progress()))
+            bar.end(self._client.run(lambda _: results.last_progress()))
         raise StopIteration
 
 
@@ -115,16 +117,17 @@ def start_batch(
     code: bytes,
     inputs: Iterable[Any],
     key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
 ) -> tuple[str, Description]:
     """See `batches.start_batch`."""
-    starting = client.run(lambda client: begun(client, wanted, code, key))
+    starting = client.run(lambda client: begun(client, wanted, code, key, if_changed))
     try:
         for each in inputs:
             if starting.add(each):
                 client.run(lambda _: starting.flush())
         found = client.run(lambda _: starting.end())
-        warn_of_change(starting, wanted.name)
     finally:
         client.run(lambda _: starting.close())
     client.run(lambda client: start_coordinator(client, cluster))
+    warn_of_change(starting, wanted.name)
     return found

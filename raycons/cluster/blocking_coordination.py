@@ -24,6 +24,7 @@ from raycons.cluster.coordination import AsyncCoordination, check_ttl
 from raycons.machines.kv.coordination import Who
 
 if TYPE_CHECKING:
+    from raycons.batches.provenance import IfChanged
     from raycons.cluster.batch_results import Errors
     from raycons.cluster.blocking_batches import Batch
     from raycons.cluster.handle import AsyncCluster
@@ -74,7 +75,7 @@ class Coordination:
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> Lease:
         self._cluster.check_open()
-        check_ttl(ttl, self._cluster.charter.settings.raft.election_timeout_s)
+        ttl = check_ttl(ttl, self._cluster.charter.settings.raft.election_timeout_s)
         return Lease(
             self._client,
             lambda client, lose: AsyncLease(client.coordinator.leases, ttl, lose),
@@ -148,6 +149,7 @@ class Coordination:
         inputs: Iterable[Any],
         *,
         key: Callable[[Any], object] | None = None,
+        if_changed: IfChanged = "keep",
         parallel: int | None = None,
         attempts: int = 1,
         delay: float = 0.0,
@@ -156,14 +158,15 @@ class Coordination:
         bar: bool = True,
         timeout: float | None = None,
     ) -> Batch[Any]:
-        from raycons.cluster.batch_functions import wanted_batch
+        from raycons.cluster.batch_functions import check_inputs, wanted_batch
         from raycons.cluster.batches import Reader
         from raycons.cluster.blocking_batches import Batch, start_batch
 
         self._cluster.check_open()
         reader = Reader(ordered, errors, bar, timeout).checked()
+        check_inputs(inputs)
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
-        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key)
+        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
         return Batch(self._client, *found, reader)
 
     def batch(

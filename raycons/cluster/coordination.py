@@ -23,6 +23,7 @@ from raycons.errors import BadArgument
 from raycons.machines.kv.coordination import Who
 
 if TYPE_CHECKING:
+    from raycons.batches.provenance import IfChanged
     from raycons.client.not_picklable import Origin
     from raycons.client.shell import AsyncClient
     from raycons.cluster.batch_results import Errors
@@ -119,7 +120,7 @@ class AsyncCoordination:
             on_lost: called with the reason if the lease is lost.
         """
         self.check_open()
-        check_ttl(ttl, self.charter.settings.raft.election_timeout_s)
+        ttl = check_ttl(ttl, self.charter.settings.raft.election_timeout_s)
         return self._kept(AsyncLease(self.client.coordinator.leases, ttl, on_lost))
 
     @overload
@@ -206,6 +207,7 @@ class AsyncCoordination:
         inputs: Iterable[Any] | AsyncIterable[Any],
         *,
         key: Callable[[Any], object] | None = None,
+        if_changed: IfChanged = "keep",
         parallel: int | None = None,
         attempts: int = 1,
         delay: float = 0.0,
@@ -228,6 +230,9 @@ class AsyncCoordination:
             inputs: one for each call; they are stored, so give the names of large files.
             key: returns the key of an input, such as its path. The inputs may then change between
                 two runs: new and changed ones run, and the results are those of the present ones.
+            if_changed: what to do with stored results of other code, such as the function before an
+                edit or with other arguments. "keep" returns them and warns, "redo" runs their
+                inputs again, and "raise" refuses.
             parallel: the number of workers; None: as many as the Ray cluster has room for, and one
                 for a class.
             attempts: how often to call the function for an input before its exception counts.
@@ -241,15 +246,19 @@ class AsyncCoordination:
 
         Raises:
             BadArgument: without `key`, the name belongs to a batch with other inputs. The error
-                names the first difference.
+                names the first difference. Or, with `if_changed="raise"`, it has results of other
+                code.
         """
-        from raycons.cluster.batch_functions import wanted_batch
+        from raycons.cluster.batch_functions import check_inputs, wanted_batch
         from raycons.cluster.batches import AsyncBatch, Reader, start_batch
 
         self.check_open()
         reader = Reader(ordered, errors, bar, timeout).checked()
+        check_inputs(inputs)
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
-        found = await start_batch(self.client, self.charter.name, wanted, code, inputs, key)
+        found = await start_batch(
+            self.client, self.charter.name, wanted, code, inputs, key, if_changed
+        )
         batch: AsyncBatch[Any] = AsyncBatch(self.client, *found, reader)
         batch.holder = self
         return batch
@@ -307,11 +316,12 @@ class AsyncCoordination:
         return made
 
 
-def check_ttl(ttl: float, election_timeout_s: float) -> None:
-    """Raise BadArgument for a lease that would expire during an election."""
-    check_seconds("ttl", ttl)
+def check_ttl(ttl: float, election_timeout_s: float) -> float:
+    """The seconds; raises BadArgument for a lease that would expire during an election."""
+    ttl = check_seconds("ttl", ttl)
     if ttl <= election_timeout_s:
         raise BadArgument(
             f"ttl is {ttl:g} s; give more than the {election_timeout_s:g} s after which the members"
             " elect another leader, or the lease would end with every leader"
         )
+    return ttl

@@ -27,6 +27,7 @@ from raycons.batches.description import Description
 from raycons.batches.execution import Answer, Execute, Execution, Store
 from raycons.batches.failures import failures, retry_failures
 from raycons.batches.planner import Report, Run
+from raycons.batches.provenance import Fence, IfChanged, Stale
 from raycons.batches.reading import AsTheyCome, InOrder, Reading
 from raycons.batches.records import DATA, DRAFTS, BatchRecords, inlined, with_inlined
 from raycons.batches.starting import Starting
@@ -46,6 +47,8 @@ Page = tuple[str, int]  # the key, and the version of the content
 QUICK_S = 0.002  # for a message, mostly
 SLOW_S = 3.0
 LONGEST_S = 300.0  # for a whole story
+CODES = b"a", b"b", b"c"  # versions of the function
+IF_CHANGED: tuple[IfChanged, ...] = "keep", "redo", "raise"
 
 
 class Instant(selectors.SelectSelector):
@@ -159,17 +162,19 @@ class Tasks:
 async def work(process: Process, id: str, run: Run, attempts: int) -> Report:
     """What `worker.Worker` does, for asyncio."""
     records, now = BatchRecords(process.client, id), time.monotonic
+    fence = Fence(records)
+    _, code = await served(fence.function)
     page = await served(partial(records.page, run.page))
     execution = Execution(run, page.coverage, attempts=attempts, now=now())
     while True:
         match execution.next_step(now()):
             case Execute(unit):
                 (packed,) = await served(partial(records.inputs, unit, unit + 1))
-                answer = await process.world.answer(loads(inlined(packed) or b""))
+                answer = await process.world.answer(loads(inlined(packed) or b""), code)
                 execution.answered(answer, now())
             case Store() as change:
                 try:
-                    stored, page = await records.store(run.page, page, change)
+                    stored, page = await fence.store(run.page, page, change)
                 except OutcomeUnknown:
                     stored, page = False, await served(partial(records.page, run.page))
                 if stored:
@@ -216,12 +221,12 @@ class World:
         most = SLOW_S if self.draw.random() < 0.02 else QUICK_S
         return max(time.monotonic() + self.draw.uniform(0, most), last + 1e-6)
 
-    async def answer(self, page: Page) -> Answer:
+    async def answer(self, page: Page, code: bytes) -> Answer:
         """Run a unit."""
         await asyncio.sleep(self.draw.uniform(0, 0.3))
         if self.fails and is_bad(page):
-            return Answer(with_inlined(encode_failure(ValueError(page))), failed=True)
-        return Answer(with_inlined(dumps(page)))
+            return Answer(with_inlined(encode_failure(ValueError(page, code))), failed=True)
+        return Answer(with_inlined(dumps((page, code))))
 
     def begin_coordinator(self) -> Process:
         process = Process(self)
@@ -230,25 +235,29 @@ class World:
 
     # --- what programs do -------------------------------------------------------------------------
 
-    async def start(self, client: AsyncClient, pages: list[Page]) -> tuple[str, Description]:
-        starting = Starting(client, Description("a", 0), b"function", lambda page: page[0])
+    async def start(
+        self, client: AsyncClient, pages: list[Page], code: bytes, if_changed: IfChanged
+    ) -> tuple[str, Description, Stale]:
+        wanted = Description("a", 0, fingerprint=code.decode())
+        starting = Starting(client, wanted, code, lambda page: page[0], if_changed)
         await starting.begin()
         try:
             for first in range(0, len(pages), 15):
                 await take(starting, pages[first : first + 15])
                 await asyncio.sleep(self.draw.uniform(0, 0.05))
-            return await starting.end()
+            return *await starting.end(), starting.stale
         finally:
             await starting.close()
 
     async def start_changed(self, client: AsyncClient) -> None:
-        """Start the batch with a list that somebody has changed."""
+        """Start the batch with a list, and perhaps a function, that somebody has changed."""
         pages = self.pages
         for _ in range(self.draw.randrange(4)):
             at = self.draw.randrange(len(pages))
             pages[at] = pages[at][0], self.draw.randrange(3)
         self.draw.shuffle(pages)
-        await self.start(client, pages[: self.draw.randint(1, 2 * len(pages))])
+        some = pages[: self.draw.randint(1, 2 * len(pages))]
+        await self.start(client, some, self.draw.choice(CODES), self.draw.choice(IF_CHANGED))
 
     async def retry(self, client: AsyncClient) -> None:
         id, description = await find_batch(client)
@@ -288,12 +297,19 @@ class World:
 
     async def finish(self, client: AsyncClient) -> None:
         """Run the present list to its end, and check each answer."""
-        id, description = await self.start(client, self.pages)
+        await asyncio.sleep(2 * SLOW_S)  # the last change of a killed program arrives
+        code, if_changed = self.draw.choice(CODES), self.draw.choice(IF_CHANGED[:2])
+        id, description, stale = await self.start(client, self.pages, code, if_changed)
         records = BatchRecords(client, id)
         selection = await records.selection(description)
-        wanted = [repr(ValueError(page)) if is_bad(page) else repr(page) for page in self.pages]
-        assert await answers(InOrder(records, description)) == wanted
-        assert sorted(await answers(AsTheyCome(records, description))) == sorted(wanted)
+        found = await answers(InOrder(records, description))
+        assert [each[:2] for each in found] == [(page, is_bad(page)) for page in self.pages]
+        assert sorted(await answers(AsTheyCome(records, description))) == sorted(found)
+        others = [has_failed for _, has_failed, by in found if by != code]
+        assert not (others and if_changed == "redo")
+        assert stale.results == others.count(False)
+        if not description.retried:  # otherwise some may have been on their way out
+            assert stale.failures == others.count(True)
         self.fails = False
         program = Process(self)
         retrying = program.start(unless_refused(self.retry(program.client)))
@@ -304,7 +320,10 @@ class World:
             await self.retry(client)
         while await failures(records, selection):  # noqa: ASYNC110
             await asyncio.sleep(0.5)
-        assert await answers(InOrder(records, description)) == [*map(repr, self.pages)]
+        found = await answers(InOrder(records, description))
+        assert [each[:2] for each in found] == [(page, False) for page in self.pages]
+        *_, stale = await self.start(client, self.pages, code, "keep")
+        assert stale == (sum(by != code for *_, by in found), 0)
         await self.check(client, id)
 
     async def check(self, client: AsyncClient, id: str) -> None:
@@ -323,7 +342,7 @@ class World:
                     recorded |= 1 << place
                     failed |= answer.failed << place
                     page_then = loads(inputs[place - record.first % PAGE][1:])
-                    assert answer.failed or decode_result(answer.data[1:]) == page_then
+                    assert answer.failed or decode_result(answer.data[1:])[0] == page_then
             assert (recorded, failed) == coverage
 
 
@@ -345,12 +364,14 @@ async def unless_refused(deed: Coroutine[Any, Any, Any]) -> None:
         await deed
 
 
-async def answers(reading: Reading) -> list[str]:
-    found = list[str]()
+async def answers(reading: Reading) -> list[tuple[Page, bool, bytes]]:
+    """For each answer its input, whether it is a failure, and the version of the function."""
+    found = []
     while some := await reading.next():
         for _, answer in some:
-            decode = decode_failure if answer.failed else decode_result
-            found.append(repr(decode(answer.data[1:])))
+            data = answer.data[1:]
+            page, code = decode_failure(data).args if answer.failed else decode_result(data)
+            found.append((page, answer.failed, code))
     return found
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+import pandas
 import pytest
 
 from raycons.batches.description import Description
@@ -82,6 +83,18 @@ def test_other_inputs_are_refused_with_the_first_difference(
             started(client, *[[each] for each in inputs])
 
 
+def test_the_rows_of_a_table_are_found_again_by_their_content() -> None:
+    table = pandas.DataFrame({"id": [1, 2], "text": ["a", "b"]})
+    with house() as client:
+        first = started(client, [*table.itertuples()])
+        assert started(client, [*table.itertuples()]) == first
+        table.loc[1, "text"] = "c"
+        with pytest.raises(
+            BadArgument, match=r"input 1 differs at \.text, which was 'b' and is 'c'"
+        ):
+            started(client, [*table.itertuples()])
+
+
 def test_two_programs_that_start_the_same_batch_share_it() -> None:
     async def scenario(client: AsyncClient) -> None:
         one, two, other = [await begin(client) for _ in range(3)]
@@ -107,19 +120,17 @@ def test_a_batch_without_inputs_has_nothing_to_do() -> None:
 
 
 def test_a_changed_function_runs_the_units_that_are_left() -> None:
-    async def renew(client: AsyncClient) -> tuple[int, bool]:
+    async def renew(client: AsyncClient) -> int:
         starting = Starting(client, Description("a", 0, source="new"), stored(triple))
         await starting.begin()
         await take(starting, [1, 2])
         _, description = await starting.end()
         await starting.close()
-        return description.code, starting.is_other_source
+        return description.code
 
     with house() as client:
         id, total = started(client, [1, 2])
-        code, is_other = client.run(renew)
-        assert is_other
-        assert client.run(renew) == (code, False)
+        assert client.run(renew) == client.run(renew)
         run_all(client, id, total)
         assert results(client, id) == [3, 6]
 

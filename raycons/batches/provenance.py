@@ -1,0 +1,291 @@
+"""Which version of a batch's function has computed which of its answers.
+
+raycons/batches/data/ID/code    the present version, and the units that earlier ones have answered
+
+An answer is of the present version unless the record lists it. A change has two steps:
+
+1. `map` writes the description and marks the record as changing, in one transaction. Each store of
+   a worker requires the revision of an unchanging record, so no answer is stored from then on.
+2. `finish_change` lists the answers that there are under the previous version, or removes them for
+   `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its answers.
+
+Programs, conductors and workers all do the second step if they find the mark. It is idempotent, and
+each of its writes requires the marked record. So any of them can die in it, or come late.
+
+A batch of a release without this record has the version that `Description.source` names. Workers of
+such a release ignore the record: their conductor ends them when the function's text changes.
+"""
+
+from __future__ import annotations
+
+import sys
+import zlib
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from raycons.batches.coverage import Coverage
+from raycons.batches.description import Deleted, Description, Replaced
+from raycons.batches.execution import Store
+from raycons.batches.failures import remove_answers
+from raycons.batches.records import BatchRecords, PageState
+from raycons.batches.selection import Selection
+
+IfChanged = Literal["keep", "redo", "raise"]
+
+PYTHON = "{}.{}".format(*sys.version_info)
+
+
+class CodeChanged(Exception):
+    """The batch has another function than this worker has loaded."""
+
+
+class Version(msgspec.Struct, frozen=True):
+    """A version of the function."""
+
+    source: str  # see `Description`
+    fingerprint: str = ""
+    data_fingerprint: str = ""
+    python: str = ""  # that has computed the fingerprints; "": there are none
+
+    @classmethod
+    def of(cls, description: Description) -> Version:
+        """The version that this program wants to store."""
+        python = PYTHON if description.fingerprint else ""
+        return cls(
+            description.source, description.fingerprint, description.data_fingerprint, python
+        )
+
+    def matches(self, other: Version) -> bool:
+        """Whether both are the same code, as far as their digests can be compared."""
+        if not self.python or not other.python:
+            return self.source == other.source
+        if self.python != other.python:
+            return (self.source, self.data_fingerprint) == (other.source, other.data_fingerprint)
+        return self.fingerprint == other.fingerprint
+
+
+_UNKNOWN = Version("unknown")
+
+
+class _Record(msgspec.Struct, frozen=True):
+    present: Version
+    earlier: bytes = b""  # a list of `_Earlier`, compressed and packed
+    previous: Version | None = None  # marks a change: unlisted answers are of this version
+    redo: bool = False  # the change removes the answers of other versions
+
+
+class _Earlier(msgspec.Struct, frozen=True):
+    """The answers of an earlier version."""
+
+    version: Version
+    revision: int  # of the change that has ended it; a later `retry` removes its failures
+    pages: dict[int, bytes]  # see `Coverage.encode`
+
+
+class _State(NamedTuple):
+    revision: int  # of the record; 0: there is none
+    record: _Record
+    described_at: int  # the revision of the description
+    description: Description
+
+
+class Stale(NamedTuple):
+    """How many inputs have an answer of other code."""
+
+    results: int = 0
+    failures: int = 0
+
+    def describe(self, name: str) -> str:
+        """The counts as text, for the batch of this name.
+
+        >>> print(Stale(1200, 1).describe("a"))
+        the function of batch 'a' has changed: other code has computed 1,200 results and 1 failure
+        """
+        counts = zip(self, ("result", "failure"), strict=True)
+        counted = " and ".join(f"{n:,} {what}{'s' * (n > 1)}" for n, what in counts if n)
+        return f"the function of batch {name!r} has changed: other code has computed {counted}"
+
+
+async def store_first(draft: BatchRecords, description: Description) -> None:
+    """Store the version of a new batch."""
+    await draft.put_first_code(msgspec.msgpack.encode(_Record(Version.of(description))))
+
+
+class Provenance:
+    """The versions of a batch's answers, at a moment without a change."""
+
+    def __init__(self, records: BatchRecords, state: _State, earlier: list[_Earlier]) -> None:
+        self.description = state.description
+        self._records = records
+        self._state = state
+        self._earlier = earlier
+        # An earlier release has stored another function, and nothing shows which answers are its.
+        is_bypassed = state.record.present.source != state.description.source
+        self._present = _UNKNOWN if is_bypassed else state.record.present
+
+    @classmethod
+    async def read(cls, records: BatchRecords) -> Provenance:
+        """Finish a change, and read the record. Raises Deleted."""
+        while True:
+            state = await _finished(records)
+            with suppress(Deleted):  # another change has just replaced the list
+                return cls(records, state, await _earlier(records, state))
+
+    async def stale(self, wanted: Version, selection: Selection) -> Stale:
+        """Count the selected answers that are not of this version."""
+        if self._present.matches(wanted) and not self._earlier:
+            return Stale()
+        pages = await self._records.pages()
+        listed = _with_rest(self._earlier, pages, self._present, self._state)
+        stale = _units([each for each in listed if not each.version.matches(wanted)], pages)
+        selected = [(each, selection.pages.get(page, 0)) for page, each in stale.items()]
+        answers = sum((each.recorded & units).bit_count() for each, units in selected)
+        failures = sum((each.failed & units).bit_count() for each, units in selected)
+        return Stale(answers - failures, failures)
+
+    async def replace(self, description: Description, *, redo: bool) -> bool:
+        """Store a description with its version; returns False if another one was stored since.
+
+        With `redo`, the selected answers of other versions run again.
+        """
+        state, wanted = self._state, Version.of(description)
+        record = replace(state.record, present=wanted)
+        if redo or not self._present.matches(wanted):
+            record = replace(record, previous=self._present, redo=redo)
+        if redo:
+            description = replace(description, redone=state.described_at)
+        if record == state.record and description == state.description:
+            return True
+        return await self._records.put_code(
+            None if record == state.record else msgspec.msgpack.encode(record),
+            state.revision,
+            description,
+            state.described_at,
+        )
+
+
+class Fence:
+    """Lets a worker store answers only while the function that it has loaded is the present one."""
+
+    def __init__(self, records: BatchRecords) -> None:
+        self._records = records
+        self._version: Version | None = None  # None: it has loaded nothing
+        self._revision = 0  # of the record
+
+    async def function(self) -> tuple[str, bytes]:
+        """See `BatchRecords.function`."""
+        while True:
+            state = await _finished(self._records)
+            function = await self._records.function()
+            if (await self._records.code())[0] == state.revision:
+                self._version, self._revision = state.record.present, state.revision
+                return function
+
+    async def store(self, page: int, before: PageState, change: Store) -> tuple[bool, PageState]:
+        """See `BatchRecords.store`; also raises CodeChanged."""
+        records = self._records
+        conditions = [] if self._version is None else [records.has_code(self._revision)]
+        is_stored, now = await records.store(page, before, change, conditions)
+        if is_stored or now != before:  # otherwise the page was not the reason
+            return is_stored, now
+        state = await _finished(records)
+        if self._version is not None and not self._version.matches(state.record.present):
+            raise CodeChanged("the function has changed")
+        self._revision = state.revision
+        return False, await records.page(page)
+
+
+async def finish_change(records: BatchRecords) -> None:
+    """Finish the change of a batch's function, if one has begun. Raises Deleted."""
+    await _finished(records)
+
+
+async def _finished(records: BatchRecords) -> _State:
+    while (state := await _read(records)).record.previous is not None:
+        with suppress(Deleted, Replaced):  # another process was faster; or `_read` raises it again
+            await _finish(records, state, state.record.previous)
+    return state
+
+
+async def _read(records: BatchRecords) -> _State:
+    """The record and the description, as they were at one moment."""
+    while True:
+        revision, data = await records.code()
+        described_at, description = await records.description()
+        if (await records.code())[0] == revision:
+            record = _Record(Version(description.source))
+            if data is not None:
+                record = msgspec.msgpack.decode(data, type=_Record)
+            return _State(revision, record, described_at, description)
+
+
+async def _finish(records: BatchRecords, state: _State, previous: Version) -> None:
+    present, pages = state.record.present, await records.pages()
+    listed = _with_rest(await _earlier(records, state), pages, previous, state)
+    listed = [each for each in listed if not each.version.matches(present)]
+    if state.record.redo:
+        selection = await records.selection(state.description)
+        for page, stale in _units(listed, pages).items():
+            if units := stale.recorded & selection.pages.get(page, 0):
+                await remove_answers(records, page, units, records.has_code(state.revision))
+        # A `retry` may have split a record meanwhile, whose parts were then passed over.
+        left = _units(listed, await records.pages())
+        if any(each.recorded & selection.pages.get(page, 0) for page, each in left.items()):
+            return
+        listed = [_without(each, selection.pages) for each in listed]
+    listed = [each for each in listed if each.pages]
+    data = zlib.compress(msgspec.msgpack.encode(listed))
+    earlier = await records.packed_separately(data) if listed else b""
+    # The description again: its conductor, of any release, then looks for units without an answer.
+    is_done = await records.put_code(
+        msgspec.msgpack.encode(_Record(present, earlier)),
+        state.revision,
+        state.description if state.record.redo else None,
+        state.described_at,
+    )
+    await records.drop_long(state.record.earlier if is_done else earlier)
+
+
+async def _earlier(records: BatchRecords, state: _State) -> list[_Earlier]:
+    """The listed answers, without the failures that were retried since."""
+    if not state.record.earlier:
+        return []
+    data = zlib.decompress(await records.unpacked(state.record.earlier))
+    listed = msgspec.msgpack.decode(data, type=list[_Earlier])
+    return [
+        _without(each, {page: Coverage.decode(units).failed for page, units in each.pages.items()})
+        if each.revision <= state.description.retried
+        else each
+        for each in listed
+    ]
+
+
+def _with_rest(
+    listed: list[_Earlier], pages: Mapping[int, Coverage], version: Version, state: _State
+) -> list[_Earlier]:
+    """The list, with all answers that it lacks under this version."""
+    everything = _Earlier(version, state.revision, {n: each.encode() for n, each in pages.items()})
+    known = {page: each.recorded for page, each in _units(listed, pages).items()}
+    return [*listed, _without(everything, known)]
+
+
+def _units(listed: list[_Earlier], pages: Mapping[int, Coverage]) -> dict[int, Coverage]:
+    """The listed answers that the pages still have."""
+    found = dict.fromkeys(pages, 0)
+    for each in listed:
+        for page in each.pages.keys() & pages.keys():
+            then, now = Coverage.decode(each.pages[page]), pages[page]
+            found[page] |= then.recorded & now.recorded & ~(then.failed ^ now.failed)
+    return {page: Coverage(units, units & pages[page].failed) for page, units in found.items()}
+
+
+def _without(earlier: _Earlier, units: Mapping[int, int]) -> _Earlier:
+    left = {
+        page: Coverage(*(each & ~units.get(page, 0) for each in Coverage.decode(data)))
+        for page, data in earlier.pages.items()
+    }
+    return replace(earlier, pages={n: each.encode() for n, each in left.items() if each.recorded})

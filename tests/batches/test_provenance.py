@@ -1,0 +1,247 @@
+"""Each start knows how many answers are of other code, whoever stores them or dies."""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Iterable, Iterator
+from functools import partial
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.batches import provenance
+from raycons.batches.catalogue import Batches
+from raycons.batches.description import Description
+from raycons.batches.execution import Answer, change_of
+from raycons.batches.failures import retry_failures
+from raycons.batches.provenance import CodeChanged, Fence, IfChanged, Stale, Version, finish_change
+from raycons.batches.records import DATA, BatchRecords
+from raycons.batches.selection import Selection
+from raycons.batches.starting import Starting
+from raycons.batches.unitsets import PAGE
+from raycons.client.blocking import BlockingClient
+from raycons.client.kv import AsyncKv
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument
+from tests.batches.house import Killed, house, make, results, run_all, stored, take
+
+
+def label(code: str, value: Any) -> str:
+    """A unit."""
+    if value == "bad" and code != "mended":
+        raise ValueError(code)
+    return code * (2000 if value == "long" else 1)
+
+
+class Program:
+    """Starts one batch with one function after another."""
+
+    def __init__(self, client: BlockingClient) -> None:
+        self.client = client
+        self.id = ""
+
+    def start(
+        self, code: str, inputs: Iterable[Any], if_changed: IfChanged = "keep", **more: Any
+    ) -> Stale:
+        wanted = Description("a", 0, source=more.pop("source", ""), fingerprint=code)
+
+        async def start(client: AsyncClient) -> Stale:
+            function = stored(partial(label, code))
+            starting = Starting(client, wanted, function, if_changed=if_changed, **more)
+            await starting.begin()
+            await take(starting, inputs)
+            self.id, _ = await starting.end()
+            await starting.close()
+            return starting.stale
+
+        return self.client.run(start)
+
+    def run(self, total: int) -> list[Any]:
+        """Run the units below `total`; returns all results."""
+        run_all(self.client, self.id, total)
+        return results(self.client, self.id)
+
+    def call(self, function: Any) -> Any:
+        return self.client.run(lambda client: function(BatchRecords(client, self.id)))
+
+    def retry(self, total: int) -> None:
+        selection = Selection([(0, total)])
+        self.client.run(lambda c: retry_failures(Batches(c), BatchRecords(c, self.id), selection))
+
+
+@pytest.fixture
+def program() -> Iterator[Program]:
+    with house(max_value_bytes=4000) as client:
+        yield Program(client)
+
+
+def test_every_start_counts_the_results_of_other_code(program: Program) -> None:
+    inputs = range(PAGE + 10)
+    assert program.start("a", inputs) == (0, 0)
+    program.run(3)
+    assert program.start("a", inputs) == (0, 0)
+    assert [program.start("b", inputs) for _ in range(2)] == [(3, 0)] * 2
+    program.run(PAGE + 5)
+    assert program.start("b", inputs) == (3, 0)
+    assert program.start("c", inputs) == (PAGE + 5, 0)
+    assert program.start("a", inputs) == (PAGE + 2, 0)
+    assert program.run(PAGE + 10).count("a") == 8
+    assert program.start("b", inputs) == (8, 0)
+
+
+def test_a_failure_of_other_code_counts_until_it_is_retried(program: Program) -> None:
+    inputs = [1, "bad", 2]
+    program.start("a", inputs)
+    program.run(3)
+    assert program.start("b", inputs) == (2, 1)
+    program.retry(3)
+    assert repr(program.run(3)) == "['a', ValueError('b'), 'a']"
+    assert program.start("b", inputs) == (2, 0)
+    assert program.start("mended", inputs) == (2, 1)
+    program.retry(3)
+    assert program.run(3) == ["a", "mended", "a"]
+    assert program.start("a", inputs) == (1, 0)
+
+
+def test_raise_changes_nothing(program: Program) -> None:
+    program.start("a", range(3))
+    assert program.start("b", range(3), "raise") == (0, 0)  # there are no results yet
+    program.run(2)
+    with pytest.raises(BadArgument, match=r"other code has computed 2 results\. .*redo"):
+        program.start("c", range(3), "raise")
+    assert program.run(3) == ["b"] * 3
+    assert program.start("b", range(3), "raise") == (0, 0)
+
+
+def test_redo_removes_the_answers_of_other_code_with_their_parts(program: Program) -> None:
+    async def parts(client: AsyncClient) -> int:
+        found = await AsyncKv[bytes](client, "bytes").range(prefix=DATA)
+        return sum(b"a" * 2000 in (entry.value or b"") for entry in found)
+
+    for inputs in (["long", "bad", 1], ["long", "bad", 1, 2]):  # a whole page, and a part of one
+        program.start("a", inputs)
+        program.run(3)
+        program.start("mended", inputs)
+        program.run(len(inputs))
+        assert program.client.run(parts) == 1
+        assert program.start("mended", inputs, "redo") == (0, 0)
+        assert program.call(BatchRecords.pages)[0].recorded.bit_count() == len(inputs) - 3
+        assert program.client.run(parts) == 0
+        assert {each[:6] for each in program.run(len(inputs))} == {"mended"}
+        assert program.start("a", inputs) == (len(inputs), 0)
+        program.client.run(lambda client: Batches(client).delete("a", program.id))
+
+
+def test_only_the_present_inputs_count_and_run_again(program: Program) -> None:
+    program.start("a", range(5), key=int)
+    program.run(5)
+    assert program.start("b", [3, 1], key=int) == (2, 0)
+    assert program.start("b", [3, 1], "redo", key=int) == (0, 0)
+    assert program.run(5) == ["a", "b", "a", "b", "a"]
+    assert program.start("b", range(5), key=int) == (3, 0)
+
+
+@pytest.mark.parametrize("if_changed", ["keep", "redo"])
+def test_a_change_survives_the_death_of_its_program_at_each_write(
+    if_changed: IfChanged, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def dying(original: Any) -> Any:
+        async def write(*arguments: Any) -> Any:
+            nonlocal left
+            outcome = await original(*arguments)
+            if not (left := left - 1):
+                raise Killed
+            return outcome
+
+        return write
+
+    for writes in range(1, 5 if if_changed == "redo" else 3):
+        with house() as client:
+            program, left, total = Program(client), writes, PAGE + 3
+            program.start("a", range(total))
+            program.run(PAGE + 1)
+            with monkeypatch.context() as patch:
+                for name in ("put_code", "store"):
+                    patch.setattr(BatchRecords, name, dying(getattr(BatchRecords, name)))
+                with pytest.raises(Killed):
+                    program.start("b", range(total), if_changed)
+            program.call(finish_change)  # as the conductor does
+            kept = PAGE + 1 if if_changed == "keep" else 0
+            assert program.run(total) == ["a"] * kept + ["b"] * (total - kept)
+            assert program.start("b", range(total)) == (kept, 0)
+
+
+def test_a_process_that_finishes_a_redo_late_removes_nothing(
+    program: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls: list[Any] = []
+    finish = provenance._finish
+
+    async def noted(*arguments: Any) -> None:
+        calls.append(arguments)
+        await finish(*arguments)
+
+    monkeypatch.setattr(provenance, "_finish", noted)
+    program.start("a", range(3))
+    program.run(3)
+    program.start("b", range(3), "redo")
+    program.run(3)
+    program.client.run(lambda _: finish(*calls[0]))
+    assert results(program.client, program.id) == ["b"] * 3
+    assert program.start("b", range(3)) == (0, 0)
+
+
+def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Program) -> None:
+    async def loaded(records: BatchRecords) -> Fence:
+        fence = Fence(records)
+        await fence.function()
+        return fence
+
+    async def store(records: BatchRecords) -> None:
+        is_stored, page = False, await records.page(0)
+        answers = {page.coverage.recorded.bit_length(): Answer(b"=" + pickle.dumps("a"))}
+        while not is_stored:
+            is_stored, page = await fence.store(0, page, change_of(0, page.coverage, answers))
+
+    program.start("a", range(3))
+    fence = program.call(loaded)
+    program.call(store)
+    assert program.start("b", range(3)) == (1, 0)
+    with pytest.raises(CodeChanged):
+        program.call(store)
+    assert program.start("a", range(3)) == (0, 0)
+    program.call(store)
+    assert program.start("b", range(3)) == (2, 0)
+
+
+def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> None:
+    for first_source, stale in (("", 0), ("edited", 2)):
+        program.id = make(program.client, "a", partial(label, "a"), range(4))
+        program.run(2)
+        assert program.start("a", range(4), source=first_source) == (stale, 0)
+        program.run(3)
+        assert program.start("b", range(4), source="other") == (3, 0)
+        assert program.start("a", range(4), source=first_source) == (stale, 0)
+        program.client.run(lambda client: Batches(client).delete("a", program.id))
+
+
+def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Program) -> None:
+    def change(**fields: Any) -> None:
+        edit = partial(msgspec.structs.replace, fingerprint="", **fields)
+        program.client.run(lambda client: Batches(client).change(program.id, edit))
+
+    program.start("a", range(4))
+    program.run(2)
+    change(is_cancelled=True)
+    assert program.start("a", range(4)) == (0, 0)
+    change(source="edited")
+    assert program.start("a", range(4)) == (2, 0)  # any of them may be of its function
+
+
+def test_another_python_compares_the_text_and_the_data() -> None:
+    stored = Version("text", "instructions", "data", "3.11")
+    assert stored.matches(Version("text", "others", "data", "3.12"))
+    assert not stored.matches(Version("edited", "others", "data", "3.12"))
+    assert not stored.matches(Version("text", "others", "other data", "3.12"))
+    assert stored.matches(Version("text with a comment", "instructions", "data", "3.11"))
