@@ -4,14 +4,17 @@ VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.raycons-installed
 NEWEST := .venv-newest-ray
+OLDEST := .venv-lower-bounds
+INSTALL := -m pip install --quiet --disable-pip-version-check
+PINNED := $(BIN)/python $(INSTALL) -c constraints.txt --no-build-isolation -e
 # The tests start PostgreSQL, etcd and etcdctl, and the long ones Kubernetes' API server. A host that
 # lacks one gets that of conda-forge: $(call conda,FOLDER,PACKAGE).
 POSTGRES := $(VENV)/postgres
 ETCD := $(VENV)/etcd
 KUBERNETES := $(VENV)/kubernetes
 export PATH := $(PATH):$(CURDIR)/$(POSTGRES)/bin:$(CURDIR)/$(ETCD)/bin:$(CURDIR)/$(KUBERNETES)/bin
-conda = { command -v micromamba >/dev/null && \
-	micromamba create --quiet --yes --prefix $(1) --channel conda-forge $(2); }
+conda = { $(PINNED) '.[dev-conda]' && $(BIN)/python tools/conda_forge.py $(1) $(2) || \
+	{ rm -rf $(1); false; }; }
 # Two at a time; what may not run beside what is in tests/lanes.py, and what runs alone is marked.
 PYTEST := $(BIN)/pytest -n 2
 
@@ -30,12 +33,18 @@ unexport RAY_ADDRESS
 export RAY_USAGE_STATS_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-full newest-ray kubernetes benchmark notebooks docs check format clean
+.PHONY: help setup demo test test-full newest-ray lower-bounds kubernetes benchmark notebooks docs
+.PHONY: check format clean
 
 help: ## this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: $(STAMP) ## make .venv and install the pinned versions (once)
+setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL and etcd if this host lacks them
+	@$(BIN)/python -c 'from raycons.bench.postgres import programs; programs()' 2>/dev/null || \
+	$(call conda,$(POSTGRES),postgresql) || \
+	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
+	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
+	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
 
 $(STAMP): pyproject.toml constraints.txt
 	@test -n "$(PYTHON)" && $(PYTHON) -c '$(SUPPORTED)' || { echo "raycons needs Python 3.11 to 3.14, \
@@ -45,67 +54,78 @@ $(STAMP): pyproject.toml constraints.txt
 	apt-get install python3-venv" >&2; exit 1; }
 	@echo "Installing raycons and its pinned dependencies into $(VENV) ..."
 	@# The pip that comes with Python 3.11 takes twice as long as its successors.
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt pip setuptools
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
-	--no-build-isolation -e '.[dev]'
-	@$(BIN)/python -c 'from raycons.bench.postgres import programs; programs()' 2>/dev/null || \
-	$(call conda,$(POSTGRES),postgresql) || \
-	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
-	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \
-	echo "Some tests will fail without etcd: apt-get install etcd-server etcd-client" >&2
+	@$(BIN)/python $(INSTALL) -c constraints.txt pip setuptools
+	@$(PINNED) '.[dev]'
 	@touch $@
 
-demo: setup ## three members, load, five leader kills, a partition, a full restart; proofs and a report
+demo: $(STAMP) ## three members, load, five leader kills, a partition, a full restart; proofs and a report
 	@$(BIN)/raycons demo
 
-check: setup ## linters, types and import layers
+check: $(STAMP) ## linters, types and import layers
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-test: check ## check, and the tests; under 12 minutes on two cores
+test: check setup ## check, and the tests; under 20 minutes on two cores
 	$(PYTEST)
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check newest-ray kubernetes ## the long tests too
+test-full: check setup newest-ray lower-bounds kubernetes ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt \
-	--no-build-isolation -e '.[dev-aws,dev-etcd,dev-frameworks]'
+	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
 	$(BIN)/pytest --fresh-workers -m alone
 
 newest-ray: setup ## the tests of the first steps, with the newest Ray that pip finds
 	@test -x $(NEWEST)/bin/python || $(BIN)/python -m venv $(NEWEST)
 	@grep -v '^ray==' constraints.txt > $(NEWEST)/constraints.txt
-	@$(NEWEST)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade \
+	@$(NEWEST)/bin/python $(INSTALL) --upgrade \
 	-c $(NEWEST)/constraints.txt pip setuptools 'ray[default]'
-	@$(NEWEST)/bin/python -m pip install --quiet --disable-pip-version-check \
+	@$(NEWEST)/bin/python $(INSTALL) \
 	-c $(NEWEST)/constraints.txt --no-build-isolation -e '.[dev]'
 	@$(NEWEST)/bin/python -c 'import ray; print("With Ray", ray.__version__)'
-	$(NEWEST)/bin/pytest tests/cli/test_commands.py tests/cluster/test_addresses.py
+	$(NEWEST)/bin/pytest tests/test_promises.py tests/cli/test_commands.py tests/cluster/test_addresses.py
 
-kubernetes: setup ## install kube-apiserver for the long tests, unless this host has it
+# Together these use each feature, and so each dependency, at least once.
+FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_run \
+	tests/test_protocols.py tests/cli/test_commands.py tests/cli/test_main.py tests/cli/test_output.py \
+	tests/cli/test_etcd.py tests/client/test_rules.py tests/store tests/databases/test_docs.py \
+	tests/cluster/test_metrics.py \
+	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
+	tests/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured
+
+# With the oldest Python, too: the oldest releases have no packages for newer ones.
+lower-bounds: setup ## each feature once, with the oldest dependencies that pyproject.toml allows
+	@test -x $(OLDEST)/bin/python || python3.11 -m venv $(OLDEST) 2>/dev/null || \
+	{ rm -rf $(OLDEST); $(call conda,$(OLDEST),python=3.11 pip); }
+	@$(BIN)/python tools/lower_bounds.py > $(OLDEST)/constraints.txt
+	@$(OLDEST)/bin/python $(INSTALL) -c constraints.txt pip setuptools
+	@$(OLDEST)/bin/python $(INSTALL) -c $(OLDEST)/constraints.txt --no-build-isolation \
+	-e '.[metrics,notebooks,peers,postgres,dev-pytest]'
+	$(OLDEST)/bin/pytest -n 2 -m '' $(FEATURES)
+
+kubernetes: $(STAMP) ## install kube-apiserver for the long tests, unless this host has it
 	@command -v kube-apiserver >/dev/null || $(call conda,$(KUBERNETES),kubernetes-server=1.34) || \
-	echo "A long test will fail without kube-apiserver: install it, or micromamba" >&2
+	echo "A long test will fail without kube-apiserver on the PATH" >&2
 
-benchmark: setup ## time the pieces, save the figures, compare them with the last saved ones
+benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the last saved ones
 	$(BIN)/pytest benchmarks --benchmark-enable --benchmark-autosave --benchmark-compare \
 	--benchmark-group-by=fullname --benchmark-sort=name --benchmark-columns=min,median,iqr,rounds
 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
 
-docs: setup ## the API reference, from the docstrings, in build/docs
+docs: $(STAMP) ## the API reference, from the docstrings, in build/docs
 	@$(BIN)/python docs/reference.py build/docs
 	@echo "Open build/docs/index.html"
 
-format: setup ## rewrite the code in the one format
+format: $(STAMP) ## rewrite the code in the one format
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
 clean: ## remove .venv and every cache
-	rm -rf $(VENV) $(NEWEST) build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
-	rm -rf .import_linter_cache
+	rm -rf $(VENV) $(NEWEST) $(OLDEST) build dist *.egg-info
+	rm -rf .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

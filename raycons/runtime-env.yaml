@@ -4,12 +4,13 @@
 pip: # the project's dependencies, but for what Ray brings
   - caio>=0.12.10; sys_platform == 'linux'
   - cloudpickle>=3.0
-  - cronsim>=2.6
+  - cronsim>=2.7
   - h11>=0.16
   - hpack>=4.0
   - msgspec>=0.19
   - numpy>=1.26
   - platformdirs>=4.0
+  - protobuf>=4.25 # Ray brings it, but accepts older ones
   - rich>=13.7
   - rocksdict>=0.3.24
   - sortedcontainers>=2.4

@@ -26,6 +26,10 @@ settings.load_profile("busy")
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# The servers that the Makefile has installed, for a pytest that it has not started.
+for programs in sorted(Path(__file__).parent.parent.glob(".venv/*/bin")):
+    os.environ["PATH"] += f"{os.pathsep}{programs}"
+
 QUIET = {
     "RAY_USAGE_STATS_ENABLED": "0",
     "SCAN_EVENT_DIR_INTERVAL_SECONDS": "60",

@@ -14,7 +14,7 @@ from raycons.bench import bare
 from raycons.cli.runtime_env import command
 
 ROOT = Path(__file__).parent.parent.parent
-BROUGHT_BY_RAY = {"protobuf", "ray", "click"}
+BROUGHT_BY_RAY = {"ray", "click"}
 
 
 def test_a_job_gets_every_package_that_raycons_needs() -> None:

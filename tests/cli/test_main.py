@@ -198,7 +198,7 @@ def test_every_command_gives_json() -> None:
         if command.name in ("lock", "elect"):  # what they print is their COMMAND's
             continue
         choices = [each.type for each in command.params if "--format" in each.opts]
-        assert [choice.choices for choice in choices] == [("table", "json")], command.name
+        assert [tuple(choice.choices) for choice in choices] == [("table", "json")], command.name
 
 
 def test_help_does_not_load_ray() -> None:

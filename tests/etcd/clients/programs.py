@@ -23,8 +23,8 @@ T = TypeVar("T")
 
 INSTALLS = {
     "curl": "`apt-get install curl`",
-    "etcdctl": "`make setup` with micromamba on the PATH, or `apt-get install etcd-client`",
-    "kube-apiserver": "`make kubernetes` with micromamba on the PATH",
+    "etcdctl": "`make setup`, or `apt-get install etcd-client`",
+    "kube-apiserver": "`make kubernetes`",
     "patroni": "`pip install -c constraints.txt -e '.[dev-etcd]'`",
 }
 

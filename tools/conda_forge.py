@@ -1,0 +1,27 @@
+"""Installs programs from conda-forge: `python tools/conda_forge.py FOLDER PACKAGE...`.
+
+The Makefile gets the servers for the tests in this way, without root and without conda.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+
+import rattler
+
+
+async def install(folder: str, packages: list[str]) -> None:
+    """Install `packages` and what they need on this host. The programs are in `folder`/bin."""
+    host = rattler.VirtualPackage.detect()
+    records = await rattler.solve(["conda-forge"], packages, virtual_packages=host)
+    await rattler.install(records, folder, show_progress=sys.stderr.isatty())
+
+
+if __name__ == "__main__":
+    folder, *packages = sys.argv[1:]
+    print(f"Installing {', '.join(packages)} from conda-forge into {folder} ...", flush=True)
+    try:
+        asyncio.run(install(folder, packages))
+    except Exception as error:  # noqa: BLE001  rattler's errors have no common base
+        sys.exit(f"cannot install {', '.join(packages)} from conda-forge: {error}")
