@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -16,6 +17,13 @@ from typing import Any
 import pytest
 
 TIMEOUT_S = 120.0
+
+_NO_ROUTE = re.compile(rb"\[.*\] network_util\.cc:\d+: Failed to determine local IP .*\n")
+
+
+def without_route_warning(stderr: bytes) -> bytes:
+    """Without what Ray prints in every program on a host that has no route to the outside."""
+    return _NO_ROUTE.sub(b"", stderr)
 
 
 class Runner(ABC):

@@ -20,7 +20,7 @@ import pytest
 
 from raycons.member.processes import start_time
 from tests.cli.console import Console
-from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.cli.sandbox import TIMEOUT_S, Sandbox, without_route_warning
 from tests.recording import Recordings
 
 PORTS = range(23600, 23650)
@@ -348,7 +348,8 @@ def test_watching_draws_anew_until_it_is_interrupted(running: Sandbox) -> None:
         with contextlib.suppress(OSError):  # the terminal's end, once all is read
             while True:
                 drawn += screen.read(1 << 16)
-    assert (watching.returncode, said.strip()) == (130, b"raycons: interrupted")
+    assert watching.returncode == 130
+    assert without_route_warning(said).strip() == b"raycons: interrupted"
     assert drawn.rstrip().endswith(b"\x1b[?25h")  # the cursor is shown again
 
 
@@ -359,7 +360,8 @@ def test_watching_as_json_gives_a_line_each_time(running: Sandbox) -> None:
         assert json.loads(watching.stdout.readline())["voters"] == [1, 2, 3]
     watching.send_signal(signal.SIGINT)
     rest, said = watching.communicate(timeout=TIMEOUT_S)
-    assert (watching.returncode, said.strip()) == (130, b"raycons: interrupted")
+    assert watching.returncode == 130
+    assert without_route_warning(said).strip() == b"raycons: interrupted"
     assert all(json.loads(line) for line in rest.splitlines())
 
 

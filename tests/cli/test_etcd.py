@@ -11,9 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from raycons.cli.main import run
-from tests.cli.sandbox import TIMEOUT_S, Sandbox
+from tests.cli.sandbox import TIMEOUT_S, Sandbox, without_route_warning
 from tests.cluster.etcd_http import free_port, listens, post, value_at
 from tests.cluster.yard import eventually
+from tests.etcd.clients.programs import Etcdctl
 
 
 @pytest.mark.parametrize(
@@ -63,8 +64,7 @@ def foreground(sandbox: Sandbox) -> Iterator[tuple[subprocess.Popen[bytes], int]
 def ending(process: subprocess.Popen[bytes]) -> tuple[int, str]:
     """Its exit code and its stderr, without Ray's remark on a host that has no network."""
     _, errors = process.communicate(timeout=TIMEOUT_S)
-    lines = errors.decode().splitlines(keepends=True)
-    return process.returncode, "".join(line for line in lines if "network_util.cc" not in line)
+    return process.returncode, without_route_warning(errors).decode()
 
 
 @pytest.mark.long
@@ -73,6 +73,7 @@ def test_gateways_outlive_up_and_return_in_the_next_ray(sandbox: Sandbox) -> Non
     url = f"http://127.0.0.1:{port}"
     assert sandbox.json("up", "--replicas", "1", "--etcd", str(port))["etcd"] == [url]
     post(port, "kv/put", key=b"a", value=b"1")
+    assert Etcdctl(url)("get", "a") == ["a", "1"]
     assert sandbox.json("down")["ray_stopped"]
     assert not listens(port)
     assert url in sandbox.run("up").stdout.decode()
