@@ -16,12 +16,13 @@ import pytest
 
 from raycons.cli.main import run
 from raycons.cli.queue_work import as_bytes
+from tests import releases
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cluster.yard import eventually
 
 ROOT = Path(__file__).parents[2]
-RELEASED = "514b2f5"  # a commit whose commands have format 2
+RELEASED = releases.RELEASES[0]  # a commit whose commands have format 2
 
 
 @pytest.fixture
@@ -130,21 +131,9 @@ while queue.length().free:
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_items_pass_between_releases_while_a_group_is_upgraded(sandbox: Sandbox) -> None:
-    old, installed = sandbox.root / "old", sandbox.root / "installed"
-    archive = subprocess.run(
-        ["git", "archive", RELEASED, "raycons"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip("this copy has no history")
-    old.mkdir()
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=old, check=True)
-    installed.mkdir()
-    (installed / "raycons").symlink_to(old / "raycons")
-    up = [sys.executable, "-m", "raycons.cli", "up"]
-    environment = sandbox.environment | {"PYTHONPATH": str(installed)}
-    subprocess.run(up, cwd=installed, env=environment, timeout=TIMEOUT_S * 2, check=True)
-    (installed / "raycons").unlink()
-    (installed / "raycons").symlink_to(ROOT / "raycons")
+    old = releases.check_out(RELEASED, sandbox.root / "old")
+    releases.up_with(sandbox, old)
+    releases.install_present_code(sandbox)
 
     def upgrade(*members: int) -> None:
         program(

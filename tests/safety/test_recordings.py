@@ -117,6 +117,8 @@ UNRECORDED = {
     "cli/test_ray_jobs.py::test_a_job_of_a_users_own_gets_raycons": "a program of a user's own",
     "cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
+    "test_promises.py": "programs of a user's own",
+    "test_upgrade.py": "programs of a user's own",
     "cluster/test_frameworks.py": "programs of a user's own",
     "cluster/test_processes.py": "programs of a user's own",
     "cluster/test_two_programs.py::PROGRAM": "a program of a user's own",

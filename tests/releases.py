@@ -1,0 +1,49 @@
+"""The released versions of raycons, taken from the history of this clone."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cli.sandbox import TIMEOUT_S, Sandbox
+
+ROOT = Path(__file__).parent.parent
+RELEASES = ("514b2f56", "c3eabead")  # commits, with formats 2 and 4 of commands; the newest last
+
+
+def check_out(commit: str, folder: Path) -> Path:
+    """Put the package of `commit` into the new `folder`; skips the test without that commit."""
+    if shutil.which("git") is None or not (ROOT / ".git").exists():
+        pytest.skip(f"upgrades from {commit} are NOT tested: that needs git, and a clone")
+    find = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
+    if subprocess.run(find, cwd=ROOT, capture_output=True, check=False).returncode:
+        pytest.skip(
+            f"upgrades from {commit} are NOT tested: this clone lacks that commit; "
+            "`git fetch --unshallow` gets it"
+        )
+    archive = subprocess.check_output(["git", "archive", commit, "raycons"], cwd=ROOT)
+    folder.mkdir()
+    subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
+    return folder
+
+
+def up_with(sandbox: Sandbox, release: Path) -> None:
+    """`raycons up` on a host on which `release` is installed."""
+    installed = sandbox.root / "installed"
+    installed.mkdir()
+    package = installed / "raycons"
+    package.symlink_to(release / "raycons")
+    up = [sys.executable, "-m", "raycons.cli", "up"]
+    environment = sandbox.environment | {"PYTHONPATH": str(installed)}
+    subprocess.run(up, cwd=installed, env=environment, timeout=TIMEOUT_S * 2, check=True)
+
+
+def install_present_code(sandbox: Sandbox) -> None:
+    """Replace the release under its Ray: processes that start from now on run this clone's code."""
+    package = sandbox.root / "installed" / "raycons"
+    package.unlink()
+    package.symlink_to(ROOT / "raycons")

@@ -1,0 +1,133 @@
+"""A cluster of a released version is upgraded member by member, as docs/operations.md says."""
+
+from __future__ import annotations
+
+import textwrap
+from pathlib import Path
+
+import pytest
+
+from tests import releases
+from tests.cli.sandbox import Sandbox
+from tests.cli.user_programs import kill_session, ray_head, run
+
+# Each run finds what the earlier ones have stored, and adds to it. It uses only what every release
+# has.
+PROGRAM = """
+import ray
+
+@raycons.durable(num_cpus=0)
+class Diary:
+    def __init__(self):
+        self.entries = []
+
+    def add(self, entry):
+        self.entries.append(entry)
+        return self.entries
+
+kv, jobs = cluster.kv(), cluster.queue("jobs", attempts=100)
+with cluster.lock("run") as lock:
+    kv.put(f"runs/{RUN}", b"%d" % lock.token, holding=lock)
+jobs.put(RUN)
+items = [jobs.take(timeout=60) for _ in range(RUN + 1)]
+for item in items:
+    item.give_back()
+diary = Diary.options(name="diary", cluster="default").remote()
+print(json.dumps({
+    "tokens": [int(entry.value) for entry in kv.scan(prefix="runs/")],
+    "items": [item.value for item in items],
+    "diary": ray.get(diary.add.remote(RUN), timeout=100),
+    "step": cluster.once("step", int, RUN),
+}))
+"""
+MAP = """
+def note(unit):
+    return [unit, RUN]
+
+print(json.dumps([*cluster.map("notes", note, range(RUN + 1), key=str)]))
+"""
+RESTART = """
+def serving():
+    return {one.id: one.pid for one in cluster.status().replicas if one.state == "serving"}
+
+def restart(member):
+    while not (pid := serving().get(member)):
+        time.sleep(0.1)
+    os.kill(pid, 9)
+    while serving().get(member, pid) == pid:
+        time.sleep(0.1)
+"""
+UPGRADE_ONE = f"""{RESTART}
+restart(1)
+while cluster.status().leader != 1:
+    with contextlib.suppress(raycons.errors.RayconsError):
+        cluster.transfer_leader(1)
+"""
+UPGRADE_THE_REST = f"""{RESTART}
+from raycons.client.background import background
+from raycons.machines.contract import VERSION
+
+restart(2)
+restart(3)
+while background().run(cluster._cluster._configuration(60)).version < VERSION:
+    time.sleep(0.1)
+"""
+COMPARE = """
+while True:
+    indexes, digests = map(set, zip(*map(cluster.digest, (1, 2, 3))))
+    if len(indexes) == 1:
+        break
+assert len(digests) == 1, "the replicas differ"
+"""
+
+
+class Runs:
+    """Runs the program with either release, and checks what it finds."""
+
+    def __init__(self, sandbox: Sandbox, *, with_map: bool) -> None:
+        self._sandbox = sandbox
+        self._program = PROGRAM + MAP * with_map + COMPARE
+        self._count = 0
+
+    def next(self, release: Path, *, before: str = "") -> None:
+        begin = f"""
+            import contextlib, json, os, time
+            import raycons
+            assert raycons.__file__.startswith({str(release)!r})
+            RUN = {self._count}
+            cluster = raycons.start("default")
+        """
+        script = textwrap.dedent(begin) + before + self._program
+        found, *maps = run(self._sandbox, script, release)
+        self._count += 1
+        numbers = [*range(self._count)]
+        tokens = found.pop("tokens")
+        assert len(tokens) == self._count and tokens == sorted(set(tokens))
+        assert found == {"items": numbers, "diary": numbers, "step": 0}
+        for results in maps:  # each unit ran in the run that added it
+            assert results == [[number, number] for number in numbers]
+
+
+*OLDER, NEWEST = releases.RELEASES
+
+
+@pytest.mark.parametrize(
+    "commit", [*(pytest.param(commit, marks=pytest.mark.long) for commit in OLDER), NEWEST]
+)
+@pytest.mark.timeout(900)
+def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
+    sandbox: Sandbox, commit: str
+) -> None:
+    old, new = releases.check_out(commit, sandbox.root / "old"), releases.ROOT
+    runs = Runs(sandbox, with_map=(old / "raycons" / "batches").exists())
+    releases.up_with(sandbox, old)
+    runs.next(old)
+
+    releases.install_present_code(sandbox)
+    runs.next(new, before=UPGRADE_ONE)  # which then leads two members of the old release
+    runs.next(old)
+    runs.next(new, before=UPGRADE_THE_REST)
+    runs.next(old)
+
+    kill_session(ray_head(sandbox))  # the supervisor and the actors were still of the old release
+    runs.next(new)
