@@ -10,14 +10,15 @@ disk, so the members themselves have the tables merged:
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Callable
+from pathlib import PurePath
 from time import monotonic
 from typing import NamedTuple
 
-from rocksdict import Rdict
+from rocksdict import Rdict, ReadOptions
 
-from raycons.store.contract import Freed
 from raycons.store.tuning import MIB
 
 WORTH_BYTES = 4 * MIB  # less is not worth rewriting tables at once
@@ -121,51 +122,77 @@ class LargeDeletions:
         self._lock = threading.Lock()
         # Large hints are apart from small ones, which would widen their span to the whole family.
         self._spans: dict[bool, _Span] = {}
+        self._refused_until = 0.0
+        # The hints of the last opening are lost, so its tables have to be examined once.
+        self._unexamined = _stored_bytes(family) >= LARGE_BYTES
 
-    def add(self, freed: Freed) -> None:
-        """A batch deleted this."""
-        now, is_large = monotonic(), freed.size_bytes >= MIB
+    def add(self, start: bytes, end: bytes, size_bytes: int) -> None:
+        """About so much was deleted from `start` to `end`."""
+        now, is_large = monotonic(), size_bytes >= MIB
         with self._lock:
-            span = self._spans.get(is_large) or _Span(freed.start, freed.end, 0, now, now)
+            span = self._spans.get(is_large) or _Span(start, end, 0, now, now)
             self._spans[is_large] = _Span(
-                min(span.start, freed.start),
-                max(span.end, freed.end),
-                span.size_bytes + freed.size_bytes,
+                min(span.start, start),
+                max(span.end, end),
+                span.size_bytes + size_bytes,
                 span.first_at,
                 now,
             )
 
     def are_due(self) -> bool:
         """Whether `free` has anything to do."""
-        return bool(self._due())
+        return self._unexamined or bool(self._due())
 
     def free(self) -> None:
         """Rewrite the tables for which this is worthwhile now. This takes a while."""
+        if self._unexamined:
+            self._unexamined = False
+            self._add_dead_tables()
         for is_large in self._due():
             with self._lock:
                 span = self._spans.pop(is_large)
             self._family.compact_range(span.start, span.end)
 
     def _due(self) -> list[bool]:
-        now = monotonic()
+        now, due = monotonic(), []
         with self._lock:
             spans = dict(self._spans)
-        return [
-            is_large
-            for is_large, span in spans.items()
-            if span.size_bytes >= LARGE_BYTES
-            and now >= min(span.last_at + QUIET_S, span.first_at + MAX_WAIT_S)
-            and self._table_bytes(span) <= MAX_REWRITTEN * span.size_bytes
-        ]
+        for is_large, span in spans.items():
+            at = max(min(span.last_at + QUIET_S, span.first_at + MAX_WAIT_S), self._refused_until)
+            if span.size_bytes >= LARGE_BYTES and now >= at:
+                rewritten_bytes = sum(
+                    size_bytes
+                    for start, end, size_bytes in _tables(self._family)
+                    if start <= span.end and span.start <= end
+                )
+                due.append((is_large, rewritten_bytes <= MAX_REWRITTEN * span.size_bytes))
+        worthwhile = [is_large for is_large, is_worthwhile in due if is_worthwhile]
+        if due and not worthwhile:  # listing the tables of a large store takes a while
+            self._refused_until = now + PAUSE_S
+        return worthwhile
 
-    def _table_bytes(self, span: _Span) -> int:
-        """The size of the tables with keys in the span, at most."""
-        overlapping = sum(
-            int(table["size"])
-            for table in self._family.live_files()  # those of all families, without saying which
-            if table["start_key"] <= span.end and span.start <= table["end_key"]
-        )
-        return min(overlapping, _stored_bytes(self._family))
+    def _add_dead_tables(self) -> None:
+        """Add the tables between whose first and last key nothing is left."""
+        for start, end, size_bytes in _tables(self._family):
+            bounds = ReadOptions()  # must outlive the iterator: see `RocksStore.scan`
+            bounds.set_iterate_upper_bound(end + b"\0")
+            cursor = self._family.iter(bounds)
+            cursor.seek(start)
+            if not cursor.valid():
+                self.add(start, end, size_bytes)
+            del cursor
+
+
+def _tables(family: Rdict) -> list[tuple[bytes, bytes, int]]:
+    """The first key, the last key and the size of each table of a family."""
+    # `live_files` lists the tables of all families, and this text has the numbers of its own.
+    listing = family.property_value("rocksdb.sstables") or ""
+    own = {int(number) for number in re.findall(r"^ (\d+):", listing, re.MULTILINE)}
+    return [
+        (table["start_key"], table["end_key"], table["size"])
+        for table in family.live_files()
+        if int(PurePath(table["name"]).stem) in own
+    ]
 
 
 def _stored_bytes(family: Rdict) -> int:

@@ -172,8 +172,8 @@ class RocksStore:
             raise self._again()
         try:
             operations = batch.operations
-            for freed in batch.freed:
-                self._deletions[freed.space].add(freed)
+            for space, start, end, size_bytes in batch.freed:
+                self._deletions[space].add(start, end, size_bytes)
             self._waiting_bytes += self._log.append(operations)
             self._waiting.append((operations, self._log.position))
             if len(self._waiting) >= MAX_WAITING or self._waiting_bytes >= MAX_WAITING_BYTES:

@@ -52,9 +52,9 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     clock = SimpleNamespace(now=100.0)
     monkeypatch.setattr(garbage, "monotonic", lambda: clock.now)
     monkeypatch.setattr(garbage, "LARGE_BYTES", MIB)
-    store = RocksStore(tmp_path / "db")
-    yield Member(store, clock)
-    store.close()
+    member = Member(RocksStore(tmp_path / "db"), clock)
+    yield member
+    member.store.close()
 
 
 @pytest.mark.parametrize("as_range", [True, False])
@@ -73,6 +73,18 @@ def test_large_values_among_small_ones_are_freed_once_the_deletions_end(
     assert not member.is_due_after(garbage.MAX_WAIT_S)
     assert member.store.size_bytes() < MIB
     assert [key for key, _ in member.state.scan(Table.CURRENT, b"a", b"c")] == kept
+
+
+def test_a_deletion_just_before_a_restart_is_freed_after_it(member: Member) -> None:
+    member.fill(b"a/", 20)
+    member.state.clear(Table.CURRENT, member.fill(b"b/", 100), b"c")
+    member.write_out()
+    member.store.close()
+    member.store = RocksStore(member.store.path)
+    assert member.store.size_bytes() > 7 * MIB
+    while member.is_due_after(garbage.QUIET_S):
+        member.store.free_large_deletions()
+    assert MIB < member.store.size_bytes() < 2 * MIB
 
 
 def test_deletions_that_never_end_are_freed_too(member: Member) -> None:
