@@ -14,10 +14,12 @@ from raycons.etcd.results import Results
 from raycons.etcd.schema import Message, message
 from raycons.etcd.server.contract import Call, StatusError
 from raycons.etcd.statuses import after_effect
-from raycons.etcd.steps import removals_for, set_for, transaction_for
+from raycons.etcd.steps import compares_hidden_values, removals_for, set_for, transaction_for
 from raycons.etcd.store import Store
 from raycons.machines.kv.commands import Put
 from raycons.machines.kv.etcd.messages import (
+    HIDDEN,
+    HIDES_FROM_FORMAT,
     Retire,
     Set,
     Show,
@@ -49,7 +51,7 @@ class KeyValues:
     def range(self, call: Call, data: bytes) -> None:
         """Range."""
         key = plain_key(data)
-        if key is None:
+        if key is None or key.startswith(HIDDEN):
             self._tasks.serve(call, self._range(parsed(_RangeRequest, data)))
         else:
             self._client.begin_read(Show(key), _LINEARIZABLE, None, Read(call, self._header))
@@ -81,6 +83,9 @@ class KeyValues:
     async def txn(self, call: Call, request: Message) -> bytes:
         """Txn."""
         transaction = transaction_for(request, self._limits, self._most_ops)
+        hides = (self._client.routing.version or 0) >= HIDES_FROM_FORMAT
+        if not hides and compares_hidden_values(transaction):
+            raise StatusError(statuses.HIDDEN_VALUE)
         return await self._transact(transaction, request, _TxnResponse(), Results.txn)
 
     async def _transact(

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from operator import attrgetter
+from typing import Any
 
 from raycons.etcd import statuses
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import StatusError
 from raycons.machines.kv.annals import Span
-from raycons.machines.kv.etcd.messages import Pair, Show, Shown
+from raycons.machines.kv.etcd.messages import HIDDEN, Pair, Show, Shown
 
 _DESCEND = 2
 _BY_VALUE = 4
-_SORTED_BY = ("key", "version", "create_revision", "mod_revision", "value")  # by sort target
 
 
 def span_of(request: Message) -> Span:
@@ -60,15 +61,25 @@ def fill_range(response: Message, request: Message, found: Shown) -> None:
 
 
 def fill_pair(message: Message, pair: Pair, keys_only: bool = False) -> None:
-    """Set the fields of a `KeyValue`."""
+    """Set the fields of a `KeyValue`. Every `HIDDEN` pair takes this way to a client."""
     message.key = pair.key
     message.create_revision = pair.create_revision
     message.mod_revision = pair.mod_revision
     message.version = pair.version
-    if pair.value and not keys_only:
-        message.value = pair.value
+    if not keys_only:
+        message.value = _visible_value(pair)
     if pair.lease:
         message.lease = pair.lease
+
+
+def _visible_value(pair: Pair) -> bytes:
+    return b"" if pair.key.startswith(HIDDEN) else pair.value or b""
+
+
+_SORTED_BY: tuple[Callable[[Pair], Any], ...] = (  # by sort target
+    *map(attrgetter, ("key", "version", "create_revision", "mod_revision")),
+    _visible_value,
+)
 
 
 def _is_filtered(request: Message) -> bool:
@@ -88,5 +99,5 @@ def _chosen(request: Message, pairs: tuple[Pair, ...]) -> list[Pair]:
         for pair in pairs
         if mod[0] <= pair.mod_revision <= mod[1] and create[0] <= pair.create_revision <= create[1]
     ]
-    by = attrgetter(_SORTED_BY[request.sort_target])
+    by = _SORTED_BY[request.sort_target]
     return sorted(within, key=by, reverse=request.sort_order == _DESCEND)

@@ -66,6 +66,11 @@ def own(code: Code, text: str) -> Status:
 INTERNAL_KEY = own(
     Code.PERMISSION_DENIED, "keys that begin with raycons/ belong to raycons; nothing was done"
 )
+HIDDEN_VALUE = own(
+    Code.PERMISSION_DENIED,
+    "until all members run this release, a comparison of values must not cover keys that begin "
+    "with raycons/; nothing was done",
+)
 
 
 def of_failure(failed: Failed) -> Status:

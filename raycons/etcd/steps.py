@@ -14,8 +14,10 @@ from raycons.etcd import statuses
 from raycons.etcd.ranges import query_for, span_of
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import Code, StatusError
+from raycons.machines.kv.annals import includes
 from raycons.machines.kv.commands import Relation
 from raycons.machines.kv.etcd.messages import (
+    HIDDEN,
     MOST_DEEP,
     Condition,
     Remove,
@@ -106,6 +108,17 @@ def _condition(compare: Message) -> Condition:
         raise StatusError(statuses.own(Code.INVALID_ARGUMENT, text))
     operand = getattr(compare, _OPERANDS[target])
     return Condition(*span, Subject(target), _RELATIONS[result], operand)
+
+
+def compares_hidden_values(step: Step) -> bool:
+    """Whether a condition, also of an inner transaction, may test a value below `HIDDEN`."""
+    if not isinstance(step, Transact):
+        return False
+    return any(
+        each.key.startswith(HIDDEN) or includes((each.key, each.end), HIDDEN)
+        for each in step.conditions
+        if each.subject is Subject.VALUE
+    ) or any(map(compares_hidden_values, step.then + step.otherwise))
 
 
 def _changes(steps: Sequence[Step]) -> tuple[set[bytes], list[Remove]]:
