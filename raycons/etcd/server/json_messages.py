@@ -18,6 +18,7 @@ MARKS = 30_000
 
 _MARK = re.compile(rb'[{}"\\]')
 _BLANKS = re.compile(rb"[ \t\r\n]*")
+_URL_SAFE = str.maketrans("-_", "+/")
 _DECODER = json.JSONDecoder()
 
 
@@ -76,7 +77,9 @@ def _check_field(field: Any, item: Any) -> None:
         _check(field.message_type, item)
     elif field.type == FieldDescriptor.TYPE_BYTES:
         try:  # `base64` of the shell breaks lines, and Go skips the breaks
-            base64.b64decode(item.replace("\n", "").replace("\r", ""), validate=True)
+            text = item.replace("\n", "").replace("\r", "").translate(_URL_SAFE)
+            padding = "" if text.endswith("=") else "=" * (-len(text) % 4)
+            base64.b64decode(text + padding, validate=True)
         except (ValueError, AttributeError):
             raise BadJson(f"illegal base64 data in {field.name}") from None
     elif field.type == FieldDescriptor.TYPE_ENUM and type(item) is not int:

@@ -35,7 +35,9 @@ def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
     path, _, query = head.path.partition("?")
     method, page = _JSON_METHODS.get(path), calls.routes.pages.get(path)
     refuse = functools.partial(_Refusal, calls, exchange, head)
-    if "origin" in head.fields:
+    if "websocket" in head.fields.get("upgrade", "").lower():
+        refuse(501, "raycons: WebSockets are not supported; use gRPC, or POST the JSON over HTTP")
+    elif "origin" in head.fields:
         # Browsers name the origin in every POST. This server has no page that sends one, so each
         # origin is foreign, also one whose name was bound to this address (DNS rebinding).
         refuse(403, "Forbidden: the request has an Origin, as from a web page")
@@ -45,6 +47,8 @@ def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
         _PageRequest(calls, exchange, functools.partial(page, query))
     elif method is not None or page is not None:
         refuse(405, "Method Not Allowed", ("allow", "GET" if page else "POST"))
+    elif f"{path}/".startswith("/v2/"):
+        refuse(404, "raycons: etcd's v2 API is not supported; use a client of v3")
     else:
         refuse(404, "Not Found" if path.startswith("/v3") else "404 page not found")
 

@@ -66,10 +66,27 @@ def test_one_connection_serves_calls_pages_and_refusals(web: Connection) -> None
     assert ask(web, "GET /health", Connection="Upgrade", Upgrade="h2c") == (200, b"well ")
     assert ask(web, "GET /broken")[0] == 500
     assert ask(web, "POST /v3/nothing", b"{}") == (404, b"Not Found\n")
-    assert ask(web, "GET /v2/keys") == (404, b"404 page not found\n")
+    assert ask(web, "GET /nothing") == (404, b"404 page not found\n")
     assert ask(web, "GET /v3/kv/put") == ask(web, "POST /health") == (405, b"Method Not Allowed\n")
     assert ask(web, "HEAD /health") == (405, b"")
     assert web.sock is first
+
+
+def test_the_v2_api_and_websockets_are_refused_by_name(web: Connection) -> None:
+    for line in ("GET /v2/keys/a", "PUT /v2/keys/a?value=1", "GET /v2"):
+        status, text = ask(web, line)
+        assert (status, b"v2 API is not supported" in text) == (404, True)
+    upgrade = {"Connection": "Upgrade", "Upgrade": "WebSocket", "Origin": "http://127.0.0.1"}
+    status, text = ask(web, "GET /v3/watch", **upgrade)
+    assert (status, b"WebSockets are not supported" in text) == (501, True)
+
+
+@pytest.mark.parametrize("key", [b"a", b"ab", b"\xfb\xff", b"\xfb\xff\xfe", b"\xfb\xff\xfe\xff"])
+def test_base64_may_be_url_safe_and_unpadded(key: bytes) -> None:
+    kind = message("RangeRequest")
+    for padded in (base64.b64encode(key), base64.urlsafe_b64encode(key)):
+        for text in (padded, padded.rstrip(b"=")):
+            assert kind.FromString(from_json(kind, b'{"key":"%b"}' % text)).key == key
 
 
 def test_both_spellings_and_enums_by_name_or_number_are_read() -> None:
@@ -89,7 +106,10 @@ def test_both_spellings_and_enums_by_name_or_number_are_read() -> None:
 @pytest.mark.parametrize(
     "compare",
     [
-        *(b'{"key":%b}' % key for key in (b'"foo"', b'"!"', b'"\xc3\xa4"', b"5", b'["YQ=="]')),
+        *(
+            b'{"key":%b}' % key
+            for key in (b'"fooba"', b'"YQ="', b'"!"', b'"\xc3\xa4"', b"5", b'["YQ=="]')
+        ),
         *(b'{"target":%b}' % target for target in (b'"mod"', b"1.5", b"true", b"{}")),
         *(b'{"version":%b}' % n for n in (b'"x"', b"1.5", b"1e999", b"NaN", b"9" * 30, b"[]")),
         *(b"7", b"[]", b"{", b"\xff", b'{"version":1,"lease":1}'),
