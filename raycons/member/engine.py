@@ -440,7 +440,7 @@ class Engine:
     def _due_command(self, now: float) -> bytes | None:
         if self._due_term != self.replica.term:
             self._due_term = self.replica.term
-            self._machine.leader_changed()  # type: ignore[attr-defined, unused-ignore]
+            self._machine.leader_changed()
         time_us = self.replica.replicated_time_us(now)
         return self._machine.sustain(time_us, self._ports.reaches) or self._machine.due(time_us)
 

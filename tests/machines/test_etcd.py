@@ -321,3 +321,30 @@ def test_every_revision_keeps_its_leases_through_restarts_slices_and_sweeps(seed
             assert show(restarted, replace(ALL, revision=revision)).pairs == seen[revision]
         for group in groups:
             group.now_us += SECOND_US // 5
+
+
+def test_a_condition_sees_the_values_of_raycons_as_empty_from_format_5_on(group: Group) -> None:
+    group.do(Put(b"raycons/a", b"secret"))
+    guess = Transact((Condition(b"raycons/a", None, Subject.VALUE, Relation.EQUAL, b"secret"),), ())
+    assert [group.do(guess, version).succeeded for version in (4, 5)] == [(True,), (False,)]
+
+
+def test_a_new_leader_renews_each_named_lease_once_and_no_other(
+    group: Group, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def sustain() -> bytes | None:
+        return group.machine.sustain(group.now_us, lambda _: False)
+
+    monkeypatch.setattr("raycons.machines.kv.etcd.operations._MAX_RENEWED", 2)
+    unnamed = group.lease()
+    for name in range(1, 7):
+        group.do(GrantNamed(name, TTL_US))
+    group.pass_time(TTL_US - SECOND_US)
+    group.machine.leader_changed()
+    group.do(EndNamed(6))
+    assert sustain() == sustain() is not None  # a proposal may get lost
+    for _ in range(3):
+        group.apply(sustain())
+    assert sustain() is None
+    left_us = [group.do(InspectNamed(name)).left_us for name in (unnamed, 1, 2, 3, 4, 5)]
+    assert left_us == [SECOND_US, *[TTL_US] * 5]

@@ -124,7 +124,7 @@ class Sessions:
 
     def leader_changed(self) -> None:
         """See Machine."""
-        self._inner.leader_changed()  # type: ignore[attr-defined, unused-ignore]
+        self._inner.leader_changed()
 
     def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine."""
