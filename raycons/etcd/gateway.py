@@ -8,7 +8,6 @@ tokens are the same.
 
 from __future__ import annotations
 
-import asyncio
 import socket
 from collections.abc import Callable, Coroutine
 from functools import partial
@@ -18,12 +17,14 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, RayconsError
 from raycons.etcd import statuses
 from raycons.etcd.calls import Requests, Tasks, abort, parsed
+from raycons.etcd.health import HEALTH_ROUTES
 from raycons.etcd.hub import Hub
 from raycons.etcd.identity import Identity
 from raycons.etcd.kv import KeyValues
 from raycons.etcd.leases import Leases
 from raycons.etcd.locks import Locks
 from raycons.etcd.maintenance import Maintenance
+from raycons.etcd.monitor import Monitor
 from raycons.etcd.pages import Pages
 from raycons.etcd.schema import METHODS, Message
 from raycons.etcd.server.contract import Call, Code, Listener, Routes, StatusError
@@ -34,9 +35,6 @@ from raycons.etcd.store import Store
 from raycons.etcd.users import Users, read_users
 from raycons.etcd.watch import WatchStream
 from raycons.machines.kv.etcd.messages import Begin
-
-LOOK_S = 0.5  # between two checks whether the cluster has a leader
-LEADERLESS_S = 3.0  # without one, calls that require a leader end
 
 _MEMBERS = "use `raycons members`"
 _USERS = "users are given when the gateway starts, and all have the same rights"
@@ -74,7 +72,7 @@ class Gateway:
         home: str | None = None,
         beside_members: bool = False,
     ) -> None:
-        self._settings = check_etcd_settings(settings)
+        self._settings = settings = check_etcd_settings(settings)
         self._store = Store(client)
         self._tasks = Tasks()
         self._identity = Identity(client, settings, home or socket.gethostname(), beside_members)
@@ -82,7 +80,7 @@ class Gateway:
         self._users = Users(passwords, secret, self._identity)
         self._hub = Hub(self._store, self._tasks)
         self._started: dict[str, list[int]] = {}  # a list of one number is the cheapest counter
-        self._leaderless = False
+        self._monitor = Monitor(self._store, self._identity)
         self._need_leader: set[Call] = set()  # streams
         self._server: Server | None = None
 
@@ -116,7 +114,7 @@ class Gateway:
                 "choose another address, or end the program that has it"
             ) from error
         self._identity.port = self._server.port
-        self._tasks.start(self._look_for_leader())
+        self._tasks.start(self._monitor.run(self._end_streams))
 
     async def close(self) -> None:
         """End all calls and connections."""
@@ -131,7 +129,7 @@ class Gateway:
         store, identity, users = self._store, self._identity, self._users
         kv = KeyValues(store, identity, self._tasks, self._settings.max_txn_ops)
         leases, locks = Leases(store, identity), Locks(store, identity, self._tasks)
-        maintenance = Maintenance(store, identity)
+        maintenance = Maintenance(store, identity, self._monitor)
         served: dict[str, _Single] = {
             "DeleteRange": kv.delete_range,
             "Txn": kv.txn,
@@ -166,25 +164,27 @@ class Gateway:
             "Range": kv.range,
             "Put": kv.put,
         }
+        guarded = {METHODS[name].path: self._guarded(name, each) for name, each in single.items()}
         return Routes(
-            {METHODS[name].path: self._guarded(name, handle) for name, handle in single.items()},
+            {**guarded, **HEALTH_ROUTES},
             {
                 METHODS[name].path: self._guarded(name, partial(self._streaming, name, serve))
                 for name, serve in streams.items()
             },
-            Pages(store, identity, maintenance, self._hub, self._started).by_path(),
+            Pages(store, identity, self._monitor, self._hub, self._started).by_path(),
         )
 
     def _guarded(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
         count = self._started[METHODS[name].path] = [0]
         admit = self._users.admit if self._users.enabled and name != "Authenticate" else None
+        is_leaderless = self._store.leaderless.is_set
 
         def guarded(call: Call, data: bytes | None = None) -> T:
             count[0] += 1
             if admit is not None:
                 admit(call)
-            if self._leaderless and _needs_leader(call):
-                raise StatusError(statuses.NO_LEADER)
+            if is_leaderless() and _needs_leader(call):
+                raise StatusError(statuses.NO_LEADER)  # before anything is sent to a member
             try:
                 return handle(call, data)
             except RayconsError as error:
@@ -213,20 +213,10 @@ class Gateway:
         )
         return stream.serve(requests)
 
-    async def _look_for_leader(self) -> None:
-        """End the streams that require a leader if there is none, so that they move elsewhere."""
-        client = self._store.client
-        while not client.closed:
-            await asyncio.sleep(LOOK_S)
-            try:
-                if self._leaderless or self._need_leader or client.leader not in client.reachable:
-                    await self._store.revision(LEADERLESS_S)
-                self._leaderless = False
-            except RayconsError as error:
-                self._leaderless = statuses.of_error(error) != statuses.TOO_MANY_REQUESTS
-            if self._leaderless:
-                for call in [*self._need_leader]:
-                    abort(call, StatusError(statuses.NO_LEADER))
+    def _end_streams(self) -> None:
+        """End the streams that require a leader, so that they move elsewhere."""
+        for call in [*self._need_leader]:
+            abort(call, StatusError(statuses.NO_LEADER))
 
 
 def check_files(settings: EtcdSettings) -> None:

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import zlib
-from typing import Any
 
-from raycons import errors
 from raycons.etcd import statuses
 from raycons.etcd.identity import VERSION, Identity
+from raycons.etcd.monitor import Monitor
 from raycons.etcd.ranges import fill_pair
 from raycons.etcd.schema import Message, message
 from raycons.etcd.server.contract import Call, Code, StatusError
@@ -17,7 +16,6 @@ from raycons.member.protocol import Transfer
 
 _GET, _DEACTIVATE = 0, 2  # actions on alarms
 _NO_SPACE = 1
-_STATUS_S = 1.0  # for the gateway's own member; then any other one may answer
 
 _Members = message("MemberListResponse")
 _Status = message("StatusResponse")
@@ -29,26 +27,17 @@ _Pairs = message("RangeResponse")
 class Maintenance:
     """Describes and maintains the cluster."""
 
-    def __init__(self, store: Store, identity: Identity) -> None:
+    def __init__(self, store: Store, identity: Identity, monitor: Monitor) -> None:
         self._store = store
         self._client = store.client
         self._identity = identity
-
-    async def inspect(self) -> dict[str, Any]:
-        """The status of the member that the gateway speaks for, or else of any."""
-        own = self._identity.member
-        if own in self._client.reachable:
-            try:
-                return await self._client.inspect(own, timeout_s=_STATUS_S)
-            except errors.Unavailable:
-                pass
-        return await self._client.inspect(0)
+        self._monitor = monitor
 
     async def members(self, call: Call, request: Message) -> bytes:
         """MemberList."""
         if request.linearizable:
             await self._store.revision()
-        status = await (self._client.inspect() if request.linearizable else self.inspect())
+        status = await (self._client.inspect() if request.linearizable else self._monitor.status())
         listed = {member["id"]: member for member in status["members"]}
         await self._identity.locate(sorted(listed))
         urls = self._identity.urls(sorted(listed))
@@ -67,7 +56,7 @@ class Maintenance:
 
     async def status(self, call: Call, request: Message) -> bytes:
         """Status."""
-        status = await self.inspect()
+        status = await self._monitor.status()
         problems = [] if status["leader"] else [statuses.NO_LEADER.text]
         if status.get("refuses_data"):
             problems.append(f"memberID:{status['id']} alarm:NOSPACE")
@@ -86,7 +75,7 @@ class Maintenance:
 
     async def alarm(self, call: Call, request: Message) -> bytes:
         """Alarm. There is one while the disks are full, and it ends by itself."""
-        status = await self.inspect()
+        status = await self._monitor.status()
         full = bool(status.get("refuses_data"))
         if request.action != _GET and (full or request.action != _DEACTIVATE):
             text = "the only alarm is NOSPACE, which begins and ends with the room on the disks"
@@ -137,5 +126,5 @@ class Maintenance:
         return -1
 
     async def _with_header(self, response: Message) -> bytes:
-        found = await self._store.show(NOW, serializable=True)
-        return self._identity.header(found.revision) + bytes(response.SerializeToString())
+        revision = await self._store.known_revision()
+        return self._identity.header(revision) + bytes(response.SerializeToString())

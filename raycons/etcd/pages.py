@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from urllib.parse import parse_qs
 
 from raycons.errors import RayconsError
 from raycons.etcd.hub import Hub
 from raycons.etcd.identity import CLUSTER_VERSION, VERSION, Identity
-from raycons.etcd.maintenance import Maintenance
+from raycons.etcd.monitor import Monitor
 from raycons.etcd.server.contract import Page
-from raycons.etcd.store import NOW, Store
+from raycons.etcd.store import Store
 from raycons.member.footprint import resident_bytes
 from raycons.version import __version__
 
 _HEALTH_S = 2.0
+_METRICS_S = 1.0
+_NO_LEADER = "RAFT NO LEADER"
 _JSON, _TEXT = "application/json", "text/plain; version=0.0.4; charset=utf-8"
+
+_Check = Callable[[], Awaitable[str]]  # returns why it fails; "": it passes
 
 
 class Pages:
@@ -26,25 +31,35 @@ class Pages:
         self,
         store: Store,
         identity: Identity,
-        maintenance: Maintenance,
+        monitor: Monitor,
         hub: Hub,
         started: dict[str, list[int]],
     ) -> None:
         self._store = store
         self._identity = identity
-        self._maintenance = maintenance
+        self._monitor = monitor
         self._hub = hub
         self._started = started
 
     def by_path(self) -> dict[str, Callable[[str], Awaitable[Page]]]:
         """For `Routes`."""
-        return {
+        pages: dict[str, Callable[[str], Awaitable[Page]]] = {
             "/version": self._version,
             "/health": self._health,
-            "/livez": self._live,
-            "/readyz": self._ready,
             "/metrics": self._metrics,
         }
+        probes: dict[str, dict[str, _Check]] = {
+            "/livez": {"serializable_read": _passes},  # a restart of the gateway helps no member
+            "/readyz": {
+                "data_corruption": _passes,  # a member stops if its data is corrupt
+                "serializable_read": self._member_answers,
+                "linearizable_read": self._leader_answers,
+            },
+        }
+        for path, checks in probes.items():
+            pages[path] = partial(_probe, checks)
+            pages |= {f"{path}/{name}": partial(_probe, {name: checks[name]}) for name in checks}
+        return pages
 
     async def _version(self, query: str) -> Page:
         versions = {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "raycons": __version__}
@@ -52,27 +67,26 @@ class Pages:
 
     async def _health(self, query: str) -> Page:
         options = parse_qs(query)
-        reason = await self._trouble(
-            serializable=options.get("serializable") == ["true"],
-            needs_room="NOSPACE" not in options.get("exclude", ()),
-        )
+        reason = "" if options.get("serializable") == ["true"] else await self._leader_answers()
+        needs_room = "NOSPACE" not in options.get("exclude", ())
+        reason = reason or await self._member_answers(needs_room=needs_room)
         body = _compact({"health": "false" if reason else "true", "reason": reason})
         return Page(503 if reason else 200, _JSON, body)
 
-    async def _live(self, query: str) -> Page:
-        return Page(200, _TEXT, b"ok\n")
-
-    async def _ready(self, query: str) -> Page:
-        reason = await self._trouble(serializable=False, needs_room=False)
-        return Page(503 if reason else 200, _TEXT, f"{reason or 'ok'}\n".encode())
-
-    async def _trouble(self, *, serializable: bool, needs_room: bool) -> str:
+    async def _leader_answers(self) -> str:
+        if self._store.leaderless.is_set():
+            return _NO_LEADER
         try:
-            if not serializable:
-                await self._store.revision(_HEALTH_S)
-            status = await self._maintenance.inspect()
+            await self._store.revision(_HEALTH_S)
         except RayconsError:
-            return "RAFT NO LEADER"
+            return _NO_LEADER
+        return ""
+
+    async def _member_answers(self, *, needs_room: bool = False) -> str:
+        try:
+            status = await self._monitor.status(_HEALTH_S)
+        except RayconsError:
+            return _NO_LEADER
         return "ALARM NOSPACE" if needs_room and status.get("refuses_data") else ""
 
     async def _metrics(self, query: str) -> Page:
@@ -86,8 +100,8 @@ class Pages:
         }
         if self._store.client.reachable:
             try:
-                status = await self._maintenance.inspect()
-                found = await self._store.show(NOW, serializable=True)
+                status = await self._monitor.status(_METRICS_S)
+                revision = await self._store.known_revision()
             except RayconsError:
                 pass
             else:
@@ -95,7 +109,7 @@ class Pages:
                 gauges["etcd_server_proposals_committed_total"] = status["commit"]
                 gauges["etcd_server_proposals_applied_total"] = status["applied"]
                 gauges["etcd_mvcc_db_total_size_in_bytes"] = status["store_bytes"]
-                gauges["etcd_debugging_mvcc_current_revision"] = found.revision
+                gauges["etcd_debugging_mvcc_current_revision"] = revision
         lines = [f"# TYPE {name.partition('{')[0]} gauge\n{name} {n}" for name, n in gauges.items()]
         lines.append("# TYPE grpc_server_started_total counter")
         for path, (count,) in self._started.items():
@@ -103,6 +117,24 @@ class Pages:
             labels = f'grpc_method="{method}",grpc_service="{service}"'
             lines.append(f"grpc_server_started_total{{{labels}}} {count}")
         return Page(200, _TEXT, "\n".join((*lines, "")).encode())
+
+
+async def _passes() -> str:
+    return ""
+
+
+async def _probe(checks: Mapping[str, _Check], query: str) -> Page:
+    """It lists the checks if one fails, or with `verbose`; `exclude` leaves one out."""
+    options = parse_qs(query, keep_blank_values=True)
+    excluded = options.get("exclude", ())
+    reasons = {name: await check() for name, check in checks.items() if name not in excluded}
+    listed = "".join(
+        f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n"
+        for name, reason in reasons.items()
+    )
+    if any(reasons.values()):
+        return Page(503, _TEXT, listed.encode())
+    return Page(200, _TEXT, f"{listed if 'verbose' in options else ''}ok\n".encode())
 
 
 def _compact(fields: dict[str, str]) -> bytes:

@@ -24,6 +24,7 @@ _ENUMS = {
     "FilterType": "NOPUT NODELETE",
     "AlarmAction": "GET ACTIVATE DEACTIVATE",
     "AlarmType": "NONE NOSPACE CORRUPT",
+    "ServingStatus": "UNKNOWN SERVING NOT_SERVING SERVICE_UNKNOWN",
 }
 
 _HEADER = "1:header:ResponseHeader"
@@ -103,6 +104,9 @@ _MESSAGES = {
     "LeaderResponse": f"{_HEADER} 2:kv:KeyValue",
     "ProclaimRequest": "1:leader:LeaderKey 2:value:bytes",
     "ResignRequest": "1:leader:LeaderKey",
+    # gRPC's health service
+    "HealthCheckRequest": "1:service:string",
+    "HealthCheckResponse": "1:status:ServingStatus",
 }
 
 # By service: name, request, response, and the paths for JSON below /v3/. `*` marks a stream. The

@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from raycons.errors import BadArgument
+from raycons.numeric import real_number, whole_number
 
 
 class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,10 +47,14 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 FILES = ("users", "certificate", "key", "client_authority")  # the fields that are paths
 MOST_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
+_NUMBERS = {"port": whole_number, "max_txn_ops": whole_number, "progress_s": real_number}
 
 
 def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
-    """Return valid settings; raises BadArgument."""
+    """Return valid settings, with plain numbers; raises BadArgument."""
+    for name, convert in _NUMBERS.items():
+        if (number := convert(getattr(settings, name))) is not None:
+            settings = msgspec.structs.replace(settings, **{name: number})
     try:
         msgspec.convert(msgspec.to_builtins(settings), EtcdSettings)
     except (TypeError, msgspec.ValidationError) as error:

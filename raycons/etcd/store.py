@@ -18,6 +18,7 @@ from raycons.client.nearby import SESSION, Bound
 from raycons.client.pages import FirstEntries, Pages
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.etcd import statuses
+from raycons.etcd.calls import first_of
 from raycons.etcd.server.contract import Code, StatusError
 from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Erasing, Failed, Failure, Range, Sweep
@@ -32,6 +33,7 @@ MOST_RANGE_BYTES = 512 * 1024 * 1024  # of one response
 _LONG_RANGES = 4  # that the gateway holds at a time; the others wait
 _LONG_BYTES = 4 * 1024 * 1024
 _SESSION_S = 1.0  # after this time, any member may answer a serializable read
+_KNOWN_S = 0.25  # for a member to say its revision
 _ATTEMPTS = 3  # to read the present state in parts, while it is being compacted
 _SWEPT_AT_ONCE = 2048
 _HURRY_S = 1.0
@@ -58,6 +60,7 @@ class Store:
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
+        self.leaderless = asyncio.Event()  # set while the cluster has no leader; see `Monitor`
         self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
@@ -78,6 +81,21 @@ class Store:
                     raise
                 await asyncio.sleep(RETRY_S)
 
+    async def known_revision(self) -> int:
+        """The newest revision that this gateway has seen, or that a member gives at once."""
+        with contextlib.suppress(errors.Unavailable):
+            await self._part(NOW, ReadLevel.STALE, _KNOWN_S)
+        return self.client.mark.revision
+
+    async def best_revision(self) -> int:
+        """As `revision`, or as `known_revision` once it is clear that there is no leader."""
+
+        async def without_leader() -> int:
+            await self.leaderless.wait()
+            return await self.known_revision()
+
+        return await first_of(self.revision_at_last(), without_leader())
+
     async def deleted(self, erasure: int) -> int:
         """How many keys a long deletion has deleted."""
         counted = await with_numbers(self.client, Erasing(0, erasure), boottime() + _COUNTING_S)
@@ -97,10 +115,11 @@ class Store:
         """
         if not serializable:
             return await self._whole(asked, ReadLevel.LINEARIZABLE)
-        try:
-            return await self._whole(asked, SESSION, _SESSION_S)
-        except errors.Unavailable:
-            return await self._whole(asked, ReadLevel.STALE)
+        # After a write with an unknown outcome, only a leader can confirm it.
+        if not (self.leaderless.is_set() and self.client.mark.in_doubt):
+            with contextlib.suppress(errors.Unavailable):
+                return await self._whole(asked, SESSION, _SESSION_S)
+        return await self._whole(asked, ReadLevel.STALE)
 
     async def each_page(self, asked: Show, use: Callable[[Shown], object]) -> int:
         """Pass all parts of a range to `use`; returns the store's revision at the first one."""

@@ -49,8 +49,9 @@ class WatchStream:
         try:
             while taken := await requests.take():
                 # One read for all: a watch begins after everything that was acknowledged before.
+                # Without a leader it may begin earlier, as at a member of etcd that lags.
                 creates = any(request.HasField("create_request") for request in taken)
-                now = await self._store.revision_at_last() if creates else 0
+                now = await self._store.best_revision() if creates else 0
                 for request in taken:
                     self._handle(request, now)
             await progress

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -289,6 +291,14 @@ def test_another_address_than_loopback_needs_a_guard(host: str) -> None:
         check_etcd_settings(EtcdSettings(host=host))
     for guard in ({"users": "file"}, {"certificate": "a", "key": "b"}, {"insecure": True}):
         check_etcd_settings(EtcdSettings(host=host, **guard))
+
+
+def test_settings_take_numbers_of_any_type() -> None:
+    given = EtcdSettings(port=Decimal(2380), max_txn_ops=1e3, progress_s=Fraction(1, 2))
+    plain = EtcdSettings(port=2380, max_txn_ops=1000, progress_s=0.5)
+    assert repr(check_etcd_settings(given)) == repr(plain)
+    with pytest.raises(BadArgument, match="max_txn_ops"):
+        check_etcd_settings(EtcdSettings(max_txn_ops=2.5))
 
 
 def test_a_port_that_is_taken_is_named(shared: Site) -> None:

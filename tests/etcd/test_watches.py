@@ -216,7 +216,7 @@ def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transaction
 def test_a_watch_that_requires_a_leader_ends_without_one(
     fresh: Site, connect: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raycons.etcd.gateway.LEADERLESS_S", 0.3)
+    monkeypatch.setattr("raycons.etcd.monitor.LEADERLESS_S", 0.3)
     etcd = connect(fresh.gateway().port)
     strict, patient = etcd.watches(metadata=[("hasleader", "true")]), etcd.watches()
     for stream in (strict, patient):
