@@ -20,6 +20,7 @@ from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Add
 from raycons.machines.kv.keys import after_prefix
 from raycons.member.protocol import ReadLevel
+from raycons.numeric import real_number, whole_number
 
 V = TypeVar("V")
 
@@ -41,29 +42,40 @@ def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | Bound:
         )
     if max_lag_s is None:
         return _LEVELS[level]
-    if not is_number(max_lag_s) or not 0.0 < max_lag_s < math.inf:
+    lag_s = real_number(max_lag_s)
+    if lag_s is None or not 0.0 < lag_s < math.inf:
         raise BadArgument(
             f"max_lag is {brief(max_lag_s)}; give a positive number of seconds, or None"
         )
     if level == "stale":
         raise BadArgument("a stale read has no max_lag; leave out level='stale' to limit the age")
-    return Bound(float(max_lag_s))
+    return Bound(lag_s)
 
 
-def is_number(value: object) -> bool:
-    """Whether `value` is an int or a float, and not a bool."""
-    return isinstance(value, int | float) and not isinstance(value, bool)
+def timeout_seconds(timeout: Any) -> float | None:
+    """A timeout of any type as a `float`, or None. The caller checks its range."""
+    if timeout is None:
+        return None
+    seconds = real_number(timeout)
+    if seconds is None:
+        raise BadArgument(f"timeout is {brief(timeout)}; give a number of seconds")
+    return seconds
 
 
 def whole(name: str, value: Any, least: int = 0) -> int:
-    """Check that `value` is a whole number, at least `least`, that fits a revision or a count."""
+    """A whole number of any type as an `int`: at least `least`, and one that fits a revision."""
     if type(value) is int and least <= value <= _NEWEST_REVISION:
         return value
-    if isinstance(value, bool) or not isinstance(value, int):
-        raise BadArgument(f"{name} is {brief(value)}; give a whole number of at least {least}")
-    if not least <= value <= _NEWEST_REVISION:
+    number = whole_number(value)
+    if number is None:
+        is_fraction = math.isfinite(real_number(value) or math.inf)
+        remedy = ": round it, as with math.ceil" if is_fraction else ""
+        raise BadArgument(
+            f"{name} is {brief(value)}; give a whole number of at least {least}{remedy}"
+        )
+    if not least <= number <= _NEWEST_REVISION:
         raise BadArgument(f"{name} is {brief(value)}; it must lie between {least} and 2**63 - 1")
-    return value
+    return number
 
 
 @dataclass(frozen=True)
@@ -133,9 +145,10 @@ class OperationBuilder(Generic[V]):
                 f"add stores numbers as digits, which {self.codec.name} cannot decode; count with"
                 ' a handle without a codec, or with the codec "json"'
             )
-        if type(amount) is not int or abs(amount) > _NEWEST_REVISION:
+        number = whole_number(amount)
+        if number is None or abs(number) > _NEWEST_REVISION:
             raise BadArgument(f"amount is {brief(amount)}; give a whole number below 2**63")
-        return Add(self.written_key(key), amount)
+        return Add(self.written_key(key), number)
 
     def delete(self, key: Key) -> commands.Delete:
         """Check the arguments, and build the operation."""
@@ -185,8 +198,7 @@ class OperationBuilder(Generic[V]):
     ) -> commands.Range:
         """Check the arguments, and build the query."""
         first, last = self.span(prefix, start, end)
-        whole("limit", limit)
-        whole("revision", revision)
+        limit, revision = whole("limit", limit), whole("revision", revision)
         return commands.Range(
             first, last, limit, revision, keys_only=bool(keys_only), descending=bool(descending)
         )
@@ -202,7 +214,7 @@ class OperationBuilder(Generic[V]):
         descending: bool,
     ) -> Pages:
         """Check the arguments, and build the queries for a range in pages of `page` entries."""
-        whole("page", page, 1)
+        page = whole("page", page, 1)
         return Pages(self.range(prefix, start, end, page, keys_only, revision, descending))
 
     def watched(

@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
@@ -14,19 +15,22 @@ import msgspec
 
 from raycons import errors
 from raycons.client import outcome
+from raycons.client.builder import timeout_seconds
 from raycons.client.leases import Lease, Leases
 from raycons.client.not_picklable import NotPicklable
 from raycons.errors import BadArgument
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
 from raycons.machines.kv.coordination import Add, Attach, Expiring, Holding
+from raycons.member.clock import boottime
+from raycons.numeric import real_number
 
 T = TypeVar("T")
 
 Change = Add | Append | Swap
 Guarded = Put | Append | Delete | Swap | Txn | Attach | Add | Expiring
 
-_callbacks: set[asyncio.Future[Any]] = set()  # that run; event loops keep only weak references
+_tasks: set[asyncio.Future[Any]] = set()  # that run; event loops keep only weak references
 
 
 class Claimed(NamedTuple):
@@ -75,13 +79,38 @@ def guarded(operation: Guarded, holding: Held, cluster: str) -> Holding | Expiri
     return Holding((claim.id,), operation)
 
 
-async def guard(operation: Guarded, holding: Held, cluster: str) -> Holding | Expiring:
-    """As `guarded`, for a write that may end work during which the cluster was out of reach."""
-    try:
-        return guarded(operation, holding, cluster)
-    except errors.LockLost:
+async def guard(
+    operation: Guarded, holding: Held, cluster: str, timeout: float | None
+) -> tuple[Holding | Expiring, float | None]:
+    """As `guarded`, for a write that may end work during which the cluster was out of reach.
+
+    Also returns what is left of the write's `timeout`; raises Unavailable if it has passed.
+    """
+    with suppress(errors.LockLost):
+        return guarded(operation, holding, cluster), timeout
+    if timeout is None:
         await holding.resume()
-        return guarded(operation, holding, cluster)
+        return guarded(operation, holding, cluster), None
+    # It goes on after the timeout: a cancelled one gives the lock up, and no retry could write.
+    resuming = asyncio.ensure_future(holding.resume())
+    _tasks.add(resuming)
+    resuming.add_done_callback(_forget)
+    deadline = boottime() + timeout
+    await asyncio.wait([resuming], timeout=timeout)
+    left_s = deadline - boottime()
+    if not resuming.done() or left_s <= 0:
+        raise errors.Unavailable(
+            f"the cluster did not answer within {timeout:g} s whether the lock for holding= can be"
+            " resumed; nothing was written"
+        )
+    resuming.result()
+    return guarded(operation, holding, cluster), left_s
+
+
+def _forget(task: asyncio.Future[Any]) -> None:
+    _tasks.discard(task)
+    if not task.cancelled():
+        task.exception()  # the next use of the lock raises LockLost again
 
 
 def attached(put: Put, lease: Leased | None, ttl: Any) -> Attach:
@@ -102,9 +131,10 @@ def expiring(change: Change, ttl: Any) -> Change | Expiring:
 
 
 def _microseconds(ttl: Any) -> int:
-    if isinstance(ttl, bool) or not isinstance(ttl, int | float) or not 1e-3 <= ttl < 1e11:
+    seconds = real_number(ttl)
+    if seconds is None or not 1e-3 <= seconds < 1e11:
         raise BadArgument(f"ttl is {ttl!r}; give the seconds after which the key is deleted")
-    return round(ttl * 1e6)
+    return round(seconds * 1e6)
 
 
 class OnOneLoop:
@@ -131,11 +161,11 @@ class OnOneLoop:
             return
         if inspect.isawaitable(returned):
             task = asyncio.ensure_future(returned)
-            _callbacks.add(task)
+            _tasks.add(task)
             task.add_done_callback(self._callback_ended)
 
     def _callback_ended(self, task: asyncio.Future[Any]) -> None:
-        _callbacks.discard(task)
+        _tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._callback_failed(error)
 
@@ -172,7 +202,7 @@ class AsyncLease(NotPicklable, OnOneLoop):
         self, leases: Leases, ttl_s: float, on_lost: Callable[[str], object] | None
     ) -> None:
         super().__init__()
-        self.ttl = ttl_s
+        self.ttl = float(ttl_s)
         self.lost = asyncio.Event()
         self._leases = leases
         self._on_lost = on_lost
@@ -190,6 +220,7 @@ class AsyncLease(NotPicklable, OnOneLoop):
         `timeout`: seconds, at most those of the lease, which are the default.
         """
         self.check_loop()
+        timeout = timeout_seconds(timeout)
         if self._lease is not None:
             raise BadArgument("this lease has begun already; cluster.lease() makes another")
         granted: asyncio.Future[Any] = self._loop.create_future()
@@ -226,6 +257,7 @@ class AsyncLease(NotPicklable, OnOneLoop):
         Raises OutcomeUnknown after `timeout` seconds; the lease then ends in the background.
         """
         self.check_loop()
+        timeout = timeout_seconds(timeout)
         lease, self._lease = self._begun(), None
         ended: asyncio.Future[Any] = self._loop.create_future()
 

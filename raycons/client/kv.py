@@ -18,7 +18,7 @@ from math import inf
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from raycons.client import outcome
-from raycons.client.builder import OperationBuilder, read_level, whole
+from raycons.client.builder import OperationBuilder, read_level, timeout_seconds, whole
 from raycons.client.codecs import ValueCodec, codec_named
 from raycons.client.deferring import may_be_long, with_numbers
 from raycons.client.entries import Entries, Entry, Key, Outcome
@@ -423,6 +423,7 @@ class AsyncKv(Generic[V]):
             Compacted: the next changes were compacted. Read the current state, and start a new
                 watch.
             FutureRevision: `after` has not happened yet.
+            Unavailable: the watch could not begin within the handle's default timeout.
         """
         span = self._builder.watched(prefix, key, start, end)
         first = None if after is None else whole("after", after)
@@ -435,10 +436,11 @@ async def write(
     client: AsyncClient, operation: Any, holding: Held | None, timeout: float | None
 ) -> Any:
     """Carry out `operation`, if `holding` is None or held."""
+    timeout = timeout_seconds(timeout)
     if type(operation) is WithItems:
         return await operation.write(client, holding, timeout)
     if holding is not None:
-        operation = await guard(operation, holding, client.cluster)
+        operation, timeout = await guard(operation, holding, client.cluster, timeout)
     if may_be_long(operation):
         with suppress(Unsupported):  # in that case nothing was done
             begun = boottime()

@@ -24,6 +24,7 @@ import msgspec
 
 from raycons import errors
 from raycons.client import outcome
+from raycons.client.builder import timeout_seconds
 from raycons.client.claimants import Claimant, claimants
 from raycons.client.holding import Claimed, OnOneLoop, answered
 from raycons.client.names import name_bytes
@@ -32,6 +33,7 @@ from raycons.client.presence import Holder, Presence
 from raycons.client.wanted import Wanted
 from raycons.errors import BadArgument
 from raycons.machines.kv.coordination import Claimants, Who
+from raycons.numeric import real_number, whole_number
 
 OnLost = Callable[[str], object]  # called with the reason
 
@@ -101,9 +103,10 @@ class AsyncLock(NotPicklable, OnOneLoop):
     async def claim_one(self, blocking: bool = True, timeout: float | None = None) -> Holder | None:
         """Like `acquire`; returns the claim, which `give_up` releases."""
         self.check_loop()
-        if timeout is not None and not timeout >= 0:
+        timeout = timeout_seconds(timeout)
+        if timeout is not None and timeout < 0:
             raise BadArgument(
-                f"timeout is {timeout!r}; give the seconds to wait for {self.name!r}, 0 to try"
+                f"timeout is {timeout:g}; give the seconds to wait for {self.name!r}, 0 to try"
                 " once, or None to wait until it is free"
             )
         waits = blocking and timeout != 0
@@ -160,8 +163,13 @@ class AsyncLock(NotPicklable, OnOneLoop):
         OutcomeUnknown after `timeout` seconds, and then goes on in the background; another call
         waits for the same end. If the cluster is out of reach, it waits for 40 s at most.
         """
-        await self.resume()
-        await self.end_last(done=False, timeout=timeout)
+        self.check_loop()
+        timeout = timeout_seconds(timeout)
+        if self._last_lost is not None and not self._held:
+            lost, self._last_lost = self._last_lost, None
+            await self._ended(asyncio.ensure_future(self._let_go_lost(lost)), timeout)
+        else:
+            await self.end_last(done=False, timeout=timeout)
 
     async def end_last(self, *, done: bool, timeout: float | None) -> None:
         """Release the last claim, or learn what became of it if an earlier call did not wait."""
@@ -233,6 +241,15 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if not released:
             raise errors.LockLost(f"{self.name!r} was lost while it was being released")
 
+    async def _let_go_lost(self, lost: Holder) -> Any:
+        """As `_let_go`, for a claim that has to be resumed first."""
+        try:
+            await self._resume(lost)
+        except errors.LockLost as error:
+            return error
+        self._held.remove(lost)
+        return await self._let_go(lost, False)
+
     async def _let_go(self, holder: Holder, done: bool) -> Any:
         """Release a claim; returns False if another program has had the same before.
 
@@ -261,6 +278,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         Raises Unavailable if the cluster does not answer within `timeout` seconds.
         """
         self.check_loop()
+        seconds = timeout_seconds(timeout)
         answer: asyncio.Future[Any] = self._loop.create_future()
 
         def tell(result: Any) -> None:
@@ -269,11 +287,11 @@ class AsyncLock(NotPicklable, OnOneLoop):
 
         self._presence.ask(Who(self._wanted.name), tell)
         try:
-            async with asyncio.timeout(timeout):
+            async with asyncio.timeout(seconds):
                 result = await answer
         except TimeoutError:
             raise errors.Unavailable(
-                f"the cluster did not answer within {timeout:g} s who holds {self.name!r}: a"
+                f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
                 " majority of the members may be down"
             ) from None
         if not isinstance(result, Claimants):
@@ -347,9 +365,10 @@ class AsyncElection(AsyncLock):
 def wanted(kind: str, name: Any, units: int, capacity: Any, at_most: Any) -> Wanted:
     """The claim for a lock of this kind; each kind has its own namespace."""
     label = label_of(kind, name)
-    if type(capacity) is not int or not 0 < capacity <= EVERYTHING:
+    count = whole_number(capacity)
+    if count is None or not 0 < count <= EVERYTHING:
         raise BadArgument(f"capacity is {capacity!r}; give a whole number from 1 to {EVERYTHING}")
-    return Wanted(label, units, capacity, at_most_s=checked_at_most(kind, at_most))
+    return Wanted(label, units, count, at_most_s=checked_at_most(kind, at_most))
 
 
 def label_of(kind: str, name: Any) -> bytes:
@@ -361,9 +380,10 @@ def checked_at_most(kind: str, at_most: Any) -> float:
     """A valid time limit in seconds; 0.0: no limit."""
     if at_most is None:
         return 0.0
-    if isinstance(at_most, bool) or not isinstance(at_most, int | float) or not 0 < at_most < 1e9:
+    seconds = real_number(at_most)
+    if seconds is None or not 0 < seconds < 1e9:
         raise BadArgument(
             f"at_most is {at_most!r}; give the seconds after which the {kind} is taken away from a "
             "holder that is stuck, or None for never"
         )
-    return float(at_most)
+    return seconds

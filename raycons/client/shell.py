@@ -19,7 +19,6 @@ import msgspec
 
 from raycons import errors
 from raycons.client import outcome
-from raycons.client.builder import is_number
 from raycons.client.calls import Pending
 from raycons.client.coordinator import Coordinator
 from raycons.client.core import ClientCore, KeepConnected, Output, Search, Transmit
@@ -38,6 +37,7 @@ from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
 from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.clock import boottime
 from raycons.member.protocol import HOLD_S, Action, Inspect, Inspected, Managed, ReadLevel
+from raycons.numeric import real_number
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
@@ -413,14 +413,13 @@ class AsyncClient(NotPicklable):
         self._core.tick(boottime())
 
     def _deadline(self, timeout_s: float | None) -> float:
-        if timeout_s is None:
-            timeout_s = self.settings.timeout_s
-        elif not is_number(timeout_s) or not 0.0 < timeout_s < _LONGEST_TIMEOUT_S:
+        seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s)
+        if seconds is None or not (timeout_s is None or 0.0 < seconds < _LONGEST_TIMEOUT_S):
             raise errors.BadArgument(
                 f"timeout is {timeout_s!r}; give a positive number of seconds, or None for the"
                 f" handle's default ({self.settings.timeout_s:g} s)"
             )
-        return self._now + timeout_s
+        return self._now + seconds
 
     def _own_future(self) -> Future[Any]:
         """A future for an outcome; raises WrongEventLoop."""

@@ -54,8 +54,10 @@ class WithItems(NamedTuple):
         steps = (*self.then, *self.otherwise)
         if client.cluster and any(step.cluster not in ("", client.cluster) for step in steps):
             raise BadArgument("the queue and the keys of a transaction are in different clusters")
+        inner: Any = self.txn
+        if holding is not None:
+            inner, timeout = await guard(self.txn, holding, client.cluster, timeout)
         begun = boottime()
-        inner: Any = self.txn if holding is None else await guard(self.txn, holding, client.cluster)
         together = Together(
             Deferring(inner) if may_be_long(inner) else inner,
             tuple([await step.prepare() for step in self.then]),

@@ -23,10 +23,12 @@ from raycons.client.calls import operation_bytes
 from raycons.client.entries import Entries, Entry, Key, Outcome
 from raycons.client.together import ItemStep, WithItems
 from raycons.errors import BadArgument, OutcomeUnknown
+from raycons.legible import brief
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
 from raycons.machines.kv.queues.messages import TogetherDone
 from raycons.member.room import Freeing
+from raycons.numeric import whole_number
 
 V = TypeVar("V")
 
@@ -48,6 +50,7 @@ class NumberOf:
     """A key's version or revision, to compare with ==, !=, < or >; 0 if the key is absent."""
 
     __hash__ = None  # type: ignore[assignment]
+    __array_ufunc__ = None  # a number of numpy on the left leaves the comparison to this class
 
     def __init__(self, key: bytes, target: Target) -> None:
         self._key = key
@@ -66,12 +69,13 @@ class NumberOf:
         return self._compare(Relation.GREATER, other)
 
     def _compare(self, relation: Relation, other: object) -> Condition:
-        if isinstance(other, bool) or not isinstance(other, int):
+        number = whole_number(other)
+        if number is None or not -(2**63) <= number < 2**63:
             raise BadArgument(
-                f"{self._target.name.lower()} is compared with a whole number,"
-                f" and this is {type(other).__name__}"
+                f"{self._target.name.lower()} is compared with a whole number below 2**63,"
+                f" and this is {type(other).__name__} {brief(other)}"
             )
-        return Condition(commands.Compare(self._key, self._target, relation, other))
+        return Condition(commands.Compare(self._key, self._target, relation, number))
 
 
 class ValueOf(Generic[V]):

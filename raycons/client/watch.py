@@ -24,6 +24,7 @@ from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.machines.kv.commands import Range
 from raycons.member.protocol import ReadLevel
+from raycons.numeric import real_number
 
 V = TypeVar("V")
 
@@ -175,8 +176,9 @@ class AsyncWatch(NotPicklable, Generic[V]):
 
 
 def _checked(timeout: Any) -> float | None:
-    if timeout is None or (isinstance(timeout, int | float) and timeout > 0):
-        return timeout
+    seconds = real_number(timeout)
+    if timeout is None or (seconds is not None and seconds > 0):
+        return seconds
     raise errors.BadArgument(
         f"timeout is {timeout!r}; give the seconds without a change after which the watch ends, or"
         " None to watch forever"

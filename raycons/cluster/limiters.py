@@ -16,12 +16,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Self
 
 from raycons.client.blocking import BlockingClient, documented_like
-from raycons.client.builder import is_number, whole
+from raycons.client.builder import whole
 from raycons.client.limits import Limits, Terms
 from raycons.client.names import check_length, name_bytes, name_of
 from raycons.errors import BadArgument
 from raycons.legible import brief
 from raycons.machines.kv.quotas.messages import LONGEST_WINDOW_US, MOST_PERMITS, Rule
+from raycons.numeric import real_number
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
@@ -40,19 +41,21 @@ class _Limiter:
         """The name of the quota."""
         return name_of(self._terms.name)
 
-    def _checked(self, n: int, blocking: bool, timeout: float | None) -> float | None:
-        """The seconds to wait for permits; raises BadArgument."""
-        if whole("n", n) > self._burst:
+    def _checked(self, n: int, blocking: bool, timeout: float | None) -> tuple[int, float | None]:
+        """The permits, and the seconds to wait for them; raises BadArgument."""
+        n = whole("n", n)
+        if n > self._burst:
             raise BadArgument(
                 f"{n} permits of {self.name!r} are never free at once, only {self._burst}; take"
                 " them in parts, or give a higher limit or burst"
             )
-        if timeout is not None and not (is_number(timeout) and timeout >= 0):
+        seconds = None if timeout is None else real_number(timeout)
+        if timeout is not None and (seconds is None or seconds < 0):
             raise BadArgument(
                 f"timeout is {brief(timeout)}; give the seconds to wait for {self.name!r}, 0 to try"
                 " once, or None to wait until it is this call's turn"
             )
-        return timeout if blocking else 0
+        return n, seconds if blocking else 0
 
     def __repr__(self) -> str:
         rule, *bursts = self._terms.rules
@@ -86,7 +89,7 @@ class AsyncLimiter(_Limiter):
         While the cluster does not answer, the caller waits; if `blocking` is False, this raises
         Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or burst of the quota.
         """
-        timeout = self._checked(n, blocking, timeout)
+        n, timeout = self._checked(n, blocking, timeout)
         self._cluster.check_open()
         return not n or await Limits.of(self._cluster.client).take_on_loop(self._terms, n, timeout)
 
@@ -114,7 +117,7 @@ class Limiter(_Limiter):
         return Limiter, (self._cluster, self._terms)
 
     def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
-        timeout = self._checked(n, blocking, timeout)
+        n, timeout = self._checked(n, blocking, timeout)
         limits = self._cluster._own_limits()
         return not n or limits.take(self._terms, n, timeout)
 
@@ -192,19 +195,21 @@ def terms_of(name: str, limit: int, per: float, burst: int | None) -> Terms:
 def _terms(name: str, limit: int, per: float, burst: int | None) -> Terms:
     data = name_bytes("a limiter", name)
     check_length(name, len(data), MOST_NAME_BYTES)
-    if whole("limit", limit, 1) > MOST_PERMITS:
+    limit, per_s = whole("limit", limit, 1), real_number(per)
+    if limit > MOST_PERMITS:
         raise BadArgument(f"limit is {limit}; give at most {MOST_PERMITS:,} permits")
-    if not is_number(per) or not 0 < per <= LONGEST_WINDOW_US / 1e6:
+    if per_s is None or not 0 < per_s <= LONGEST_WINDOW_US / 1e6:
         raise BadArgument(f"per is {brief(per)}; give the seconds of the window, up to ten years")
-    rule = Rule(int(limit), math.ceil(per * 1e6))
-    if burst is None or whole("burst", burst, 1) == limit:
+    rule = Rule(limit, math.ceil(per_s * 1e6))
+    burst = limit if burst is None else whole("burst", burst, 1)
+    if burst == limit:
         return Terms(data, (rule,))
     if burst > limit:
         raise BadArgument(
             f"burst is {burst}, but no window has more than the limit of {limit}; for larger bursts"
-            f" at the same rate, give a limit of {burst} with per={per * burst / limit:g}"
+            f" at the same rate, give a limit of {burst} with per={per_s * burst / limit:g}"
         )
-    return Terms(data, (rule, Rule(int(burst), -(-rule.per_us * burst // limit))))
+    return Terms(data, (rule, Rule(burst, -(-rule.per_us * burst // limit))))
 
 
 _known_terms = lru_cache(maxsize=256, typed=True)(_terms)  # checks take longer than a permit

@@ -12,10 +12,11 @@ import pytest
 from raycons.client import locks
 from raycons.client.blocking import BlockingClient
 from raycons.client.blocking_locks import Lock
-from raycons.client.holding import AsyncLease
+from raycons.client.holding import AsyncLease, guard
 from raycons.client.locks import AsyncLock, wanted
 from raycons.client.wanted import Wanted
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
+from raycons.machines.kv.commands import Put
 
 from .test_presence import Client, World
 
@@ -183,6 +184,38 @@ async def test_late_work_does_not_count_if_somebody_had_the_lock_since() -> None
 
     with pytest.raises(LockLost, match="'reindex' was lost: the cluster could not be reached"):
         await finish_late(town, borrow)
+
+
+async def a_lost_lock(town: Town) -> AsyncLock:
+    lock = town.lock()
+    await town.until(lock.acquire())
+    town.clients[1].cut_off = True
+    await town.until(lock.lost.wait(), seconds=30.0)
+    return lock
+
+
+@on_a_loop
+async def test_the_release_of_a_lost_lock_respects_its_timeout_and_goes_on() -> None:
+    town = Town()
+    lock = await a_lost_lock(town)
+    with pytest.raises(OutcomeUnknown, match=r"within 0.01 s that 'reindex' is released"):
+        await lock.release(timeout=0.01)
+    town.clients[1].cut_off = False
+    await town.until(lock.release(), seconds=30.0)
+    assert await town.until(town.lock().acquire(blocking=False))
+
+
+@on_a_loop
+async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated() -> None:
+    town, put = Town(), Put(b"index", b"1")
+    lock = await a_lost_lock(town)
+    with pytest.raises(Unavailable, match=r"within 0.01 s .* nothing was written"):
+        await guard(put, lock, "", 0.01)
+    town.clients[1].cut_off = False
+    guarded, left_s = await town.until(guard(put, lock, "", 60.0), seconds=30.0)
+    assert guarded.claims == (lock.claim.id,)
+    assert left_s is not None
+    assert left_s < 60.0
 
 
 def test_leaving_a_lost_lock_raises_while_the_cluster_is_away(
