@@ -254,7 +254,8 @@ class AsyncLease(NotPicklable, OnOneLoop):
     async def end(self, *, timeout: float | None = None) -> None:
         """End the lease and delete its keys; raises LeaseEnded if it had already ended.
 
-        Raises OutcomeUnknown after `timeout` seconds; the lease then ends in the background.
+        Raises OutcomeUnknown after `timeout` seconds; the lease then ends in the background. If the
+        cluster is out of reach, it waits for two times to live at most.
         """
         self.check_loop()
         timeout = timeout_seconds(timeout)

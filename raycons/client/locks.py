@@ -27,6 +27,7 @@ from raycons.client import outcome
 from raycons.client.builder import timeout_seconds
 from raycons.client.claimants import Claimant, claimants
 from raycons.client.holding import Claimed, OnOneLoop, answered
+from raycons.client.leases import RETRY_S, is_passing
 from raycons.client.names import name_bytes
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.presence import Holder, Presence
@@ -279,16 +280,12 @@ class AsyncLock(NotPicklable, OnOneLoop):
         """
         self.check_loop()
         seconds = timeout_seconds(timeout)
-        answer: asyncio.Future[Any] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if not answer.done():
-                answer.set_result(result)
-
-        self._presence.ask(Who(self._wanted.name), tell)
         try:
             async with asyncio.timeout(seconds):
-                result = await answer
+                result = await self._ask_who()
+                while is_passing(result) and not isinstance(result, errors.Unreachable):
+                    await asyncio.sleep(RETRY_S)  # a question has a timeout of its own
+                    result = await self._ask_who()
         except TimeoutError:
             raise errors.Unavailable(
                 f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
@@ -297,6 +294,16 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if not isinstance(result, Claimants):
             raise outcome.raised(result)
         return tuple(each for each in claimants(result) if each.name == self.name)
+
+    def _ask_who(self) -> asyncio.Future[Any]:
+        answer: asyncio.Future[Any] = self._loop.create_future()
+
+        def tell(result: Any) -> None:
+            if not answer.done():
+                answer.set_result(result)
+
+        self._presence.ask(Who(self._wanted.name), tell)
+        return answer
 
     async def enter(self, who: object) -> None:
         """Acquire the lock for a `with` block of the task or thread `who`."""

@@ -361,6 +361,21 @@ def test_a_callback_of_a_blocking_lock_can_be_a_coroutine_function() -> None:
 
 
 @on_a_loop
+async def test_a_question_about_a_lock_is_repeated_until_its_timeout() -> None:
+    town = Town()
+    lock = town.lock()
+    await town.until(lock.acquire())
+    ask, answers = lock._presence.ask, [Unavailable("no leader")]
+    lock._presence.ask = lambda question, then: (  # type: ignore[method-assign]
+        then(answers.pop()) if answers else ask(question, then)
+    )
+    locked = asyncio.ensure_future(lock.locked(timeout=60))
+    while not locked.done():
+        await town.pass_time(0.001)
+    assert locked.result()
+
+
+@on_a_loop
 async def test_a_release_of_what_is_not_held_says_so() -> None:
     with pytest.raises(NotHeld, match="acquire it first"):
         await Town().lock().release()
