@@ -46,7 +46,7 @@ from raycons.machines.kv.queues.messages import (
     Track,
     Unschedule,
 )
-from raycons.machines.kv.quotas.messages import Draw
+from raycons.machines.kv.quotas.messages import Correct, Draw
 from raycons.machines.sessions import Close, Do, KeepAlive, Open, SessionCommand
 from raycons.member.protocol import (
     AWAITED,
@@ -184,6 +184,8 @@ def operation_bytes(operation: Any) -> int:
             return len(owner) + 2 * _OVERHEAD_BYTES
         case Draw(name, rules):
             return len(name) + (8 + 2 * len(rules) + 2 * len(operation.places)) * _OVERHEAD_BYTES
+        case Correct(name, rules):
+            return len(name) + (4 + 2 * len(rules)) * _OVERHEAD_BYTES
         case Renew(leases):
             return (1 + len(leases)) * _OVERHEAD_BYTES
         case Add(key) | Changes(key) | Who(key) | Lengths(key) | Aside(key) | Settle(key):

@@ -16,12 +16,14 @@ from __future__ import annotations
 import math
 from collections import OrderedDict
 from collections.abc import Callable
+from dataclasses import dataclass
 from heapq import nlargest
 from itertools import islice, pairwise
 
 from raycons import errors
 from raycons.client import outcome
 from raycons.client.leases import is_passing
+from raycons.client.names import name_of
 from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.quotas.messages import (
     LONGEST_LOAN_US,
@@ -38,6 +40,9 @@ LOAN_S = 1.0  # or several round trips, if those take long
 SLOWEST = 0.9  # this clock, as a share of the leader's rate; and the leader's as a share of this
 RETURN_S = 0.01  # after its permits were taken, a call may need this long to return
 IDLE_S = 2.0  # a process that takes nothing for this long keeps nothing in stock
+# The same for windows longer than that, in which a lost stock would count for long. Ray kills the
+# workers of a program half a second after its end, and their exit handlers do not run.
+SHORT_IDLE_S = 0.2
 CROWDED_S = 0.05  # nor for longer than this while others wait; and it tells them of new calls
 RETRY_S = 0.1  # after a draw that failed
 POSTPONED_S = 0.005
@@ -61,6 +66,15 @@ class Call:
         self.refusal: Exception | bool = False  # True: it is not patient, and none are free
 
 
+@dataclass(slots=True)
+class Receipt:
+    """What a correction needs to find the permits of a call; see `Correct`."""
+
+    taker: int = 0
+    used: int = 0
+    lent_us: int = 0
+
+
 class Stock:
     """What one process has and wants of a quota; `taker` is a random number."""
 
@@ -68,6 +82,8 @@ class Stock:
         self._name = name
         self._rules = rules
         self._taker = taker
+        self._idle_s = SHORT_IDLE_S if rules[0].per_us > IDLE_S * 1e6 else IDLE_S
+        self._has_receipts = False
         self._used = 0  # ever
         self._allowed = 0  # `_used` may grow to this
         self._ends = -math.inf  # until then
@@ -88,6 +104,7 @@ class Stock:
         self._unanswered: Draw | None = None
         # Its outcome:
         self._settled = True  # the cluster has neither a loan nor a place for this taker
+        self._lent_us = 0
         self._crowded = False
         self._again_at = math.inf  # the latest time for the next draw
         self._not_before = -math.inf
@@ -109,6 +126,11 @@ class Stock:
     def has_calls(self) -> bool:
         """Whether calls wait."""
         return bool(self._waiting)
+
+    @property
+    def has_unused(self) -> bool:
+        """Whether the cluster may count permits that no call has used."""
+        return self._allowed > self._used or self._unanswered is not None
 
     def lacks(self, permits: int, now: float) -> bool:
         """Whether the cluster has just said that so many permits are not free."""
@@ -150,6 +172,24 @@ class Stock:
         self._used += permits
         return True
 
+    def fill_in(self, receipt: Receipt) -> None:
+        """Note the call that has just used permits."""
+        self._has_receipts = True
+        receipt.taker, receipt.used, receipt.lent_us = self._taker, self._used, self._lent_us
+
+    def report(self, receipt: Receipt) -> None:
+        """Make a draw due, unless one has reported the permits of this receipt."""
+        if receipt.taker == self._taker and receipt.used > self._reported:
+            self._again_at = -math.inf
+
+    def corrected(self, permits: int) -> None:
+        """The cluster has added permits to the quota, or removed some: its last answer is old."""
+        self._lacking = 0, -math.inf
+        if permits > 0:  # there may be no room for the stock now
+            self._allowed = self._used
+        if not self._settled and (permits > 0 or self._waiting):
+            self._again_at = -math.inf
+
     def served(self, now: float) -> list[Call]:
         """The first calls that wait, as far as the stock has permits for them: wake them."""
         calls, left = [], self._left(now)
@@ -177,6 +217,8 @@ class Stock:
             due_at = now
         elif first is not None and self._changed:
             due_at = min(due_at, self._drawn_at + CROWDED_S)
+        elif first is None and self._allowed > self._used:
+            due_at = min(due_at, self._used_at + self._idle_s)
         return max(due_at, self._not_before)
 
     @property
@@ -209,7 +251,9 @@ class Stock:
         self._number += 1
         self._drawn_at, self._reported, self._last_call = now, self._used, self._joined
         self._changed = self._settled = False
-        idle_s = (now - self._used_at) * SLOWEST - RETURN_S if self._used else 0.0
+        # A refund looks for its permits from the time of their loan on, so do not date them back.
+        may_date_back = self._used and not self._has_receipts
+        idle_s = (now - self._used_at) * SLOWEST - RETURN_S if may_date_back else 0.0
         self._unanswered = Draw(
             self._name,
             self._rules,
@@ -237,7 +281,8 @@ class Stock:
 
     def _expected(self, now: float) -> int:
         """How many permits to have in stock. None for a process that has called only once."""
-        if now - self._used_at >= IDLE_S or not (self._repeats or self._waiting):
+        idle_s = IDLE_S if self._waiting else self._idle_s
+        if now >= self._used_at + idle_s or not (self._repeats or self._waiting):
             return 0
         return min(math.ceil(2 * self._demand), MOST_PERMITS)
 
@@ -258,8 +303,15 @@ class Stock:
         assert isinstance(result, Failed | Exception)
         if isinstance(result, Failed) and result.reason is Failure.CAPACITY:
             calls = [call for call in self._waiting if call.permits > result.bound]
-            return self._refuse(calls, outcome.raised(result))
+            return self._refuse(calls, self._above_limit(asked.need, result.bound))
         return self.fail(outcome.raised(result))
+
+    def _above_limit(self, permits: int, limit: int) -> errors.BadArgument:
+        return errors.BadArgument(
+            f"{permits} permits of {name_of(self._name)!r} are never free at once while another"
+            f" limit or burst of {limit} holds for this name, until a window after its last use;"
+            " take them in parts, or use another name"
+        )
 
     def fail(self, error: Exception) -> list[Call]:
         """Refuse all calls, and leave the loan to end by itself; returns the calls."""
@@ -274,7 +326,7 @@ class Stock:
         # It doubles at most: one slow answer, as after a pause, says little of the next.
         trips_s = _TRIPS * (now - self._drawn_at)
         self._loan_s = min(max(LOAN_S, trips_s), 2 * loan_s, LONGEST_LOAN_US / 1e6)
-        self._crowded = drawn.crowded
+        self._crowded, self._lent_us = drawn.crowded, drawn.time_us
         if not drawn.again_us:
             self._first = None
         self._low = self._allowed - (0 if drawn.crowded else drawn.lent // 2)

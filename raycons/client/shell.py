@@ -39,6 +39,7 @@ from raycons.member.clock import boottime
 from raycons.member.protocol import HOLD_S, Action, Inspect, Inspected, Managed, ReadLevel
 from raycons.numeric import real_number
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
+from raycons.transport.late import LateClientTransport
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
 
@@ -99,6 +100,7 @@ class AsyncClient(NotPicklable):
             partial(self.ask, timeout_s=QUESTION_S)
         )
         self._lost: errors.ClusterLost | None = None  # the reason, if the cluster is gone for good
+        self._make_transport = transport
         self._transport = transport(self)
         self._discovery = Discovery(
             rediscover, self._core, self._transport, self._begin_turn, self._close_as_lost
@@ -282,6 +284,12 @@ class AsyncClient(NotPicklable):
     def reachable(self) -> list[PeerId]:
         """The members that this client is connected to."""
         return list(self._core.routing.connected)
+
+    def another(self) -> AsyncClient | None:
+        """A new client of the known members, on the running loop; None if none were ever found."""
+        late = self._transport
+        make = late.make if isinstance(late, LateClientTransport) else self._make_transport
+        return None if make is None else AsyncClient(make, self.members, settings=self.settings)
 
     async def close(self) -> None:
         """End all operations, with Closed or OutcomeUnknown, then the session and the connections.

@@ -13,13 +13,15 @@ from __future__ import annotations
 
 import math
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, overload
 
 from raycons.client.blocking import BlockingClient, documented_like
-from raycons.client.builder import whole
-from raycons.client.limits import Limits, Terms
+from raycons.client.builder import timeout_seconds, whole
+from raycons.client.limit_stock import Receipt
+from raycons.client.limits import Limits, Request, Terms
 from raycons.client.names import check_length, name_bytes, name_of
-from raycons.errors import BadArgument
+from raycons.client.not_picklable import NotPicklable
+from raycons.errors import BadArgument, NotApplied, Unsupported
 from raycons.legible import brief
 from raycons.machines.kv.quotas.messages import LONGEST_WINDOW_US, MOST_PERMITS, Rule
 from raycons.numeric import real_number
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
     from raycons.cluster.handle import AsyncCluster
 
 MOST_NAME_BYTES = 1024
+
+_ONE = Request(1)
 
 
 class _Limiter:
@@ -41,8 +45,8 @@ class _Limiter:
         """The name of the quota."""
         return name_of(self._terms.name)
 
-    def _checked(self, n: int, blocking: bool, timeout: float | None) -> tuple[int, float | None]:
-        """The permits, and the seconds to wait for them; raises BadArgument."""
+    def _checked(self, n: int, blocking: bool, timeout: float | None) -> Request:
+        """The arguments of a call; raises BadArgument."""
         n = whole("n", n)
         if n > self._burst:
             raise BadArgument(
@@ -55,7 +59,7 @@ class _Limiter:
                 f"timeout is {brief(timeout)}; give the seconds to wait for {self.name!r}, 0 to try"
                 " once, or None to wait until it is this call's turn"
             )
-        return n, seconds if blocking else 0
+        return Request(n, blocking, seconds)
 
     def __repr__(self) -> str:
         rule, *bursts = self._terms.rules
@@ -82,16 +86,40 @@ class AsyncLimiter(_Limiter):
     ) -> bool:
         """Take `n` permits at once, or wait for them; first come, first served.
 
-        They count from the moment at which this returns, and are not given back.
+        They count from the moment at which this returns, and are not given back; see `reserve`.
 
         Returns False if they are not free and `blocking` is False, or after `timeout` seconds (0:
         the same as `blocking` False). The caller then has neither permits nor a place in the line.
-        While the cluster does not answer, the caller waits; if `blocking` is False, this raises
-        Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or burst of the quota.
+        While the cluster does not answer, the caller waits; if `blocking` is False and there is no
+        `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or
+        burst of the quota.
         """
-        n, timeout = self._checked(n, blocking, timeout)
+        return await self._take(self._checked(n, blocking, timeout))
+
+    @overload
+    async def reserve(self, n: int) -> AsyncReservation: ...
+    @overload
+    async def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> AsyncReservation | None: ...
+    async def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> AsyncReservation | None:
+        """Take an estimate of `n` permits, which the returned reservation can `correct`.
+
+        Returns None where `take` returns False, and is otherwise the same.
+        """
+        request = self._checked(n, blocking, timeout)
+        request.receipt = receipt = Receipt()
+        if not await self._take(request):
+            return None
+        return AsyncReservation(self._cluster, self._terms, request.permits, receipt)
+
+    async def _take(self, request: Request) -> bool:
         self._cluster.check_open()
-        return not n or await Limits.of(self._cluster.client).take_on_loop(self._terms, n, timeout)
+        if not request.permits:
+            return True
+        return await Limits.of(self._cluster.client).take_on_loop(self._terms, request)
 
     async def __aenter__(self) -> Self:
         await self.take()
@@ -117,16 +145,108 @@ class Limiter(_Limiter):
         return Limiter, (self._cluster, self._terms)
 
     def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
-        n, timeout = self._checked(n, blocking, timeout)
+        return self._take(self._checked(n, blocking, timeout))
+
+    @overload
+    def reserve(self, n: int) -> Reservation: ...
+    @overload
+    def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> Reservation | None: ...
+    def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> Reservation | None:
+        request = self._checked(n, blocking, timeout)
+        request.receipt = receipt = Receipt()
+        if not self._take(request):
+            return None
+        return Reservation(self._cluster, self._terms, request.permits, receipt)
+
+    def _take(self, request: Request) -> bool:
         limits = self._cluster._own_limits()
-        return not n or limits.take(self._terms, n, timeout)
+        return not request.permits or limits.take(self._terms, request)
 
     def __enter__(self) -> Self:
-        self._cluster._own_limits().take(self._terms, 1, None)
+        self._cluster._own_limits().take(self._terms, _ONE)
         return self
 
     def __exit__(self, *exception: object) -> None:
         """Nothing is released: a permit counts until its window has passed."""
+
+
+class _Reservation(NotPicklable):
+    def __init__(self, terms: Terms, permits: int, receipt: Receipt) -> None:
+        self._terms = terms
+        self._permits = permits
+        self._receipt = receipt
+
+    @property
+    def permits(self) -> int:
+        """The estimate, or its last correction."""
+        return self._permits
+
+    async def _correct(self, client: AsyncClient, n: int, timeout: float | None) -> None:
+        limits, n, timeout = Limits.of(client), whole("n", n), timeout_seconds(timeout)
+        if n > MOST_PERMITS:
+            raise BadArgument(f"n is {n}; give at most {MOST_PERMITS:,} permits")
+        added, removed = max(0, n - self._permits), max(0, self._permits - n)
+        if not (added or removed):
+            return
+        # If the outcome is unknown, a second call may count permits twice, but never frees twice.
+        self._permits -= removed
+        try:
+            await limits.correct(self._terms, self._receipt, added - removed, timeout)
+        except (NotApplied, Unsupported, BadArgument):
+            self._permits += removed
+            raise
+        self._permits += added
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({name_of(self._terms.name)!r}, permits={self._permits})"
+
+    def _named(self) -> str:
+        return "the limiter, and reserve the permits there"
+
+
+class AsyncReservation(_Reservation):
+    """Permits that were taken as an estimate; made by `limiter.reserve(n)`.
+
+    Without a correction, the estimate counts.
+    """
+
+    def __init__(
+        self, cluster: AsyncLimiters, terms: Terms, permits: int, receipt: Receipt
+    ) -> None:
+        super().__init__(terms, permits, receipt)
+        self._cluster = cluster
+
+    async def correct(self, n: int, *, timeout: float | None = None) -> None:
+        """Count `n` permits instead of the estimate; 0 gives all back. It never waits for permits.
+
+        A surplus is free again, unless its window has passed. An excess counts for a window from
+        now, even above the limit, and later calls wait for it.
+
+        Raises NotApplied or OutcomeUnknown if the cluster does not answer within `timeout` seconds
+        (None: the handle's default), and Unsupported while a member runs an earlier release.
+        """
+        self._cluster.check_open()
+        await self._correct(self._cluster.client, n, timeout)
+
+
+@documented_like(AsyncReservation)
+class Reservation(_Reservation):
+    """Permits that were taken as an estimate; made by `limiter.reserve(n)`.
+
+    Without a correction, the estimate counts.
+    """
+
+    def __init__(self, cluster: Limiters, terms: Terms, permits: int, receipt: Receipt) -> None:
+        super().__init__(terms, permits, receipt)
+        self._cluster = cluster
+
+    def correct(self, n: int, *, timeout: float | None = None) -> None:
+        self._cluster._cluster.check_open()
+        self._cluster._client.run(lambda client: self._correct(client, n, timeout))
 
 
 class AsyncLimiters:

@@ -15,11 +15,13 @@ class LateClientTransport:
 
     def __init__(self, handler: ClientHandler, make: Make | None = None) -> None:
         self._handler = handler
+        self.make = make  # of the chosen transport
         self._chosen = None if make is None else make(handler)
 
     async def choose(self, make: Make) -> None:
         """Use the transport that `make` returns from now on, and close the one before it."""
         before, self._chosen = self._chosen, make(self._handler)
+        self.make = make
         if before is not None:
             await before.close()
 

@@ -207,6 +207,88 @@ def test_a_timeout_may_be_larger_than_any_float(cluster: Cluster) -> None:
     assert cluster.limiter("llm", 5).take(timeout=10**400)
 
 
+@pytest.mark.parametrize("estimate", [0, 100, 900])
+def test_a_reservation_counts_what_was_used(cluster: Cluster, estimate: int) -> None:
+    limiter = cluster.limiter("llm", 1000, per=HOUR)
+    reservation = limiter.reserve(estimate)
+    reservation.correct(400)
+    reservation.correct(400)
+    assert repr(reservation) == "Reservation('llm', permits=400)"
+    assert limiter.reserve(601, blocking=False) is None
+    assert limiter.take(600, blocking=False)
+
+
+def test_a_surplus_goes_to_a_call_that_waits_and_an_excess_may_pass_the_limit(
+    members: fakes.Cluster,
+) -> None:
+    async def main() -> None:
+        async with await opened(members) as cluster:
+            limiter = cluster.limiter("llm", 1000, per=HOUR)
+            first = await limiter.reserve(1000)
+            waits = asyncio.create_task(limiter.reserve(700))
+            assert not await limiter.take(blocking=False)
+            await first.correct(0)
+            second = await asyncio.wait_for(waits, SOON_S)
+            await second.correct(5000)
+            assert not await limiter.take(blocking=False)
+            await second.correct(999)
+            assert [await limiter.take(blocking=False) for _ in range(2)] == [True, False]
+
+    asyncio.run(main())
+
+
+def test_a_correction_that_failed_can_be_repeated(cluster: Cluster, members: fakes.Cluster) -> None:
+    limiter, loop = cluster.limiter("llm", 10, per=HOUR), background().loop
+    reservation = limiter.reserve(10)
+    loop.call_soon_threadsafe(members.kill, 1)
+    with pytest.raises(errors.Unavailable):
+        reservation.correct(4, timeout=0.05)
+    loop.call_soon_threadsafe(members.elect, 2)
+    reservation.correct(4)
+    assert [limiter.take(6, blocking=False) for _ in range(2)] == [True, False]
+    with pytest.raises(errors.BadArgument, match="n is -1"):
+        reservation.correct(-1)
+
+
+def test_members_of_an_earlier_release_keep_the_estimate() -> None:
+    members = fakes.Cluster()
+    members.version = 4
+    with handle_on(members) as cluster:
+        reservation = cluster.limiter("llm", 5).reserve(3)
+        with pytest.raises(errors.Unsupported, match="every member"):
+            reservation.correct(1)
+        assert reservation.permits == 3
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+@pytest.mark.parametrize("ending", ["closed", "closed with the handle", "stopped"])
+def test_the_stock_returns_after_the_event_loop_has_ended(
+    members: fakes.Cluster, ending: str
+) -> None:
+    handles = []
+
+    async def main() -> None:
+        limiter = (await opened(members)).limiter("llm", 1000, per=HOUR)
+        if ending != "closed with the handle":
+            handles.append(limiter)
+        for _ in range(100):
+            await limiter.take()
+
+    with asyncio.Runner() as runner:
+        runner.run(main())
+        if ending != "stopped":
+            runner.close()
+        with handle_on(members) as cluster:
+            assert cluster.limiter("llm", 1000, per=HOUR).take(900, timeout=SOON_S)
+
+
+def test_a_call_that_does_not_wait_for_permits_respects_its_timeout(
+    cluster: Cluster, members: fakes.Cluster
+) -> None:
+    background().loop.call_soon_threadsafe(members.kill, 1)
+    assert not cluster.limiter("llm", 5).take(blocking=False, timeout=0.05)
+
+
 @pytest.mark.parametrize(
     ("made", "taken", "message"),
     [
@@ -221,6 +303,7 @@ def test_a_timeout_may_be_larger_than_any_float(cluster: Cluster) -> None:
         ({"burst": 50}, {}, "give a limit of 50 with per=5"),
         ({}, {"n": 11}, "only 10"),
         ({"burst": 2}, {"n": 3}, "only 2"),
+        ({}, {"n": 2.5}, "round it, as with math.ceil"),
         ({}, {"n": -1}, "n is -1"),
         ({}, {"n": True}, "n is True"),
         *(({}, {"timeout": timeout}, "timeout is") for timeout in (-1, math.nan, "1")),

@@ -24,7 +24,7 @@ from raycons.cluster.blocking import Cluster
 from raycons.cluster.blocking_batches import Batch
 from raycons.cluster.coordination import AsyncRwLock
 from raycons.cluster.handle import AsyncCluster
-from raycons.cluster.limiters import AsyncLimiter, Limiter
+from raycons.cluster.limiters import AsyncLimiter, AsyncReservation, Limiter, Reservation
 from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 
@@ -62,6 +62,7 @@ def public(face: type | ModuleType) -> dict[str, Any]:
         (Batch, AsyncBatch),
         (Kv, AsyncKv),
         (Limiter, AsyncLimiter),
+        (Reservation, AsyncReservation),
         (Txn, AsyncTxn),
         (Synod, AsyncSynod),
         (Acceptor, AsyncAcceptor),
@@ -71,7 +72,7 @@ def public(face: type | ModuleType) -> dict[str, Any]:
 )
 def test_handles_have_the_same_methods(blocking: type, asynchronous: type) -> None:
     ours, theirs = public(blocking), public(asynchronous)
-    assert {"status", "get", "commit", "chart", "crash", "retry", "take"} & ours.keys()
+    assert {"status", "get", "commit", "chart", "crash", "retry", "take", "correct"} & ours.keys()
     if asynchronous in (AsyncCluster, AsyncSynod):
         assert theirs.keys() & INTERNAL
         theirs = {name: each for name, each in theirs.items() if name not in INTERNAL}

@@ -67,6 +67,46 @@ def test_tasks_actors_and_programs_share_a_quota(yard: Yard) -> None:
     assert sum(ray.get([take_one.remote(limiter) for _ in range(204)])) == 200
 
 
+ENDS_NORMALLY = """
+import asyncio, multiprocessing, sys, ray, raycons, raycons.aio
+cluster = raycons.connect(sys.argv[1])
+
+def work(name):
+    limiter = cluster.limiter(name, 1000, per=3600)
+    for _ in range(100):
+        limiter.take()
+
+async def work_async(name):
+    global other
+    other = await raycons.aio.connect(cluster.name)
+    for _ in range(100):
+        await other.limiter(name, 1000, per=3600).take()
+
+@ray.remote(num_cpus=0)
+class Actor:
+    async def work(self):
+        await work_async("actor")
+
+child = multiprocessing.get_context("fork").Process(target=work, args=("child",))
+child.start()
+child.join()
+ray.get(Actor.remote().work.remote())
+asyncio.run(work_async("asyncio"))
+ray.get(ray.remote(num_cpus=0)(work).remote("task"))
+"""
+
+
+def test_processes_that_end_normally_lose_no_permit(yard: Yard) -> None:
+    cluster = yard.start(storage="memory", replicas=1)
+    address = {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}
+    command = [sys.executable, "-c", ENDS_NORMALLY, cluster.name]
+    subprocess.run(command, env=os.environ | address, check=True, timeout=120)
+    for name in ("child", "actor", "asyncio", "task"):
+        limiter = cluster.limiter(name, 1000, per=HOUR)
+        assert limiter.take(900, timeout=SOON_S), name
+        assert not limiter.take(blocking=False), name
+
+
 @pytest.mark.long
 def test_a_restored_cluster_counts_the_permits_of_its_backup(yard: Yard, tmp_path: Path) -> None:
     cluster = yard.start(storage="memory", replicas=1)

@@ -11,18 +11,19 @@ import itertools
 import math
 import random
 from collections.abc import Callable
+from dataclasses import astuple
 from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
 from raycons import errors
-from raycons.client.limit_stock import Call, Stock
+from raycons.client.limit_stock import Call, Receipt, Stock
 from raycons.cluster.limiters import terms_of
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.formats import AnyResults
-from raycons.machines.kv.quotas.messages import Draw, Rule
+from raycons.machines.kv.quotas.messages import Correct, Draw, Postponed, Rule
 from tests.machines.dict_state import DictState
 
 TIMEOUT_S = 1.5  # of a draw
@@ -80,7 +81,7 @@ class World:
 
     # --- the group --------------------------------------------------------------------------------
 
-    def request(self, asked: Draw, answer: Callable[[object], None]) -> None:
+    def request(self, asked: Draw | Correct, answer: Callable[[object], None]) -> None:
         if self.now < self._elect_at:
             self.after(
                 self._elect_at - self.now + self.delay_s(), partial(self.request, asked, answer)
@@ -181,14 +182,26 @@ class Process:
         permits: int = 1,
         then: Callable[[], object] = lambda: None,
         timeout: float | None = None,
+        surplus: int = 0,
     ) -> None:
-        """Make a call; `then` follows it, with or without permits."""
+        """Make a call; `then` follows it, with or without permits.
+
+        `surplus`: it gives so many of them back later.
+        """
         world, since = self.world, self.world.now
         if self._stock is None:
             self._stock = Stock(self.name, self.rules, world.random.getrandbits(62))
         stock = self._stock
-        if stock.take(permits, self.now):
+
+        def note_use() -> None:
             world.uses.append(Use(world.now, permits, self, since))
+            if surplus:
+                stock.fill_in(receipt := Receipt())
+                refund = partial(self._refund, len(world.uses) - 1, surplus, receipt)
+                self.after(world.random.uniform(0, 1.5e-6 * self.rules[0].per_us), refund)
+
+        if stock.take(permits, self.now):
+            note_use()
             if stock.is_low:
                 self._schedule()
             then()
@@ -202,7 +215,7 @@ class Process:
             if call.refusal:
                 self.refusals.append(call.refusal)
             elif stock.claim(call, self.now):
-                world.uses.append(Use(world.now, permits, self, since))
+                note_use()
             elif not gives_up:
                 return
             ended.append(True)
@@ -215,6 +228,25 @@ class Process:
         self._schedule()
         if timeout:
             self.after(timeout, partial(look, gives_up=True))
+
+    def _refund(self, use: int, surplus: int, receipt: Receipt, attempts: int = 5) -> None:
+        """From now on, the judge does not count the surplus of this use."""
+
+        def answered(result: object) -> None:
+            if isinstance(result, Postponed) and attempts:
+                self.after(0.02, partial(self._refund, use, surplus, receipt, attempts - 1))
+            elif self._stock is not None:
+                self._stock.corrected(-surplus)
+                self._turn()
+
+        uses = self.world.uses
+        if attempts == 5:
+            uses[use] = uses[use]._replace(permits=uses[use].permits - surplus)
+        if self._stock is not None:
+            self._stock.report(receipt)
+            self._turn()
+        asked = Correct(self.name, self.rules, -surplus, *astuple(receipt))
+        self._send(asked, lambda result: self._run(partial(answered, result)))
 
     def keep_taking(self, permits: int = 1, gap_s: float = 0.0, until: float = math.inf) -> None:
         """One thread that calls again and again."""
@@ -259,7 +291,7 @@ class Process:
             self._alarm = math.inf
             self._turn()
 
-    def _send(self, asked: Draw, answer: Callable[[object], None]) -> None:
+    def _send(self, asked: Draw | Correct, answer: Callable[[object], None]) -> None:
         if not self.world.loses():
             self.world.after(self.world.delay_s(), partial(self.world.request, asked, answer))
 
@@ -269,7 +301,7 @@ class Process:
         self._turn()
 
 
-def stormy(seed: int) -> tuple[World, tuple[Rule, ...]]:
+def stormy(seed: int, *, refunds: bool = False) -> tuple[World, tuple[Rule, ...]]:
     """Run a world with all faults; returns it, without faults now, and the rules that must hold.
 
     A wrong permit shows only in a full window, but a process has a stock only while the windows are
@@ -288,7 +320,9 @@ def stormy(seed: int) -> tuple[World, tuple[Rule, ...]]:
         timeout = draw.choice([None, None, None, 0, draw.uniform(0, per)])
         is_greedy = world.now < greedy_until[process]
         gap_s = 1e-4 if is_greedy else draw.uniform(0, 2 * calm_s)
-        process.take(permits, lambda: process.after(gap_s, partial(work, process)), timeout)
+        surplus = draw.randint(1, permits) if refunds and draw.random() < 0.2 else 0
+        then = partial(process.after, gap_s, partial(work, process))
+        process.take(permits, then, timeout, surplus)
 
     def begin() -> Process:
         process = Process(world, limit, per, burst)

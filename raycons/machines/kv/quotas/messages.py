@@ -1,7 +1,6 @@
-"""The operations on quotas, in format 4 of the log.
+"""The operations on quotas, in format 4 of the log; format 5 added `Correct`.
 
-They contain durations, never times: a client's clock and the group's have only their rate in
-common.
+They contain no times of a client: its clock and the group's have only their rate in common.
 """
 
 from __future__ import annotations
@@ -60,10 +59,11 @@ class Drawn(_Wire, tag=101, frozen=True):
     lent: int  # with those that were kept; valid for `loan_us` from when the draw was first sent
     crowded: bool  # others wait: return soon what is not used
     again_us: int  # if calls still wait, draw again after this time, or they lose their places
+    time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
 
 class Postponed(_Wire, tag=102, frozen=True):
-    """The `Draw` had no effect; send a new one."""
+    """The operation had no effect; send a new one."""
 
 
 class Age(_Wire, tag=103, frozen=True):
@@ -76,5 +76,24 @@ class Aged(_Wire, tag=104, frozen=True):
     deleted: int
 
 
-QuotaOperation = Draw | Age
-QuotaResult = Drawn | Postponed | Aged
+class Correct(_Wire, tag=105, frozen=True):
+    """A call has used more or fewer permits than it took.
+
+    More count from now, even above the limit. Fewer are removed from the time at which they were
+    taken; this is `Postponed` until a `Draw` has reported them.
+    """
+
+    name: bytes
+    rules: tuple[Rule, ...]
+    permits: int  # to add; negative: to remove
+    taker: int
+    used: int  # by the taker, up to and including that call
+    lent_us: int  # `Drawn.time_us` of a draw before that call
+
+
+class Corrected(_Wire, tag=106, frozen=True):
+    """The answer to `Correct`."""
+
+
+QuotaOperation = Draw | Age | Correct
+QuotaResult = Drawn | Postponed | Aged | Corrected

@@ -8,6 +8,9 @@ last. Each of the others was then on loan, or recorded at a time no earlier than
 less than a window ago, also by the clock of `table`, which is never fast. So all of them were
 counted, and there was room for one more.
 
+A refund of permits that were recorded at time T or later removes the earliest ones from T on. If
+those belong to other calls, the refunded ones stand for them, and are no earlier.
+
 Every simplification moves permits to a later time, where they count for longer. All constants are
 part of the log's format.
 """
@@ -19,7 +22,7 @@ from itertools import pairwise
 
 import msgspec
 
-from raycons.machines.kv.quotas.messages import MOST_PERMITS, Draw, Drawn, Place, Rule
+from raycons.machines.kv.quotas.messages import MOST_PERMITS, Correct, Draw, Drawn, Place, Rule
 
 MOST_RULES = 8
 MOST_TAKERS = 256
@@ -68,6 +71,16 @@ class Window(msgspec.Struct, array_like=True):
             at = costs.index(min(costs))
             (_, first), (later_us, second) = history[at : at + 2]
             history[at : at + 2] = [(later_us, first + second)]
+
+    def remove(self, since_us: int, permits: int) -> None:
+        """Remove the earliest permits that were recorded at this time or later."""
+        history = []
+        for time_us, count in self.history:
+            removed = min(count, permits) if time_us >= since_us else 0
+            permits -= removed
+            if count > removed:
+                history.append((time_us, count - removed))
+        self.history = history
 
 
 class Taker(msgspec.Struct, array_like=True):
@@ -162,6 +175,32 @@ class Quota(msgspec.Struct, array_like=True):
         if len(self.takers) > MOST_TAKERS:
             self._evict()
         return Drawn(taker.lent, wanted > 0, again_us)
+
+    @property
+    def recorded(self) -> int:
+        """The most reported permits that count against one rule."""
+        return max((sum(count for _, count in each.history) for each in self.windows), default=0)
+
+    def has_recorded(self, asked: Correct) -> bool:
+        """Whether the permits of the call were reported, and are no longer a part of a loan."""
+        taker = self.takers.get(asked.taker)
+        return taker is None or taker.used >= asked.used
+
+    def charge(self, asked: Correct, now_us: int) -> None:
+        """Count more permits from now on, whether they are free or not."""
+        self._enforce(asked.rules, now_us)
+        self._record(now_us, asked.permits)
+
+    def refund(self, asked: Correct, age_us: int, now_us: int) -> None:
+        """Remove permits that were recorded at most this long ago.
+
+        A window that may have forgotten them stays as it is: it would lose those of other calls.
+        """
+        # A window that is younger than the permits has them only if the taker's own still had.
+        kept_us = max(rule.per_us for rule in asked.rules)
+        for window in self.windows:
+            if 0 <= age_us < min(window.span_us, kept_us):
+                window.remove(now_us - age_us, -asked.permits)
 
     def _enforce(self, rules: tuple[Rule, ...], until_us: int) -> None:
         """Put the rules in force for permits that are used until this time."""

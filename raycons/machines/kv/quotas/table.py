@@ -17,8 +17,10 @@ of both chosen, and the second had taken its time from a still earlier one that 
 from __future__ import annotations
 
 from itertools import islice
+from typing import cast
 
 import msgspec
+from msgspec.structs import astuple, replace
 
 from raycons.machines.contract import Command, State, Table
 from raycons.machines.kv.commands import Failed, Failure
@@ -29,11 +31,14 @@ from raycons.machines.kv.quotas.messages import (
     MOST_PLACES,
     Age,
     Aged,
+    Correct,
+    Corrected,
     Draw,
     Drawn,
     Postponed,
     QuotaOperation,
     QuotaResult,
+    Rule,
 )
 from raycons.machines.kv.quotas.quota import MOST_RULES, Quota
 from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
@@ -51,6 +56,7 @@ _OVERDUE_US = 1_000_000  # reviews gather for this long, or they would starve th
 # Limit the work of one entry. Part of the log's format.
 _ENTRY_BYTES = 128 * 1024  # of the quotas that it reads
 _LEAST_BYTES = 512  # that a quota counts for
+_MAX_NUMBER = 2**62  # of any kind, so that sums can be stored
 
 
 class Clock(msgspec.Struct, array_like=True):
@@ -77,7 +83,7 @@ class Quotas:
         self._decode = msgspec.msgpack.Decoder(Quota).decode
         self._clock: Clock | None = None  # None: there are no quotas
         self._review_us = 0  # the time of the first review
-        self._term = 0  # of the present command
+        self._term = self._format = 0  # of the present command
         self._retimed = False  # whether its time is that of an earlier entry
         self._room_bytes = 0  # what it may still read
 
@@ -90,6 +96,7 @@ class Quotas:
     def begin_command(self, command: Command) -> None:
         """The next operations belong to this command."""
         self._term, self._retimed, self._room_bytes = command.term, command.retimed, _ENTRY_BYTES
+        self._format = command.version
 
     def carry_out(self, asked: QuotaOperation, time_us: int) -> QuotaResult | Failed:
         """Carry out one operation at this replicated time."""
@@ -97,8 +104,10 @@ class Quotas:
             return Postponed()
         if isinstance(asked, Age):
             return self._age(time_us)
-        refused = refused_name(self._settings, asked.name) or _refused(asked)
-        return refused or self._draw(asked, time_us)
+        refused = refused_name(self._settings, asked.name)
+        if isinstance(asked, Correct):
+            return refused or _refused_correction(asked) or self._correct(asked, time_us)
+        return refused or _refused(asked) or self._draw(asked, time_us)
 
     def due(self, time_us: int) -> Age | None:
         """The operation that the leader should propose at this replicated time, if any."""
@@ -130,10 +139,7 @@ class Quotas:
         if quota.is_outdated(asked):
             return Postponed()
         if not quota.has_room_for(asked.rules):
-            return invalid(
-                f"the quota {asked.name[:64]!r} has {len(quota.windows)} different limits and "
-                f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
-            )
+            return self._too_many_rules(asked.name, quota)
         if asked.need > quota.most_at_once:  # it would hold up all others, for good
             message = (
                 f"{asked.need} permits of {asked.name[:64]!r} are never free at once while another"
@@ -141,11 +147,41 @@ class Quotas:
             )
             return Failed(Failure.CAPACITY, quota.most_at_once, message)
         drawn = quota.draw(asked, now_us)
-        self._state.put(_CURRENT, _QUOTA + asked.name, self._encode(quota))
-        if stored is None:
-            self._review_at(quota.ends_us, asked.name)
-            self._review_us = min(self._review_us or quota.ends_us, quota.ends_us)
-        return drawn
+        self._write(asked.name, quota, is_new=stored is None)
+        if self._format >= 5:
+            return replace(drawn, time_us=time_us)
+        # Sessions store answers, so this has the bytes of the release that wrote the command.
+        return cast(Drawn, (Drawn.__struct_config__.tag, *astuple(drawn)[:-1]))
+
+    def _correct(self, asked: Correct, time_us: int) -> Corrected | Postponed | Failed:
+        stored = self._read(asked.name)
+        if stored is None and asked.permits < 0:
+            return Corrected()
+        now_us = self._advance(time_us)
+        if now_us is None:
+            return Postponed()
+        quota = stored or Quota()
+        quota.forget(now_us)
+        if asked.permits < 0:
+            if not quota.has_recorded(asked):
+                return Postponed()
+            # This clock is never faster than replicated time, so the age is not too low.
+            quota.refund(asked, time_us - asked.lent_us, now_us)
+        elif not quota.has_room_for(asked.rules):
+            return self._too_many_rules(asked.name, quota)
+        elif quota.recorded + asked.permits >= _MAX_NUMBER:
+            return invalid("the permits in a window must fit 62 bits")
+        else:
+            quota.charge(asked, now_us)
+        self._write(asked.name, quota, is_new=stored is None)
+        return Corrected()
+
+    def _too_many_rules(self, name: bytes, quota: Quota) -> Failed:
+        shown = name[:64].decode(errors="replace") if self._format >= 5 else name[:64]
+        return invalid(
+            f"the quota {shown!r} has {len(quota.windows)} different limits and "
+            f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
+        )
 
     def _age(self, time_us: int) -> Aged:
         now_us = None if self._clock is None else self._advance(time_us)
@@ -176,6 +212,12 @@ class Quotas:
         self._room_bytes -= max(len(row or b""), _LEAST_BYTES)
         return None if row is None else self._decode(row)
 
+    def _write(self, name: bytes, quota: Quota, *, is_new: bool) -> None:
+        self._state.put(_CURRENT, _QUOTA + name, self._encode(quota))
+        if is_new:
+            self._review_at(quota.ends_us, name)
+            self._review_us = min(self._review_us or quota.ends_us, quota.ends_us)
+
     def _review_at(self, time_us: int, name: bytes) -> None:
         self._state.put(_CURRENT, _REVIEW + time_us.to_bytes(8) + name, b"\x01")
 
@@ -190,9 +232,7 @@ def _refused(asked: Draw) -> Failed | None:
     rules, places = asked.rules, asked.places
     if not 0 < len(rules) <= MOST_RULES or len(places) > MOST_PLACES:
         return invalid(f"a draw has 1 to {MOST_RULES} rules, and at most {MOST_PLACES} places")
-    if not all(
-        0 < rule.limit <= MOST_PERMITS and 0 < rule.per_us <= LONGEST_WINDOW_US for rule in rules
-    ):
+    if not all(map(_is_valid, rules)):
         return invalid(
             f"a limit is 1 to {MOST_PERMITS} permits in 1 to {LONGEST_WINDOW_US} microseconds"
         )
@@ -201,9 +241,22 @@ def _refused(asked: Draw) -> Failed | None:
     numbers = [asked.taker, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
     for place in places:
         numbers += place.permits - 1, place.waited_us, place.call
-    if not all(0 <= number < 2**62 for number in numbers):
+    if not all(0 <= number < _MAX_NUMBER for number in numbers):
         return invalid("the numbers of a draw are not negative, and fit 62 bits")
     wanted = sum(place.permits for place in places)
     if not bool(places) <= asked.need <= min(wanted, *(rule.limit for rule in rules)):
         return invalid("a draw needs some of the permits of its places, and no more than a limit")
     return None
+
+
+def _refused_correction(asked: Correct) -> Failed | None:
+    """The reason to refuse the numbers of a correction, or None."""
+    if not 0 < len(asked.rules) <= MOST_RULES or not all(map(_is_valid, asked.rules)):
+        return invalid(f"a correction has 1 to {MOST_RULES} valid rules")
+    if not 0 < abs(asked.permits) <= MOST_PERMITS:
+        return invalid(f"a correction adds or removes 1 to {MOST_PERMITS} permits")
+    return None
+
+
+def _is_valid(rule: Rule) -> bool:
+    return 0 < rule.limit <= MOST_PERMITS and 0 < rule.per_us <= LONGEST_WINDOW_US
