@@ -101,7 +101,7 @@ class KeyValueMachine:
         self._settings = settings or KeyValueSettings()
         self._state = state
         self._may_delete = may_delete
-        self._versions = Versions(state, self._settings.recent_bytes)
+        self._versions = Versions(state, self._settings.recent_bytes, self._settings.bucket_bytes)
         self._compaction = Compaction(self._versions, state, self._settings)
         self._queues = Queues(state)
         self._leases = Leases(self._versions, state, self._queues, self._settings)
@@ -287,7 +287,9 @@ class KeyValueMachine:
         """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         if not operations:
-            other = self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due()
+            other = (
+                self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due(time_us)
+            )
             operations = () if other is None else (other,)
         timer_us = self._queues.timers.next_us(time_us)
         is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
@@ -299,9 +301,10 @@ class KeyValueMachine:
 
     @property
     def hurries(self) -> bool:
-        """See Machine: work that was left for later, or a timer before the leader's next look."""
+        """See Machine: work that was left for later, sweeps, or a timer before the next look."""
         return (
             self._versions.unfinished
+            or self._compaction.is_sweeping
             or bool(self._leases.claims.abandoned)
             or self._queues.timers.earliest_us < self._leases.time_us + _SOON_US
         )
