@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
@@ -95,8 +96,9 @@ class BlockingClient(NotPicklable):
         self._forget()
         _clients.add(self)
 
-    def __del__(self) -> None:
-        if self._client is not None and self._owns:
+    def __del__(self, _is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # A default argument still exists while the interpreter exits; `sys` may not.
+        if self._client is not None and self._owns and not _is_finalizing():
             self._client.drop()
 
     def _forget(self) -> None:
