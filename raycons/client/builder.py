@@ -52,13 +52,13 @@ def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | Bound:
     return Bound(lag_s)
 
 
-def timeout_seconds(timeout: Any) -> float | None:
-    """A timeout of any type as a `float`, or None. The caller checks its range."""
+def timeout_seconds(timeout: Any, remedy: str = "a positive number of seconds") -> float | None:
+    """A timeout of any type as a `float` that is not negative, or None."""
     if timeout is None:
         return None
     seconds = real_number(timeout)
-    if seconds is None:
-        raise BadArgument(f"timeout is {brief(timeout)}; give a number of seconds")
+    if seconds is None or seconds < 0:
+        raise BadArgument(f"timeout is {brief(timeout)}; give {remedy}")
     return seconds
 
 

@@ -104,12 +104,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
     async def claim_one(self, blocking: bool = True, timeout: float | None = None) -> Holder | None:
         """Like `acquire`; returns the claim, which `give_up` releases."""
         self.check_loop()
-        timeout = timeout_seconds(timeout)
-        if timeout is not None and timeout < 0:
-            raise BadArgument(
-                f"timeout is {timeout:g}; give the seconds to wait for {self.name!r}, 0 to try"
-                " once, or None to wait until it is free"
-            )
+        timeout = timeout_seconds(
+            timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
+        )
         waits = blocking and timeout != 0
         granted: asyncio.Future[int] = self._loop.create_future()
 

@@ -53,12 +53,9 @@ class _Limiter:
                 f"{n} permits of {self.name!r} are never free at once, only {self._burst}; take"
                 " them in parts, or give a higher limit or burst"
             )
-        seconds = None if timeout is None else real_number(timeout)
-        if timeout is not None and (seconds is None or seconds < 0):
-            raise BadArgument(
-                f"timeout is {brief(timeout)}; give the seconds to wait for {self.name!r}, 0 to try"
-                " once, or None to wait until it is this call's turn"
-            )
+        seconds = timeout_seconds(
+            timeout, "the seconds to wait, 0 to try once, or None to wait for this call's turn"
+        )
         return Request(n, blocking, seconds)
 
     def __repr__(self) -> str:
