@@ -31,7 +31,7 @@ from raycons.machines.kv.coordination import (
     Standing,
 )
 from raycons.machines.kv.formats import Question
-from raycons.machines.kv.queues.messages import ClaimedMany, Ending, Finish, Finished
+from raycons.machines.kv.queues.messages import ClaimedMany, Ending, Finish, Finished, Reject
 
 LEARN_S = 30.0  # how long after the end of a lease a release still waits for its answer
 
@@ -53,6 +53,7 @@ class Holder:
         "lost",
         "number",
         "offer",
+        "rejected",
         "result",
         "tenure",
         "token",
@@ -77,6 +78,7 @@ class Holder:
         self.result: bytes | None = None
         self.error = ""
         self.unseen = False  # the program has not seen it, so this was no delivery
+        self.rejected = False  # another attempt would fail, too: set it aside
 
     @property
     def claim(self) -> ClaimId:
@@ -106,13 +108,15 @@ class _Parting(NamedTuple):
     ending: Ending
     results: tuple[bytes | None, ...] = ()
     error: str = ""
+    rejected: bool = False
 
     def operation(self, tenure: _Tenure) -> Finish | Release:
         """The operation; one that earlier releases know, if possible."""
         lease, settled = tenure.lease.id, tenure.settled()
         late = tuple(sorted(tenure.unsettled.intersection(self.numbers)))
-        if len(self.numbers) > 1 or self.results or self.error:
-            return Finish(lease, *self, settled, late)
+        if len(self.numbers) > 1 or self.results or self.error or self.rejected:
+            finish = Reject if self.rejected else Finish
+            return finish(lease, self.numbers, self.ending, self.results, self.error, settled, late)
         kind = Decline if self.ending is Ending.DECLINED else Release
         return kind(lease, self.numbers[0], settled, bool(late), self.ending is Ending.DONE)
 
@@ -149,11 +153,13 @@ class Presence:
         `done`: delete the item that it holds, instead of returning it to its queue.
         """
         beside, holder.beside = holder.beside, ()
+        for each in beside:
+            each.unseen = True
         self.release_all([(holder, then), *((each, _ignore) for each in beside)], done=done)
 
     def release_all(self, releases: Sequence[tuple[Holder, Then]], *, done: bool = False) -> None:
         """As `release` for each of these; items that end alike do so in one operation."""
-        alike: dict[tuple[_Tenure, Ending, str], list[tuple[Holder, Then]]] = {}
+        alike: dict[tuple[_Tenure, Ending, str, bool], list[tuple[Holder, Then]]] = {}
         for holder, then in releases:
             tenure, held = holder.tenure, holder.token > 0
             holder.given_up = True
@@ -165,14 +171,15 @@ class Presence:
             tenure.holders.pop(holder.number, None)
             if held:
                 ending = Ending.DONE if done else _ending(holder)
-                alike.setdefault((tenure, ending, holder.error), []).append((holder, then))
+                how = tenure, ending, holder.error, holder.rejected
+                alike.setdefault(how, []).append((holder, then))
             else:
                 self._withdraw(tenure, holder, then)
-        for (tenure, ending, error), some in alike.items():
+        for (tenure, ending, error, rejected), some in alike.items():
             thens = {holder.number: then for holder, then in some}
             results = tuple([holder.result for holder, _ in some])
             has_any = ending is Ending.DONE and results.count(None) < len(results)
-            parting = _Parting(tuple(thens), ending, results if has_any else (), error)
+            parting = _Parting(tuple(thens), ending, results if has_any else (), error, rejected)
             self._release(tenure, parting, thens)
 
     def forget(self, holder: Holder) -> None:
@@ -372,7 +379,9 @@ class Presence:
 
         def released(result: Any) -> None:
             in_doubt = may_be_done or isinstance(result, errors.OutcomeUnknown)
-            if isinstance(result, errors.Unsupported) and type(operation) is not Release:
+            if isinstance(result, errors.Unsupported) and parting.rejected:
+                self._release(tenure, parting._replace(rejected=False), thens, may_be_done)
+            elif isinstance(result, errors.Unsupported) and type(operation) is not Release:
                 # Earlier releases end one claim at a time, and the first cannot decline it.
                 ending = Ending.FAILED if type(operation) is Decline else parting.ending
                 for number in parting.numbers:

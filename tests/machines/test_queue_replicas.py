@@ -33,6 +33,7 @@ from raycons.machines.kv.queues.messages import (
     Enqueue,
     Enqueued,
     Finish,
+    Reject,
     SettleSome,
     Stage,
     TakeMany,
@@ -69,6 +70,7 @@ class Programs:
         settle = SettleSome(NAME, (pick(self.places[-12:]),), waits)
         together = Together(Txn((), (Put(b"k", b"v"),), ()), (put, finish, settle), ())
         rare = [Grant(10**9), Grant(10**9), End(lease), Lapse(), CarryOn(1), Settle(NAME, waits)]
+        rare.append(Reject(owner, (old,), Ending.FAILED))
         old_ones = [Release(owner, old), PushOnce(NAME, b"c", key)]
         others = [
             TakeBeside(owner, number, NAME, old),

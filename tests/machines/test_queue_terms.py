@@ -18,7 +18,7 @@ from raycons.machines.kv.commands import (
     Target,
     Txn,
 )
-from raycons.machines.kv.coordination import Claimed, End, Lengths, Release, Settled, Standing
+from raycons.machines.kv.coordination import Claimed, End, Lengths, Release, Settled, Standing, Take
 from raycons.machines.kv.formats import AnyResults, Replies
 from raycons.machines.kv.queues import known, order
 from raycons.machines.kv.queues.messages import (
@@ -260,6 +260,35 @@ def test_both_formats_know_each_others_keys_until_a_week_after_the_end(work: Wor
     assert work.drain() == [b"anew"]
 
 
+def test_format_4_keeps_the_key_of_a_discarded_item_and_frees_items_that_fail_together(
+    work: Work,
+) -> None:
+    place = work.put(b"a", key=b"key")
+    work.do(SettleSome(JOBS, (place,), retry=False))
+    assert work.put(b"again", key=b"key") == place
+    work.put(b"b", b"c")
+    work.get_many(2, most_deliveries=1)
+    work.finish(Ending.FAILED)
+    assert work.length() == (2, 0, 0)
+
+
+@pytest.mark.parametrize(("version", "fields"), [(2, 3), (3, 3), (4, 4), (5, 5)])
+def test_an_answer_has_the_fields_of_its_format_and_ends_at_its_size(
+    work: Work, version: int, fields: int
+) -> None:
+    work.put(*[bytes(1 << 20)] * 10)
+    takes = [Take(work.worker, number, JOBS) for number in range(1, 11)]
+    answers = msgspec.msgpack.decode(work.apply(msgspec.msgpack.encode(takes), version))
+    assert [len(item) for *_, item in answers] == [fields] * 9
+
+
+def test_items_that_are_taken_together_have_the_fields_of_format_4(work: Work) -> None:
+    work.put(b"a", b"b")
+    take = msgspec.msgpack.encode([TakeMany(work.worker, 1, JOBS, most=2)])
+    ((*_, first, (second,)),) = msgspec.msgpack.decode(work.apply(take, 4))
+    assert (first[1:], second[1:]) == ([0, b"a", 0], [0, b"b", 0])
+
+
 def test_chosen_items_are_retried_or_discarded_but_never_a_taken_one(work: Work) -> None:
     first = work.put(b"a", b"b", b"c", b"d", keep_us=HOUR_US)
     for _ in range(2):
@@ -276,7 +305,7 @@ def test_chosen_items_are_retried_or_discarded_but_never_a_taken_one(work: Work)
 
 
 def test_a_repeated_request_for_many_items_gets_the_same_ones(work: Work) -> None:
-    work.put(b"a", b"b", b"c", b"d")
+    work.put(b"a", b"b", b"c", b"d", keep_us=HOUR_US)
     asked = TakeMany(work.worker, 1, JOBS, most=3)
     taken = work.do(asked)
     assert isinstance(taken, ClaimedMany)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import cast
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from raycons.machines.kv.additions import Resume, TakeBeside
 from raycons.machines.kv.claims import ClaimId
@@ -18,9 +18,11 @@ from raycons.machines.kv.coordination import (
     Decline,
     Ended,
     Item,
+    PlainItem,
     Release,
     Standing,
     Take,
+    TickedItem,
     Who,
 )
 from raycons.machines.kv.held import Held
@@ -34,6 +36,7 @@ from raycons.machines.kv.queues.messages import (
     Ending,
     Finish,
     Finished,
+    Reject,
     TakeMany,
 )
 from raycons.machines.kv.queues.supply import too_many
@@ -101,7 +104,7 @@ class Claiming:
         free = self._queues.first_free(name, time_us)
         if free is None or free[1].deliveries or self._queues.held(name, first.item).deliveries:
             return Claimed(0, False)
-        self._claims.set_no_limit((asked.lease, asked.beside))
+        self._claims.set_most_deliveries((asked.lease, asked.beside), 0)
         return self._make(asked, Held(name, 1, 0, asked.at_most_us, place), time_us)
 
     def take_many(self, asked: TakeMany, place: int, time_us: int) -> Claimed | Failed:
@@ -120,6 +123,8 @@ class Claiming:
             return first
         else:
             beside = self._take_fresh(asked, first.item, time_us)
+        if self._versions.command_format < 5:
+            beside = [*map(self._in_format, beside)]
         return ClaimedMany(first.token, False, first.item, tuple(beside)) if beside else first
 
     def _take_fresh(self, asked: TakeMany, first: Item, time_us: int) -> list[Item]:
@@ -128,14 +133,16 @@ class Claiming:
         room_bytes = self._settings.max_range_bytes - len(first.value)
         taken = self._queues.take_fresh(asked.name, most, room_bytes, time_us)
         if taken:
-            self._claims.set_no_limit((lease, asked.number))
+            # Items that fail together come again one by one, unless they have only one attempt.
+            if asked.most_deliveries != 1 or self._versions.command_format < 5:
+                self._claims.set_most_deliveries((lease, asked.number), 0)
             self._leases.note_claims(lease, range(start, start + len(taken)))
             tokens = range(self._versions.revision + 1, self._versions.revision + 1 + len(taken))
             self._versions.revision = tokens[-1]
             self._claims.make_beside(
                 (lease, asked.number), [at for at, _ in taken], tokens, time_us
             )
-        return [Item(place, 0, item.value, item.tick_us) for place, item in taken]
+        return [Item(at, 0, item.value, item.tick_us, item.keep_us > 0) for at, item in taken]
 
     def _taken_beside(self, asked: TakeMany, token: int) -> list[Item]:
         items = []
@@ -219,6 +226,9 @@ class Claiming:
         if asked.ending is Ending.DECLINED:
             for id in found:
                 self._claims.decline(id)
+        if isinstance(asked, Reject):
+            for id in found:
+                self._claims.set_most_deliveries(id, 1)
         results = dict(zip(ids, asked.results, strict=False))
         done = asked.ending is Ending.DONE
         self._end(found, time_us, results if done else None, asked.error[:MOST_ERROR_LENGTH])
@@ -290,16 +300,23 @@ class Claiming:
     def _answer(self, held: Held) -> Claimed:
         """The state of a claim, in the format of the command. Sessions store these bytes."""
         claimed = self._claimed_as(held)
-        if claimed.item is None or self._claims.is_fourth:
+        if claimed.item is None or self._versions.command_format >= 5:
             return claimed
-        return replace(claimed, item=cast(Item, astuple(claimed.item)[:-1]))
+        return replace(claimed, item=self._in_format(claimed.item))
+
+    def _in_format(self, item: Item) -> Item:
+        """An item without the fields that the command's format, 4 or earlier, does not have."""
+        plain = item.place, item.deliveries, item.value
+        if self._claims.is_fourth:
+            return cast(Item, TickedItem(*plain, item.tick_us))
+        return cast(Item, PlainItem(*plain))
 
     def _claimed_as(self, held: Held) -> Claimed:
         return Claimed(held.token, not held.token, self._item(held) if held.item else None)
 
     def _item(self, held: Held) -> Item:
         item = self._queues.held(held.name, held.item)
-        return Item(held.item, item.deliveries, item.value, item.tick_us)
+        return Item(held.item, item.deliveries, item.value, item.tick_us, item.keep_us > 0)
 
 
 def _refused_many(asked: TakeMany) -> Failed | None:

@@ -144,10 +144,10 @@ class Claims:
         lease, number = first
         model = self._claims[first]
         label, place = model.name, model.place
-        at_most_us, delays_us = model.at_most_us, model.delays_us
+        at_most_us, limit, delays_us = model.at_most_us, model.most_deliveries, model.delays_us
         made = {
             (lease, number + step): Held(
-                label, 1, 0, at_most_us, place + step, token, time_us, item, 0, delays_us
+                label, 1, 0, at_most_us, place + step, token, time_us, item, limit, delays_us
             )
             for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
         }
@@ -168,11 +168,11 @@ class Claims:
         """The one of these claims that was granted under `token`, if any."""
         return [id for id in ids if self._claims[id].token == token]
 
-    def set_no_limit(self, id: ClaimId) -> None:
-        """Let the item of a claim return without being set aside."""
+    def set_most_deliveries(self, id: ClaimId, most_deliveries: int) -> None:
+        """Change after how many returns the item of a claim is set aside; 0: never."""
         held = self._claims[id]
-        if held.most_deliveries:
-            held.most_deliveries = 0
+        if held.most_deliveries != most_deliveries:
+            held.most_deliveries = most_deliveries
             self._save(id, held)
 
     def decline(self, id: ClaimId) -> None:

@@ -269,13 +269,24 @@ class Ended(_Wire, tag=11, frozen=True):
     ended: bool
 
 
-class Item(_Wire, frozen=True):
-    """An item of a queue."""
+class PlainItem(_Wire, frozen=True):
+    """An item of a queue, in answers to commands of formats 2 and 3."""
 
     place: int  # unique for all time in the group
     deliveries: int  # how often it was returned
     value: bytes
-    tick_us: int = 0  # the tick that has put it; not in answers to commands before format 4
+
+
+class TickedItem(PlainItem, frozen=True):
+    """An item of a queue, in answers to commands of format 4."""
+
+    tick_us: int = 0  # the tick that has put it
+
+
+class Item(TickedItem, frozen=True):
+    """An item of a queue; clients read the earlier forms as this one."""
+
+    keeps_result: bool = True
 
 
 class Claimed(_Wire, tag=12, frozen=True):

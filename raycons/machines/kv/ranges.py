@@ -27,7 +27,7 @@ from raycons.machines.kv.commands import (
     Result,
     TxnDone,
 )
-from raycons.machines.kv.coordination import Claimed, Item
+from raycons.machines.kv.coordination import Claimed, PlainItem
 from raycons.machines.kv.etcd.messages import NamedLease, Names, Removed, SetDone, Transacted
 from raycons.machines.kv.keys import (
     landmark_bounds,
@@ -87,7 +87,7 @@ def pairs_bytes(result: object) -> int:
             return sum(map(_pair_bytes, pairs))
         case TxnDone(_, _, results):
             return sum([pairs_bytes(each) for each in results if type(each) is RangeDone])
-        case Claimed(_, _, Item(_, _, value)):
+        case Claimed(_, _, PlainItem(_, _, value)):
             return len(value)
         case Transacted(_, _, steps):
             return sum(map(pairs_bytes, steps))

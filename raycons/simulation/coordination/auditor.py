@@ -1,6 +1,7 @@
 """Checks the promises of a queue without a model: from the commands, and the items after each.
 
-one-item-per-key      no two items of a queue ever have the same key
+one-item-per-key      no two items of a queue have the same key, unless the first was discarded or
+                      has expired
 not-before-its-time   an item that was put with a delay is neither free nor taken before its end
 queue-order           no item is taken while one with a higher priority, or an older one with the
                       same, is free
@@ -45,6 +46,7 @@ class Auditor:
         self._items: dict[int, Listed] = {}  # after it, by place
         self._priorities: dict[bytes, int] = {}  # by value
         self._due_us: dict[bytes, int] = {}
+        self._expires_us: dict[bytes, int] = {}
         self._firsts: dict[Hashable, int] = {}  # the place of the item with each key, and tick
 
     def applied(self, command: Command, query: Callable[[bytes], bytes]) -> None:
@@ -59,7 +61,15 @@ class Auditor:
             for value in put.values if isinstance(put, Enqueue) else ():
                 self._priorities[value] = put.terms.priority
                 self._due_us[value] = command.time_us + put.terms.after_us
+                if put.terms.expires_us:
+                    self._expires_us[value] = command.time_us + put.terms.expires_us
         before, self._items = self._items, self._listing(query)
+        discards = any(
+            isinstance(each, Settle | SettleSome) and not each.retry for each in operations
+        )
+        for item in (before[place] for place in before.keys() - self._items.keys()):
+            if discards or 0 < self._expires_us.get(item.value, 0) <= command.time_us:
+                self._firsts.pop(item.key, None)
         for item in self._items.values():
             self._check_once("one-item-per-key", item.key, item)
             self._check_once("tick-once", item.tick_us, item)

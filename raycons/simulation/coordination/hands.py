@@ -120,7 +120,7 @@ class Hand:
             waits=random.random() < 0.7,
             at_most_s=random.choice([0.0, 0.0, 0.05]),
             most=random.choice([1, 1, 3]),
-            most_deliveries=random.choice([0, 2]),
+            most_deliveries=random.choice([0, 0, 1, 2, 2]),
             delays_us=random.choice([(), (), (20_000, 300_000)]),
         )
         self._want(wanted)
@@ -217,6 +217,7 @@ class Hand:
         self._client.referee.lets_go(claim)
         if holder.item is not None and self._random.random() < 0.5:
             holder.result, holder.error = (b"a result", "") if done else (None, "an error")
+            holder.rejected = not done and self._random.random() < 0.2
         if done and self._random.random() < 0.2:
             self._finish_with_a_key(holder)
             return

@@ -18,12 +18,14 @@ class Work:
     due_us: int = 0
     expires_us: int = 0
     tick_us: int = 0
+    key: bytes = b""
+    keeps_result: bool = False
     deliveries: int = 0
     stage: Stage = Stage.FREE
 
     def told(self) -> Item:
         """The item as a claim gets it."""
-        return Item(self.place, self.deliveries, self.value, self.tick_us)
+        return Item(self.place, self.deliveries, self.value, self.tick_us, self.keeps_result)
 
 
 @dataclass
@@ -78,7 +80,7 @@ class Line:
         for work in settled:
             work.stage, work.deliveries = Stage.FREE, 0
             if not retry:
-                del self.items[work.place]
+                self._drop(work)
         return len(settled)
 
     def advance(self, time_us: int) -> None:
@@ -94,5 +96,10 @@ class Line:
 
     def _expires(self, work: Work, time_us: int) -> bool:
         if 0 < work.expires_us <= time_us:
-            del self.items[work.place]
+            self._drop(work)
         return work.place not in self.items
+
+    def _drop(self, work: Work) -> None:
+        """Delete an item that is not done, which frees its key."""
+        del self.items[work.place]
+        self.keys.pop(work.key, None)

@@ -19,9 +19,13 @@ from raycons.machines.kv.queues.messages import (
     Enqueued,
     Finish,
     Finished,
+    Reject,
+    Replaced,
+    ReplaceSchedule,
     SetSchedule,
     SettleSome,
     Stage,
+    StartSchedule,
     TakeMany,
     Tick,
     Ticked,
@@ -41,6 +45,7 @@ class QueueOracle(CoordinationOracle):
         super().__init__(max_value_bytes, referee)
         # By queue and name: the id, and the schedule, whose `since_us` is its last tick.
         self._schedules: dict[tuple[bytes, bytes], tuple[int, SetSchedule]] = {}
+        self._earliest_us: dict[tuple[bytes, bytes], int] = {}  # of those with a provisional start
 
     def applied(self, command: Command, answer: bytes) -> None:
         """See Oracle, which passes over housekeeping, and so over an `Advance` beside it."""
@@ -85,7 +90,10 @@ class QueueOracle(CoordinationOracle):
                 return self._together(operation, id)
             case SetSchedule():
                 return self._set_schedule(operation, id)
+            case StartSchedule():
+                return self._start_schedule(operation)
             case Unschedule(queue, name):
+                self._earliest_us.pop((queue, name), None)
                 return Ended(self.revision, self._schedules.pop((queue, name), None) is not None)
             case Tick():
                 return self._tick(operation, id)
@@ -100,9 +108,11 @@ class QueueOracle(CoordinationOracle):
                 known.append((position, line.keys[asked.keys[position]]))
                 self.counts["items known"] += 1
                 continue
-            if asked.keys:
-                line.keys[asked.keys[position]] = place
             work = line.items[place] = Work(place, value, terms.priority)
+            if asked.keys:
+                work.key = asked.keys[position]
+                line.keys[work.key] = place
+            work.keeps_result = terms.keep_us > 0
             work.tick_us = ticks_us[position] if ticks_us else 0
             work.expires_us = terms.expires_us and self._time_us + terms.expires_us
             if terms.after_us:
@@ -120,12 +130,12 @@ class QueueOracle(CoordinationOracle):
         now, id = self._now, (wanted.lease, wanted.number)
         take = Take(*id, wanted.name, False, wanted.at_most_us)
         if wanted.lease in now.leases and id not in now.claims:
-            if id in now.released or not self._may_join((wanted.lease, wanted.beside)):
+            if id in now.released or not self._may_join((wanted.lease, wanted.beside), 0):
                 return Claimed(0, False)
         return self._claim(take)
 
-    def _may_join(self, id: tuple[int, int]) -> bool:
-        """Whether the next item may be taken beside that of a claim, which then has no limit."""
+    def _may_join(self, id: tuple[int, int], limit: int) -> bool:
+        """Whether the next item may be taken beside that of a claim, which then has `limit`."""
         first = self._now.claims.get(id)
         if first is None or first.item is None:
             return False
@@ -133,7 +143,7 @@ class QueueOracle(CoordinationOracle):
         if free is None or free.deliveries or first.item.deliveries:
             return False
         assert isinstance(first.wanted, Take)
-        first.wanted = replace(first.wanted, most_deliveries=0)
+        first.wanted = replace(first.wanted, most_deliveries=limit)
         self.counts["items taken together"] += 1
         return True
 
@@ -143,12 +153,12 @@ class QueueOracle(CoordinationOracle):
         first = self._claim(wanted)
         if isinstance(first, Failed) or first.item is None or (is_new and first.item.deliveries):
             return first
-        beside = []
+        beside, limit = [], int(wanted.most_deliveries == 1)
         for step in range(1, wanted.most):
             number = wanted.number + step
-            if is_new and (wanted.lease, number) not in now.claims and self._may_join(id):
+            if is_new and (wanted.lease, number) not in now.claims and self._may_join(id, limit):
                 now.released.discard((wanted.lease, number))  # only the first is remembered
-                self._claim(replace(wanted, number=number, most_deliveries=0))
+                self._claim(replace(wanted, number=number, most_deliveries=limit))
             other = now.claims.get((wanted.lease, number))
             if other is None or other.item is None or other.token != first.token + step:
                 break
@@ -162,6 +172,9 @@ class QueueOracle(CoordinationOracle):
         if asked.ending is Ending.DECLINED:
             for id in found:
                 self._decline(now.claims[id])
+        for claim in (now.claims[id] for id in found if isinstance(asked, Reject)):
+            assert isinstance(claim.wanted, Take)
+            claim.wanted = replace(claim.wanted, most_deliveries=1)
         self._remove_claims(found, released=True, done=asked.ending is Ending.DONE)
         now.released.update(ids)
         return Finished(tuple(sorted(number for _, number in {*ids} - {*found})))
@@ -183,10 +196,30 @@ class QueueOracle(CoordinationOracle):
         return TogetherDone(done, tuple(results))
 
     def _set_schedule(self, asked: SetSchedule, id: int) -> Ticked:
-        _, old = self._schedules.get((asked.queue, asked.name), (0, asked))
-        last_us = old.since_us if old.rule == asked.rule else max(old.since_us, asked.since_us)
-        self._schedules[asked.queue, asked.name] = id, replace(asked, since_us=last_us)
-        return Ticked(id, last_us, self._time_us)
+        key = asked.queue, asked.name
+        _, old = self._schedules.get(key, (0, None))
+        last_us = old.since_us if old else 0
+        if old is None or old.rule != asked.rule:
+            if isinstance(asked, ReplaceSchedule):
+                last_us = self._earliest_us.setdefault(key, last_us)
+            else:
+                self._earliest_us.pop(key, None)
+            last_us = max(last_us, asked.since_us)
+        self._schedules[key] = id, replace(asked, since_us=last_us)
+        if old is None or not isinstance(asked, ReplaceSchedule):
+            return Ticked(id, last_us, self._time_us)
+        other = None if old.value == asked.value else old.value
+        return Replaced(id, last_us, self._time_us, old.rule, other)
+
+    def _start_schedule(self, asked: StartSchedule) -> Ticked:
+        key = asked.queue, asked.name
+        if key not in self._schedules:
+            return Ticked(0, 0, self._time_us)
+        id, schedule = self._schedules[key]
+        if id == asked.id and key in self._earliest_us:
+            schedule = replace(schedule, since_us=max(self._earliest_us.pop(key), asked.since_us))
+            self._schedules[key] = id, schedule
+        return Ticked(id, schedule.since_us, self._time_us)
 
     def _tick(self, asked: Tick, first: int) -> Ticked:
         if (asked.queue, asked.name) not in self._schedules:
@@ -199,5 +232,6 @@ class QueueOracle(CoordinationOracle):
             self._enqueue(Enqueue(asked.queue, values, (), schedule.terms), first, new)
             schedule = replace(schedule, since_us=new[-1])
             self._schedules[asked.queue, asked.name] = id, schedule
+            self._earliest_us.pop((asked.queue, asked.name), None)
             self.counts["ticks"] += len(new)
         return Ticked(id, schedule.since_us, self._time_us)

@@ -13,8 +13,10 @@ from raycons.machines.kv.formats import Coordination
 from raycons.machines.kv.queues.messages import (
     Enqueue,
     Enqueued,
+    ReplaceSchedule,
     SetSchedule,
     SettleSome,
+    StartSchedule,
     Terms,
     Tick,
     Ticked,
@@ -59,7 +61,11 @@ class Supplier:
             self._submit(SettleSome(QUEUE, (self._place,), retry=random.random() < 0.5))
         elif kind < 0.77 or not self._schedule.id:
             rule = random.choice([b"a rule", b"another"])
-            self._submit(SetSchedule(QUEUE, SCHEDULE, rule, self._now_us(), b"tick"))
+            operation = random.choice([SetSchedule, ReplaceSchedule])
+            self._submit(operation(QUEUE, SCHEDULE, rule, self._now_us(), b"tick"))
+        elif kind < 0.8:
+            since_us = self._now_us() - random.choice([0, 3 * TICK_US])
+            self._submit(StartSchedule(QUEUE, SCHEDULE, self._schedule.id, since_us))
         else:
             self._submit(self._ticks())
 

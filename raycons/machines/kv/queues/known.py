@@ -7,7 +7,8 @@ The time is the replicated time when the key's item ended; 0: it has not. Only `
 item's place.
 
 A program that was killed while it filled a queue puts its items again when it is restarted, which
-may be days later. Some of them may be done by then.
+may be days later. Some of them may be done by then. From format 5 on, only the key of an item that
+is done stays known: a discarded or expired item can be put again.
 """
 
 from __future__ import annotations
@@ -62,6 +63,10 @@ class KnownKeys:
         self._state.put(_CURRENT, _KEY + subject, _time(time_us) + noted)
         self._state.put(_CURRENT, _ENDED + _time(time_us) + subject, b"")
         self._earliest_us = min(self._earliest_us, time_us)
+
+    def forget(self, name: bytes, key: bytes) -> None:
+        """The item with this key has left its queue, and another may enter."""
+        self._state.delete(_CURRENT, _KEY + _subject(name, key))
 
     def _sweep(self, time_us: int) -> None:
         """Remove some of the keys that were kept for long enough."""

@@ -72,6 +72,7 @@ class TakeMany(Take, tag=72, frozen=True):
     """A `Take`, and if that has an item at once, a `TakeBeside` under each of the next numbers.
 
     An item that returns for the n-th time is free after the n-th of `delays_us`, or after the last.
+    From format 5 on, a `most_deliveries` of 1 also applies to items that are taken together.
     """
 
     most: int = 1  # items in all
@@ -88,6 +89,10 @@ class Finish(_Wire, tag=73, frozen=True):
     error: str = ""  # of items that have failed
     settled: int = 0
     late: tuple[int, ...] = ()  # those of `numbers` whose claim may still arrive
+
+
+class Reject(Finish, tag=86, frozen=True):
+    """A `Finish` that sets failed items aside at once, whatever attempts they have left."""
 
 
 class SettleSome(_Wire, tag=74, frozen=True):
@@ -183,7 +188,7 @@ class StartSchedule(_Wire, tag=85, frozen=True):
 ScheduleOperation = (
     SetSchedule | ReplaceSchedule | ResumeSchedule | StartSchedule | Unschedule | Tick
 )
-QueueOperation = QueueStep | TakeMany | Advance | Together | ScheduleOperation
+QueueOperation = QueueStep | TakeMany | Reject | Advance | Together | ScheduleOperation
 
 
 def ids_needed(operation: object) -> int:

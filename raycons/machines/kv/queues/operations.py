@@ -7,7 +7,7 @@ from typing import assert_never
 
 from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import Failed, Txn, TxnDone
-from raycons.machines.kv.coordination import Claimed, Deferring, Ended, Holding, Item, Settled
+from raycons.machines.kv.coordination import Claimed, Deferring, Ended, Holding, PlainItem, Settled
 from raycons.machines.kv.formats import AnyResult
 from raycons.machines.kv.queues.messages import (
     MOST_ITEMS,
@@ -128,9 +128,9 @@ class QueueOperations:
 def items_bytes(result: AnyResult) -> int:
     """The size of the values in the result of such an operation."""
     match result:
-        case ClaimedMany(_, _, Item(_, _, value), beside):
+        case ClaimedMany(_, _, PlainItem(_, _, value), beside):
             return len(value) + sum([len(item.value) for item in beside])
-        case Claimed(_, _, Item(_, _, value)):
+        case Claimed(_, _, PlainItem(_, _, value)):
             return len(value)
         case Replaced(value=bytes(value)):
             return len(value)

@@ -381,7 +381,9 @@ class Queues:
     ) -> None:
         """Note that an item has left its queue for good."""
         self.settled.append(place)
-        if item.key:
+        if item.key and stage is not Stage.DONE and self.command_format >= 5:
+            self._known.forget(queue.name, item.key)
+        elif item.key:
             self._known.ended(queue.name, item.key, time_us)
         if item.keep_us:
             end = End(stage, result, "" if stage is Stage.DONE else item.error)
