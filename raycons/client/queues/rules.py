@@ -7,18 +7,19 @@ time that is skipped ticks right after the gap, and one that occurs twice ticks 
 
 from __future__ import annotations
 
-import numbers
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import count, islice, takewhile
 from typing import Any, Literal, NamedTuple, get_args
 from zoneinfo import ZoneInfo
 
 import msgspec
 
+from raycons.client.queues import cron
 from raycons.errors import BadArgument
 from raycons.legible import brief
 from raycons.machines.kv.queues.messages import MOST_ITEMS
+from raycons.numeric import real_number
 
 Missed = Literal["latest", "all", "skip"]
 
@@ -26,6 +27,7 @@ LATE_US = 10_000_000  # a tick that could not enter for so long is missed
 _SHORTEST_S, _LONGEST_S = 0.01, 1e9  # of an interval
 _MINUTE_US = 60_000_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_WINTER_AND_SUMMER = datetime(2026, 1, 1, tzinfo=UTC), datetime(2026, 7, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 
 
@@ -65,16 +67,43 @@ class Rule(msgspec.Struct, frozen=True):
         """The rule for the arguments of `every`; raises BadArgument."""
         if missed not in get_args(Missed):
             raise BadArgument(f'missed is {brief(missed)}; give "latest", "all" or "skip"')
-        zone = zone.key if isinstance(zone, ZoneInfo) else zone
+        zone = str(zone) if isinstance(zone, tzinfo) else zone
         if isinstance(when, str):
-            return cls(" ".join(when.split()), 0, zone, missed).checked()
-        is_number = isinstance(when, numbers.Real) and not isinstance(when, bool)
-        if not is_number or not _SHORTEST_S <= when <= _LONGEST_S:
+            return cls._of_expression(" ".join(when.split()), zone, missed)
+        seconds = _seconds(when)
+        if seconds is None or not _SHORTEST_S <= seconds <= _LONGEST_S:
             raise BadArgument(
                 f"a schedule cannot tick every {brief(when)}; give a cron expression such as"
                 f' "*/5 * * * *", or seconds from {_SHORTEST_S:g} on'
             )
-        return cls("", round(float(when) * 1e6), zone, missed).checked()
+        return cls("", round(seconds * 1e6), zone, missed).checked()._in_zone()
+
+    @classmethod
+    def _of_expression(cls, typed: str, zone: Any, missed: Missed) -> Rule:
+        expression, own_zone = cron.without_zone(typed)
+        if own_zone is not None and zone not in ("UTC", own_zone):
+            raise BadArgument(f"{brief(typed)} has another time zone than zone={brief(zone)}")
+        try:
+            expression = cron.plain(expression)
+        except ValueError as error:
+            raise _bad_expression(typed, str(error)) from None
+        return cls(expression, 0, zone if own_zone is None else own_zone, missed).checked()
+
+    def _in_zone(self) -> Rule:
+        """This interval by the clocks of its zone: a cron expression, if its ticks differ."""
+        offsets = (day.astimezone(ZoneInfo(self.zone)).utcoffset() for day in _WINTER_AND_SUMMER)
+        if not any(offset and offset // _MICROSECOND % self.interval_us for offset in offsets):
+            return self
+        seconds = self.interval_us / 1e6
+        if expression := cron.of_interval(seconds):
+            return Rule(expression, 0, self.zone, self.missed)
+        if seconds < 3600:  # it has no fixed times of day that anybody could rely on
+            return self
+        raise BadArgument(
+            f"an interval of {seconds:.15g} s ticks at its multiples since 1970 in UTC, and cannot"
+            f' follow the zone {self.zone!r}; give a cron expression such as "0 0 * * mon", or no'
+            " zone"
+        )
 
     @classmethod
     def read(cls, stored: bytes) -> Rule:
@@ -100,10 +129,7 @@ class Rule(msgspec.Struct, frozen=True):
             problem = "It never ticks"
         except CronSimError as error:
             problem = str(error)
-        raise BadArgument(
-            f"{brief(self.cron)} is no cron expression ({problem}); give minute, hour, day, month"
-            ' and day of the week, as in "30 6 * * mon-fri", or a number of seconds'
-        )
+        raise _bad_expression(self.cron, problem)
 
     def stored(self) -> bytes:
         """The bytes that the cluster keeps."""
@@ -150,6 +176,24 @@ class Rule(msgspec.Struct, frozen=True):
 
     def _between(self, after_us: int, until_us: int) -> Iterator[int]:
         return takewhile(lambda tick_us: tick_us <= until_us, self.ticks(after_us))
+
+
+def default_name(when: Any) -> str:
+    """The name of a schedule with a valid `when`, if the user gives none."""
+    if isinstance(when, str):
+        return " ".join(when.split())
+    return f"{round((_seconds(when) or 0) * 1e6) / 1e6:.15g}"
+
+
+def _seconds(when: Any) -> float | None:
+    return when.total_seconds() if isinstance(when, timedelta) else real_number(when)
+
+
+def _bad_expression(expression: str, problem: str) -> BadArgument:
+    return BadArgument(
+        f"{brief(expression)} is no cron expression ({problem}); give minute, hour, day, month and"
+        ' day of the week, as in "30 6 * * mon-fri", or an interval as a number of seconds'
+    )
 
 
 def time_of(tick_us: int) -> datetime:
