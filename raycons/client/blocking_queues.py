@@ -10,6 +10,8 @@ from __future__ import annotations
 import inspect
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
+from datetime import timedelta  # noqa: F401 - see `forward`
+from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, overload
 
@@ -31,12 +33,13 @@ from raycons.client.queues import (
     SetAside,  # noqa: F401
 )
 from raycons.client.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
-from raycons.client.queues.handle import report_failure
 from raycons.client.queues.rules import Missed  # noqa: F401
+from raycons.client.queues.sigterm import Aborted, Sigterm
 from raycons.client.queues.steps import QueueSteps
 from raycons.client.queues.tickets import Receipt
+from raycons.client.queues.worker import Worker
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, LockLost, OutcomeUnknown, QueueEmpty
+from raycons.errors import BadArgument
 
 A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
 T = TypeVar("T")
@@ -85,6 +88,7 @@ class Item(NotPicklable, Generic[V]):
 
     done = forward(AsyncItem[V].done)
     give_back = forward(AsyncItem[V].give_back)
+    decline = forward(AsyncItem[V].decline)
 
     def next(
         self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
@@ -160,6 +164,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
         self._wait(lambda items: items.done(given, timeout=timeout))
 
     give_back = forward(AsyncItems[V].give_back)
+    decline = forward(AsyncItems[V].decline)
 
     def next(
         self,
@@ -202,7 +207,7 @@ def _acquired(
     """Wait for items, and return their blocking face; after an interrupt, they return."""
     lost = threading.Event()
     taking = client.acquisition(
-        lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.give_back()
+        lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.decline()
     )
     try:
         return face(client, taking.run(), lost)
@@ -235,7 +240,8 @@ class Ticket(Receipt):
 class Queue(NotPicklable, Generic[V]):
     """A queue that programs share; made by `cluster.queue(name)`.
 
-    Its `op` makes steps for the transactions of `kv`.
+    Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
+    may need several requests, and apply their `timeout` to each.
     """
 
     def __init__(self, client: BlockingClient, builder: QueueBuilder[V]) -> None:
@@ -285,29 +291,29 @@ class Queue(NotPicklable, Generic[V]):
     def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
         if inspect.iscoroutinefunction(function):
             raise BadArgument("work() cannot await a coroutine function here; use raycons.aio")
-        done, item = 0, None
+        worker, run = Worker(self._builder, timeout), self._client.run
+        sigterm = Sigterm(worker.stop)
+        leaving = self._client.surrender(lambda _, error: worker.leave(error))
         try:
-            while True:
-                item = item or self.take(timeout=timeout)
+            sigterm.listen()
+            has_item = run(worker.take)
+            while has_item:
                 try:
-                    result = function(item.value)
+                    result = sigterm.call(function, worker.value)
                 except Exception as error:  # noqa: BLE001 - the queue keeps it
-                    report_failure(self.name, item.id, error)
-                    item.__exit__(type(error), error, None)
-                    item = None
-                    continue
-                done += 1
-                try:
-                    item = item.next(result, timeout=timeout)
-                except (LockLost, OutcomeUnknown) as error:
-                    report_failure(self.name, item.id, error)
-                    done, item = done - 1, None
-        except QueueEmpty:
-            return done
+                    has_item = run(partial(worker.fail, error=error))
+                else:
+                    has_item = run(partial(worker.complete, result=result))
+            sigterm.close()
         except BaseException as error:
-            if item is not None and not item.asynchronous.finished:
-                item.__exit__(type(error), error, None)
-            raise
+            try:
+                leaving.begin(error)
+                leaving.wait()
+            finally:
+                sigterm.close()
+            if not isinstance(error, Aborted):
+                raise
+        return worker.done
 
     length = forward(AsyncQueue[V].length)
     items = forward(AsyncQueue[V].items)

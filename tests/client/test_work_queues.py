@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
+import numpy
 import pytest
 
 from raycons import errors
@@ -186,6 +187,41 @@ async def test_the_tickets_of_expired_and_discarded_items_say_so(office: Office)
         await unwanted.result()
 
 
+@in_an_office
+async def test_the_key_of_an_expired_or_discarded_item_can_be_put_again(office: Office) -> None:
+    queue = office.queue()
+    await queue.put("stale", key="order 7", expires=5)
+    office.pass_time(5)
+    assert await queue.discard([await queue.put("wrong", key="order 7")]) == 1
+    ticket = await queue.put("right", key="order 7")
+    assert await drained(queue) == ["right"]
+    assert await queue.put("twice", key="order 7") == ticket
+
+
+@in_an_office
+async def test_with_one_attempt_items_that_fail_together_do_not_come_again(office: Office) -> None:
+    queue = office.queue(attempts=1)
+    await queue.put_all(range(3))
+    await (await queue.take_many(3)).decline()
+    items = await queue.take_many(3)
+    await items[1].done()
+    await items.give_back()
+    assert await queue.aside() == [(0, 1), (2, 1)]
+
+
+@in_an_office
+async def test_counts_and_seconds_are_numbers_of_any_type(office: Office) -> None:
+    one: Any = numpy.int64(1)
+    half: Any = numpy.float32(0.5)
+    many: Any = 1e2
+    queue = office.queue(attempts=one, delay=numpy.array([1, 2]), keep=half)
+    ticket = await queue.put("a", priority=many, expires=many)
+    assert len(await queue.items(many)) == 1
+    await (await queue.take_many(many, timeout=half)).done("b")
+    assert await queue.ticket(one * ticket.id).result(timeout=half) == "b"
+    assert (await queue.every(half, "tick")).name == "0.5"
+
+
 @pytest.mark.parametrize("most", [1, 32])
 @in_an_office
 async def test_finishing_items_and_taking_the_next_is_one_request(
@@ -231,8 +267,7 @@ async def test_items_that_a_cancelled_call_has_taken_return(office: Office) -> N
         if not taking.cancel():
             break
         await turns()
-        assert (await queue.length()).taken == 0
-        await queue.retry()
+        assert await queue.length() == Length("jobs", 3, 0, 0)
     assert steps > 3
 
 
@@ -255,6 +290,7 @@ async def test_next_raises_if_the_item_was_lost_and_takes_no_other(office: Offic
         (lambda queue: queue.put(1, priority=0.5), "priority is 0.5"),
         (lambda queue: queue.put(1, after=float("nan")), "after is nan"),
         (lambda queue: queue.put(1, after=10, expires=5), "expire before anybody"),
+        (lambda queue: queue.work(str, timeout="1"), "timeout is '1'"),
         (lambda queue: queue.discard("all"), "is no item"),
         (lambda queue: queue.every("every day", 1), "no cron expression"),
         (lambda queue: queue.every("0 0 30 2 *", 1), "no cron expression"),

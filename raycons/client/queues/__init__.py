@@ -12,7 +12,8 @@ with `holding=item` are refused once another program has had the item.
     items      items that were taken          taking     their claims
     tickets    the results of items           listings   lengths, and the items in a queue
     steps      steps of transactions          rules      the ticks of a schedule
-    ticking    proposes these ticks
+    ticking    proposes these ticks           worker     the loop of `work`
+    sigterm    stops that loop                cron       the spellings of schedules
 """
 
 from raycons.client.queues.handle import AsyncQueue

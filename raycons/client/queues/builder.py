@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import numbers
 import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Generic, Protocol, TypeVar
@@ -14,6 +13,7 @@ from raycons.client.settings import ClientSettings
 from raycons.client.wanted import WantedItem
 from raycons.errors import BadArgument
 from raycons.legible import brief, shortened
+from raycons.machines.kv.coordination import Item
 from raycons.machines.kv.queues.messages import (
     LONGEST_US,
     MOST_DELAYS,
@@ -23,6 +23,7 @@ from raycons.machines.kv.queues.messages import (
     Enqueue,
     Terms,
 )
+from raycons.numeric import real_number, whole_number
 
 V = TypeVar("V")
 
@@ -64,8 +65,8 @@ class QueueBuilder(Generic[V]):
 
     def terms(self, priority: Any, after: Any, expires: Any, *, kept: bool = True) -> Terms:
         """The terms of an item; `kept`: whether anybody can ask for its result."""
-        is_whole = isinstance(priority, numbers.Integral) and not isinstance(priority, bool)
-        if not is_whole or abs(int(priority)) > MOST_PRIORITY:
+        whole = whole_number(priority)
+        if whole is None or abs(whole) > MOST_PRIORITY:
             raise BadArgument(
                 f"priority is {brief(priority)}; give a whole number from -{MOST_PRIORITY} to"
                 f" {MOST_PRIORITY}: a higher one goes first"
@@ -79,7 +80,7 @@ class QueueBuilder(Generic[V]):
                     f"expires is {expires!r}, so the item would expire before anybody can take it;"
                     f" give more seconds than after={after!r}, or None for never"
                 )
-        return Terms(int(priority), after_us, expires_us, self.keep_us if kept else 0)
+        return Terms(whole, after_us, expires_us, self.keep_us if kept else 0)
 
     def put(self, value: V, key: str | None, terms: Terms) -> Enqueue:
         """The operation that puts one item."""
@@ -106,38 +107,49 @@ class QueueBuilder(Generic[V]):
         """The bytes of a value; raises BadArgument."""
         return encode_within(self.codec, value, self._settings.max_value_bytes)
 
-    def result(self, result: Any) -> bytes | None:
-        """The bytes of an item's result, which has the codec of the values, or is None."""
-        return None if result is None else self.encoded(result)
+    def result(self, item: Item, result: Any) -> bytes | None:
+        """The bytes of a result, with the codec of the values; None if the queue keeps none."""
+        return None if result is None or not item.keeps_result else self.encoded(result)
 
 
 def wanted_item(name: Any, attempts: Any, at_most: Any, delay: Any = 0.0) -> WantedItem:
     """The claim for an item of this queue."""
     label = label_of("queue", name)
-    if type(attempts) is not int or attempts < 0:
+    most_deliveries = whole_number(attempts)
+    if most_deliveries is None or not 0 <= most_deliveries < 2**63:
         raise BadArgument(
             f"attempts is {attempts!r}; give how often an item may come back before it is set "
             "aside, or 0 for any number"
         )
     is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
-    delays = delay if is_several else [delay]
+    delays = delay if is_several or getattr(delay, "ndim", 0) == 1 else [delay]  # or an array
     if len(delays) > MOST_DELAYS:
         raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
     delays_us = tuple(microseconds("delay", each, "between two attempts") for each in delays)
     return WantedItem(
         label,
         at_most_s=checked_at_most("item", at_most),
-        most_deliveries=attempts,
+        most_deliveries=most_deliveries,
         delays_us=delays_us if any(delays_us) else (),
     )
 
 
 def microseconds(name: str, seconds: Any, meaning: str) -> int:
     """A span of time that the user gave as argument `name`; raises BadArgument."""
-    is_number = isinstance(seconds, numbers.Real) and not isinstance(seconds, bool)
-    if not is_number or not 0 <= seconds <= LONGEST_US // 10**6:
+    number = real_number(seconds)
+    if number is None or not 0 <= number <= LONGEST_US // 10**6:
         raise BadArgument(f"{name} is {brief(seconds)}; give the seconds {meaning}, 0 or more")
-    return round(float(seconds) * 1e6)
+    return round(number * 1e6)
+
+
+def checked_timeout(timeout: Any) -> float | None:
+    """The seconds to wait, or None; raises BadArgument."""
+    seconds = real_number(timeout)
+    if timeout is not None and (seconds is None or seconds < 0):
+        raise BadArgument(
+            f"timeout is {brief(timeout)}; give the seconds to wait, 0 or more, or None"
+        )
+    return seconds
 
 
 def key_bytes(key: Any) -> bytes:
@@ -149,8 +161,8 @@ def key_bytes(key: Any) -> bytes:
 
 def id_of(item: Identified | int) -> int:
     """The id of an item; raises BadArgument."""
-    id = getattr(item, "id", item)
-    if type(id) is not int or not 0 <= id < 2**63:
+    id = whole_number(getattr(item, "id", item))
+    if id is None or not 0 <= id < 2**63:
         raise BadArgument(
             f"{brief(item)} is no item; give a ticket, an item of aside() or items(), or its id"
         )

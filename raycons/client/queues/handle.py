@@ -5,11 +5,10 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
-import logging
 import warnings
 from collections.abc import Callable, Iterable
 from contextlib import aclosing
+from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from raycons import errors
@@ -18,13 +17,14 @@ from raycons.client.locks import OnLost
 from raycons.client.names import name_bytes, name_of
 from raycons.client.not_picklable import NotPicklable, Origin
 from raycons.client.queues import listings
-from raycons.client.queues.builder import Identified, QueueBuilder, error_text, id_of, key_bytes
+from raycons.client.queues.builder import Identified, QueueBuilder, id_of, key_bytes
 from raycons.client.queues.items import AsyncItem, AsyncItems, Taker
 from raycons.client.queues.listings import Length, Queued, SetAside
-from raycons.client.queues.rules import Missed, Rule, Schedule
+from raycons.client.queues.rules import Missed, Rule, Schedule, default_name
 from raycons.client.queues.steps import QueueSteps, first_id
 from raycons.client.queues.tickets import AsyncTicket
 from raycons.client.queues.ticking import wall_us
+from raycons.client.queues.worker import Worker
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
 from raycons.machines.kv.additions import PushOnce
@@ -44,16 +44,16 @@ from raycons.machines.kv.queues.messages import (
     Ticked,
     Unschedule,
 )
+from raycons.numeric import whole_number
 
 V = TypeVar("V")
-
-_log = logging.getLogger(__name__)
 
 
 class AsyncQueue(NotPicklable, Generic[V]):
     """A queue that programs share; made by `cluster.queue(name)`.
 
-    Its `op` makes steps for the transactions of `kv`.
+    Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
+    may need several requests, and apply their `timeout` to each.
     """
 
     def __init__(
@@ -85,7 +85,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
             value: what the worker gets.
             key: with a key, such as "order 7", the item enters the queue once, however often it is
                 put, and each ticket is that of the first. The queue knows the key until a week
-                after the item has left it.
+                after the item is done, or until the item is discarded or expires.
             priority: items with a higher one are taken first.
             after: the seconds until the item can be taken.
             expires: the seconds from now after which nobody gets the item any more; None: never.
@@ -108,6 +108,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
         `key` returns the key of each item; see `put`. With it, a program that died meanwhile can
         put them all again. Items without a key have no tickets, so their results are not kept.
+        `timeout` applies to each request, which has up to 1,000 items.
         """
         terms = self._builder.terms(priority, after, expires, kept=key is not None)
         items = ((value, b"" if key is None else key_bytes(key(value))) for value in values)
@@ -166,40 +167,26 @@ class AsyncQueue(NotPicklable, Generic[V]):
         All are requested at once, which is many times faster than taking one after the other.
         Raises the same as `take` if it gets none. An item that the codec cannot decode returns to
         the queue, and does not keep back the others. Items that were returned before come one by
-        one, so that only the one that makes its program fail is set aside.
+        one, so that only the one that makes its program fail is set aside. But with `attempts=1`
+        no item comes twice, so items that fail together are all set aside.
         """
         return AsyncItems(await self._taker.take(most, blocking, timeout, on_lost), most)
 
     async def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
         """Call `function` with the value of one item after the other; returns how many are done.
 
-        What it returns is the item's result. If it raises, the item returns with that error, and
-        the work goes on. It ends when no item has come for `timeout` seconds; None: never.
+        What it returns is the item's result. If it raises, or if the codec cannot decode the value,
+        the item returns with that error, and the work goes on. If the codec cannot encode a result
+        that the queue keeps, the item is set aside at once, so that its work is not repeated.
+
+        It ends when no item has come for `timeout` seconds; None: never. In the main thread,
+        SIGTERM also ends it, after the present item. A second SIGTERM interrupts `function`, and
+        the item returns without counting an attempt. The program's own handler is still called.
+
+        Raises BadArgument if the codec can decode none of several items.
         """
-        done, item = 0, None
-        try:
-            while True:
-                item = item or await self.take(timeout=timeout)
-                try:
-                    result = function(item.value)
-                    result = await result if inspect.isawaitable(result) else result
-                except Exception as error:  # noqa: BLE001 - the queue keeps it
-                    report_failure(self.name, item.id, error)
-                    await item.__aexit__(type(error), error, None)
-                    item = None
-                    continue
-                done += 1
-                try:
-                    item = await item.next(result, timeout=timeout)
-                except (errors.LockLost, errors.OutcomeUnknown) as error:
-                    report_failure(self.name, item.id, error)
-                    done, item = done - 1, None
-        except errors.QueueEmpty:
-            return done
-        except BaseException as error:
-            if item is not None:
-                await item.__aexit__(type(error), error, None)
-            raise
+        worker = Worker(self._builder, timeout, self._holder)
+        return await worker.run(self._client, function)
 
     # --- the items in the queue -------------------------------------------------------------------
 
@@ -212,7 +199,8 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
     async def items(self, limit: int = 100, *, timeout: float | None = None) -> list[Queued[V]]:
         """The oldest `limit` items in any state, without taking them; 0: all."""
-        if type(limit) is not int or limit < 0:
+        most = whole_number(limit)
+        if most is None or most < 0:
             raise errors.BadArgument(f"limit is {limit!r}; give a number of items, or 0 for all")
         found: list[Queued[V]] = []
         items = listings.listed(
@@ -221,7 +209,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         async with aclosing(items):
             async for item in items:
                 found.append(listings.queued(item, self._builder.codec))
-                if len(found) == limit:
+                if len(found) == most:
                     break
         return found
 
@@ -270,7 +258,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
     async def every(
         self,
-        when: str | float,
+        when: str | float | timedelta,
         value: V,
         *,
         name: str | None = None,
@@ -288,7 +276,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
             name: the name of the schedule; None: `when`, as text. It replaces the queue's schedule
                 with the same name, so a program can make this call whenever it starts. Without a
                 name, it warns if that schedule had another value or zone.
-            zone: the time zone of the cron expression, such as "Europe/Berlin".
+            zone: the time zone whose clocks the schedule follows, such as "Europe/Berlin".
             missed: which of the ticks enter that are more than 10 s late, as after a stop of the
                 cluster: the "latest" (unless a later one is on time), "all", or none: "skip".
             priority: as for `put`.
@@ -297,7 +285,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         """
         builder, rule = self._builder, Rule.of(when, zone, missed)
         is_named = name is not None
-        name = (rule.cron or f"{rule.when:.15g}") if name is None else name
+        name = default_name(when) if name is None else name
         terms = builder.terms(priority, 0.0, expires, kept=False)
         named, data = name_bytes("a schedule", name), builder.encoded(value)
         fields = builder.label, named, rule.stored(), wall_us(), data, terms
@@ -363,8 +351,3 @@ def _change(old: Replaced, rule: Rule, data: bytes, codec: ValueCodec[Any]) -> s
     except Exception:  # noqa: BLE001 - a codec or a comparison may raise anything
         return "another value or zone"
     return "" if zone == rule.zone else f"the zone {zone!r}"
-
-
-def report_failure(queue: str, id: int, error: Exception) -> None:
-    """Log an attempt of `work` that has failed."""
-    _log.warning("item %d of queue %r failed: %s", id, queue, error_text(error), exc_info=error)

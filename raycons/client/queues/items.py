@@ -17,12 +17,13 @@ from raycons.client.holding import Claimed
 from raycons.client.locks import ANSWER_S, OnLost
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.presence import Presence
-from raycons.client.queues.builder import QueueBuilder, error_text
+from raycons.client.queues.builder import QueueBuilder, checked_timeout, error_text
 from raycons.client.queues.rules import time_of
 from raycons.client.queues.taking import Taking
 from raycons.errors import BadArgument
 from raycons.machines.kv.queues.messages import MOST_ITEMS
 from raycons.member.clock import boottime
+from raycons.numeric import whole_number
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -39,7 +40,7 @@ class AsyncItem(NotPicklable, Generic[V]):
     """
 
     def __init__(self, taking: Taking, taker: Taker[V]) -> None:
-        item = taking.item
+        self.stored = item = taking.item
         self.value = taker.builder.codec.decode(item.value)
         self.id = item.place  # as in its ticket
         self.deliveries = item.deliveries + 1  # including this one
@@ -75,11 +76,13 @@ class AsyncItem(NotPicklable, Generic[V]):
     async def done(self, result: Any = None, *, timeout: float | None = None) -> None:
         """Remove the item from the queue; raises LockLost if another program has had it since.
 
-        The item's ticket returns `result`, which the codec of the queue encodes.
+        The item's ticket returns `result`, which the codec of the queue encodes, unless the item
+        has no ticket.
 
         Raises OutcomeUnknown after `timeout` seconds, and then goes on in the background; another
         call waits for the same end.
         """
+        timeout = checked_timeout(timeout)
         _begin([self], done=True, results=[result])
         await _finished([self], timeout)
 
@@ -87,8 +90,15 @@ class AsyncItem(NotPicklable, Generic[V]):
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the item to the queue, which keeps `error` with it; raises the same as `done`."""
+        timeout = checked_timeout(timeout)
         _begin([self], done=False, error=error)
         await _finished([self], timeout)
+
+    async def decline(self, *, timeout: float | None = None) -> None:
+        """Return the item without counting an attempt, as when its worker stops; see `done`."""
+        timeout = checked_timeout(timeout)
+        self.taking.waive_attempt()
+        await self.give_back(timeout=timeout)
 
     async def next(
         self,
@@ -100,7 +110,7 @@ class AsyncItem(NotPicklable, Generic[V]):
     ) -> AsyncItem[V]:
         """`done(result)` and the queue's `take` in one request; raises what they raise.
 
-        After QueueEmpty, this item is done.
+        After QueueEmpty, this item is done. `timeout` limits only the wait for the next item.
         """
         return (await self.taker.after([self], [result], 1, blocking, timeout, on_lost))[0]
 
@@ -148,6 +158,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         Raises OutcomeUnknown after `timeout` seconds, and then goes on in the background; another
         call waits for the same end.
         """
+        timeout = checked_timeout(timeout)
         items, chosen = self._open_items(results)
         _begin(items, done=True, results=chosen)
         await _finished(items, timeout)
@@ -156,9 +167,17 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the items to the queue, which keeps `error` with them; raises as `done`."""
+        timeout = checked_timeout(timeout)
         items, _ = self._open_items(None)
         _begin(items, done=False, error=error)
         await _finished(items, timeout)
+
+    async def decline(self, *, timeout: float | None = None) -> None:
+        """Return the items without counting an attempt; raises as `done`."""
+        timeout = checked_timeout(timeout)
+        for item in self._items:
+            item.taking.waive_attempt()
+        await self.give_back(timeout=timeout)
 
     async def next(
         self,
@@ -170,7 +189,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
     ) -> AsyncItems[V]:
         """`done(results)` and the same `take_many` again in one request; raises what they raise.
 
-        After QueueEmpty, these items are done.
+        After QueueEmpty, these items are done. `timeout` limits only the wait for the next ones.
         """
         (items, chosen), taker, most = self._open_items(results), self._items[0].taker, self._most
         return AsyncItems(await taker.after(items, chosen, most, blocking, timeout, on_lost), most)
@@ -209,7 +228,8 @@ def _begin(
 ) -> None:
     """Begin to finish items of one queue; none, if a result cannot be encoded."""
     if items:
-        encoded = [items[0].taker.builder.result(result) for result in results]
+        pairs = zip(items, results, strict=False)
+        encoded = [item.taker.builder.result(item.stored, result) for item, result in pairs]
         takings = [item.taking for item in items]
         Taking.begin_ends(takings, done=done, results=encoded, error=error_text(error))
     for item in items:
@@ -255,8 +275,10 @@ class Taker(Generic[V]):
         self, most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
     ) -> list[AsyncItem[V]]:
         """Take 1 to `most` items; see `AsyncQueue.take_many`."""
-        if type(most) is not int or not 0 < most <= MOST_ITEMS:
+        whole, timeout = whole_number(most), checked_timeout(timeout)
+        if whole is None or not 0 < whole <= MOST_ITEMS:
             raise BadArgument(f"most is {most!r}; give a whole number from 1 to {MOST_ITEMS}")
+        most = whole
         try:
             first = await self._first(most, blocking, timeout, on_lost)
             takings = [first, *first.others()]
@@ -280,7 +302,7 @@ class Taker(Generic[V]):
 
         The first attempt to take does not wait, so that an error of the report is raised at once.
         """
-        begun = boottime()
+        begun, timeout = boottime(), checked_timeout(timeout)
         _begin(items, done=True, results=results)
         try:
             taken = await self.take(most, False, timeout, on_lost)

@@ -46,7 +46,7 @@ class QueueSteps(Generic[V]):
         taken = getattr(item, "asynchronous", item)
         if not isinstance(taken, AsyncItem) or taken.taker.builder.label != self._builder.label:
             raise BadArgument(f"{brief(item)} was not taken from queue {self._builder.name!r}")
-        return _Done(taken, self._builder.result(result))
+        return _Done(taken, self._builder.result(taken.stored, result))
 
     def discard(self, item: Identified | int) -> ItemStep:
         """Delete an item that nobody has taken; its result is the number of deleted items."""

@@ -64,10 +64,20 @@ class Taking(AsyncLock):
         Taking.begin_ends([self], done=done, error=error)
         await Taking.await_ends([self], timeout)
 
+    def waive_attempt(self) -> None:
+        """If the item returns, that does not count as a delivery."""
+        if self._held:
+            self._held[-1].unseen = True
+
+    def reject(self) -> None:
+        """If the item returns, it is set aside at once."""
+        if self._held:
+            self._held[-1].rejected = True
+
     def decline(self) -> None:
         """Return the item, which the program has not seen, without waiting for the answer."""
         if self._held:
-            self._held[-1].unseen = True
+            self.waive_attempt()
             self._presence.release(self._held.pop(), lambda held: None)
 
     def ended_elsewhere(self) -> None:

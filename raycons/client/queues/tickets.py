@@ -13,6 +13,7 @@ from raycons.client.codecs import ValueCodec
 from raycons.client.leases import RETRY_S, is_passing
 from raycons.client.locks import label_of
 from raycons.client.not_picklable import BY_NAME, Origin, refusal
+from raycons.client.queues.builder import checked_timeout
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.machines.kv.queues.messages import Stage, Track, Tracked
 
@@ -73,8 +74,7 @@ class AsyncTicket(Receipt):
             ResultGone: the item has left the queue longer ago than the queue's `keep` seconds.
             TimeoutError: the item has not left its queue within `timeout` seconds.
         """
-        if timeout is not None and not timeout >= 0:
-            raise errors.BadArgument(f"timeout is {timeout!r}; give the seconds to wait, or None")
+        timeout = checked_timeout(timeout)
         try:
             async with asyncio.timeout(timeout or None):
                 tracked = await (self._track(None) if timeout == 0 else self._end())
