@@ -7,12 +7,9 @@ import shutil
 import signal
 import subprocess
 import sys
-import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
 from pathlib import Path
-from types import FrameType
 
 from raycons.errors import BadArgument
 
@@ -22,12 +19,14 @@ TOKEN = "RAYCONS_TOKEN"
 
 # The lock is released when this process ends, so the command must end, too. On Linux, the command's
 # process asks the kernel to kill it in this case. If this process has already ended by then, the
-# command does not start.
+# command does not start. Python ignores two signals, and the command would inherit that.
 _BOUND = """
 import ctypes, os, signal, sys
 ctypes.CDLL(None).prctl(1, signal.SIGKILL)
 if os.getppid() != int(sys.argv[1]):
     sys.exit(1)
+for number in signal.SIGPIPE, signal.SIGXFSZ:
+    signal.signal(number, signal.SIG_DFL)
 try:
     os.execvp(sys.argv[2], sys.argv[2:])
 except OSError as error:
@@ -49,12 +48,12 @@ def bound(command: Sequence[str]) -> list[str]:
     return [sys.executable, "-I", "-S", "-c", _BOUND, str(os.getpid()), *command]
 
 
-def wait(process: subprocess.Popen[bytes], lost: threading.Event) -> int | None:
-    """The command's exit code; None: `lost` was set before, and the command was ended."""
+def wait(process: subprocess.Popen[bytes], must_end: Callable[[], bool]) -> int | None:
+    """The command's exit code; None: `must_end` was true before, and the command was ended."""
     while True:
         with suppress(subprocess.TimeoutExpired):
             return process.wait(LOOK_S)
-        if lost.is_set():
+        if must_end():
             _end(process)
             return None
 
@@ -80,27 +79,15 @@ def _signal_all(process: subprocess.Popen[bytes], number: int) -> None:
             os.kill(pid, number)
 
 
-@dataclass
-class Signals:
-    """The commands that get this process's SIGTERM, and the last signal that it got; 0: none."""
-
-    processes: list[subprocess.Popen[bytes]] = field(default_factory=list)
-    last: int = 0
-
-
 @contextmanager
-def signals_passed_on() -> Iterator[Signals]:
-    """Forward SIGTERM to the command, and only note SIGINT, which the terminal sends to both."""
-    signals = Signals()
-
-    def received(number: int, frame: FrameType | None) -> None:
-        signals.last = number
-        for process in signals.processes if number == signal.SIGTERM else ():
-            process.send_signal(number)
-
-    former = {number: signal.signal(number, received) for number in (signal.SIGTERM, signal.SIGINT)}
+def handling_signals(received: Callable[[int], None]) -> Iterator[None]:
+    """Call `received` for SIGTERM, and for SIGINT, which the terminal also sends to the command."""
+    former = {
+        number: signal.signal(number, lambda number, frame: received(number))
+        for number in (signal.SIGTERM, signal.SIGINT)
+    }
     try:
-        yield signals
+        yield
     finally:
         for number, handler in former.items():
             signal.signal(number, handler)

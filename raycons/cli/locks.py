@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
@@ -14,6 +15,7 @@ from rich.table import Table
 from raycons.cli import children
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
+from raycons.legible import printable
 
 if TYPE_CHECKING:
     from raycons.client.blocking_locks import Lock
@@ -102,10 +104,10 @@ def _table(found: Sequence[Claimant]) -> Table:
         table.add_column(column, justify="right")
     for each in found:
         table.add_row(
-            f"{each.kind}/{each.name}",
+            printable(f"{each.kind}/{each.name}"),
             "holds" if each.holds else "waits",
-            each.host,
-            each.program,
+            printable(each.host),
+            printable(each.program),
             str(each.pid),
             f"{each.seconds:,.1f}",
             str(each.token) if each.holds else "",
@@ -119,10 +121,15 @@ def _run_while_held(lock: Lock, command: Sequence[str], timeout: float | None) -
         click.echo(f"raycons: {lock.name!r} was not free within {timeout:g} s", err=True)
         return 1
     environment = {**os.environ, children.TOKEN: str(lock.token)}
-    with children.signals_passed_on() as signals:
+    process: subprocess.Popen[bytes] | None = None
+
+    def pass_on(number: int) -> None:
+        if process is not None and number == signal.SIGTERM:
+            process.send_signal(number)
+
+    with children.handling_signals(pass_on):
         process = subprocess.Popen(children.bound(command), env=environment)
-        signals.processes.append(process)
-        code = children.wait(process, lock.lost)
+        code = children.wait(process, lock.lost.is_set)
     if code is None:
         click.echo(f"raycons: {lock.name!r} was lost, and the command ended", err=True)
         return 1

@@ -14,7 +14,7 @@ from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import Format, Text, emit, format_option
 from raycons.cli.queue_work import CODECS, as_bytes, stored, work_off
 from raycons.cli.session import connected, running_option
-from raycons.legible import shortened
+from raycons.legible import printable, shortened
 
 if TYPE_CHECKING:
     from raycons.client.blocking_queues import Queue
@@ -89,7 +89,9 @@ class _Dashed(click.Command):
 @click.option("--retry", is_flag=True, help="Put the items that were set aside back.")
 @click.option("--discard", is_flag=True, help="Delete the items that were set aside.")
 @click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
-@click.option("--limit", default=100, show_default=True, help="List so many items; 0: all.")
+@click.option(
+    "--limit", type=click.IntRange(0), default=100, show_default=True, help="List so many; 0: all."
+)
 @click.option("--unschedule", metavar="SCHEDULE", help="Cancel the schedule with this name.")
 @click.option("--resume", metavar="SCHEDULE", help="Let this paused schedule tick again.")
 @click.option("--put", metavar="TEXT", help='Add an item; "-" reads it from stdin.')
@@ -119,6 +121,9 @@ def command(
     other values as JSON. Its output is the item's result. If its exit code is not 0, the item
     returns with the end of its error output. RAYCONS_ITEM has the item's id, RAYCONS_DELIVERIES the
     number of the attempt, and RAYCONS_TOKEN a fencing token.
+
+    After SIGTERM, COMMAND finishes its item, and the exit code is 0. A second signal ends COMMAND,
+    and the item returns without counting an attempt.
     """
     action = _action(queue_name, program, given)
     options = {key: given[key] for key in _OPTIONS.get(action, ()) if given[key] not in (None, ())}
@@ -202,14 +207,15 @@ def _overview_tables(overview: Overview) -> RenderableType:
     for column in ("free", "delayed", "taken", "aside"):
         queues.add_column(column, justify="right")
     for name, *numbers in map(msgspec.structs.astuple, overview.queues):
-        queues.add_row(name, *(f"{number:,}" for number in numbers))
+        queues.add_row(printable(name), *(f"{number:,}" for number in numbers))
     schedules = Table()
     for column in ("queue", "schedule", "every", "zone", "missed", "next tick"):
         schedules.add_column(column, overflow="fold")
     for each in overview.schedules:
         when = each.when if isinstance(each.when, str) else f"{each.when:g} s"
         next_tick = "paused" if each.paused else each.next or "-"
-        schedules.add_row(each.queue, each.name, when, each.zone, each.missed, next_tick)
+        names = printable(each.queue), printable(each.name)
+        schedules.add_row(*names, when, each.zone, each.missed, next_tick)
     return Group(queues, schedules) if overview.schedules else queues
 
 
@@ -239,9 +245,9 @@ def _items_table(items: Sequence[Shown]) -> Table:
             str(item.id),
             item.state,
             str(item.priority or ""),
-            item.key or "",
+            printable(item.key or ""),
             str(item.deliveries or ""),
-            shortened(item.value, SHOWN_LENGTH),
+            printable(shortened(item.value, SHOWN_LENGTH)),
             item.error,
         )
     return table

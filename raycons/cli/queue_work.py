@@ -10,6 +10,7 @@ import io
 import json
 import os
 import pickle
+import re
 import signal
 import subprocess
 import sys
@@ -23,7 +24,7 @@ import msgspec
 
 from raycons.cli import children
 from raycons.cli.output import note
-from raycons.errors import LockLost, QueueEmpty
+from raycons.errors import BadArgument, LockLost, QueueEmpty, Unsupported
 
 if TYPE_CHECKING:
     from raycons.client.blocking_queues import Item, Queue
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 CODECS = ("cloudpickle", "json", "msgpack", "bytes")
 RESULT_BYTES = 64 * 1024  # the end of the output that becomes the result
 ERROR_BYTES = 1500
+MAX_SAMPLED = 100  # items that are decoded to learn whether the codec is wrong
 
 
 class _PlainData(pickle.Unpickler):
@@ -41,8 +43,8 @@ class _PlainData(pickle.Unpickler):
 def as_bytes(data: bytes, codec: str) -> bytes:
     """A stored value for a command: text and bytes as they are, others as JSON; raises ValueError.
 
-    >>> as_bytes(pickle.dumps({"to": "ada"}), "cloudpickle")
-    b'{"to": "ada"}'
+    >>> as_bytes(pickle.dumps({"to": {"bob", "ada"}, "logo": b"PNG"}), "cloudpickle")
+    b'{"to": ["ada", "bob"], "logo": "UE5H"}'
     """
     value: Any = data
     try:
@@ -50,12 +52,28 @@ def as_bytes(data: bytes, codec: str) -> bytes:
             value = _PlainData(io.BytesIO(data)).load()
         elif codec != "bytes":
             value = (msgspec.json.decode if codec == "json" else msgspec.msgpack.decode)(data)
-        if isinstance(value, bytes):
-            return value
-        text = value if isinstance(value, str) else json.dumps(value, default=repr)
+        if isinstance(value, bytes | bytearray):
+            return bytes(value)
+        text = value if isinstance(value, str) else json.dumps(_for_json(value))
         return text.encode("utf-8", "surrogateescape")
     except Exception as error:  # noqa: BLE001 - decoders raise many types
-        raise ValueError(f"cannot show it as {codec} (see --codec): {error}") from None
+        raise ValueError(f"cannot read it as {codec} (see --codec): {error}") from None
+
+
+def _for_json(value: Any) -> Any:
+    """The value with sets as sorted lists, bytes in base64, and times in RFC 3339."""
+    match value:
+        case dict():
+            return {_for_json(key): _for_json(each) for key, each in value.items()}
+        case list() | tuple():
+            return tuple(map(_for_json, value))
+        case set() | frozenset():
+            try:
+                return tuple(sorted(map(_for_json, value)))
+            except TypeError:  # of several types
+                return tuple(sorted(map(_for_json, value), key=json.dumps))
+        case _:
+            return msgspec.to_builtins(value)
 
 
 def stored(data: bytes, codec: str) -> bytes:
@@ -68,31 +86,90 @@ def stored(data: bytes, codec: str) -> bytes:
     return codec_named(codec).encode(data.decode("utf-8", errors))
 
 
+class _Stopped(BaseException):
+    """A signal has ended the wait for an item."""
+
+
+class _Signals:
+    """The signals that ask this worker to stop."""
+
+    def __init__(self) -> None:
+        self.numbers: list[int] = []
+        self.is_idle = False  # whether the next one raises `_Stopped`
+
+    def received(self, number: int) -> None:
+        """The handler."""
+        self.numbers.append(number)
+        if self.is_idle:
+            self.is_idle = False
+            raise _Stopped
+
+    def interrupted(self, code: int | None) -> bool:
+        """Whether they have ended the command; a terminal and systemd signal it, too."""
+        if code is None:
+            return len(self.numbers) > 1
+        return any(code in (-number, 128 + number) for number in self.numbers)
+
+    @property
+    def exit_code(self) -> int:
+        """0 after an orderly stop; otherwise that of a shell."""
+        return 0 if self.numbers in ([], [signal.SIGTERM]) else 128 + self.numbers[-1]
+
+
 def work_off(queue: Queue[bytes], codec: str, command: Sequence[str], timeout: float | None) -> int:
-    """Work until no item has come for `timeout` seconds, or a signal; returns the exit code."""
+    """Work until no item has come for `timeout` seconds, or a signal; returns the exit code.
+
+    Raises BadArgument if the codec can decode no item.
+    """
     children.check_runnable(command)
-    signals = children.Signals()
-    while True:
-        try:
-            with queue.take(timeout=timeout) as item, children.signals_passed_on() as signals:
-                _work_on(item, codec, command, signals)
-        except QueueEmpty:
-            return 0
-        except LockLost as error:
-            note(f"raycons: {error}")
-        if signals.last:
-            return 128 + signals.last
+    signals, has_decoded = _Signals(), False
+    with children.handling_signals(signals.received):
+        while (item := _take(queue, timeout, signals)) is not None:
+            try:
+                with item:
+                    try:
+                        value = as_bytes(item.value, codec)
+                    except ValueError as error:
+                        if not has_decoded:
+                            _check_codec(queue, codec, item, error)
+                        _failed(item, str(error))
+                    else:
+                        _work_on(item, value, codec, command, signals)
+                    has_decoded = True
+            except LockLost as error:
+                note(f"raycons: {error}")
+    return signals.exit_code
+
+
+def _take(queue: Queue[bytes], timeout: float | None, signals: _Signals) -> Item[bytes] | None:
+    """The next item; None after the timeout or a signal."""
+    try:
+        signals.is_idle = True
+        return None if signals.numbers else queue.take(timeout=timeout)
+    except (QueueEmpty, _Stopped):
+        return None
+    finally:
+        signals.is_idle = False
+
+
+def _check_codec(queue: Queue[bytes], codec: str, item: Item[bytes], error: ValueError) -> None:
+    """Decline an unreadable item and raise BadArgument, unless the codec can decode another."""
+    with suppress(Unsupported):  # by a member of an earlier release
+        for other in queue.items(MAX_SAMPLED):
+            with suppress(ValueError):
+                as_bytes(other.value, codec)
+                return
+    item.decline()
+    raise BadArgument(
+        f"no item of queue {queue.name!r} is readable, and all stay there. Item {item.id}: {error}."
+        f" If only this item is bad, delete it with --discard --id {item.id}"
+    )
 
 
 def _work_on(
-    item: Item[bytes], codec: str, command: Sequence[str], signals: children.Signals
+    item: Item[bytes], value: bytes, codec: str, command: Sequence[str], signals: _Signals
 ) -> None:
     """Run the command, and finish the item."""
-    try:
-        value = as_bytes(item.value, codec)
-    except ValueError as error:
-        _failed(item, str(error))
-        return
     environment = {
         **os.environ,
         children.TOKEN: str(item.token),
@@ -106,12 +183,14 @@ def _work_on(
         process = subprocess.Popen(
             children.bound(command), env=environment, stdin=stdin, stdout=pipe, stderr=pipe
         )
-        signals.processes.append(process)
         output = _Copy(process.stdout, sys.stdout.buffer, RESULT_BYTES)
         errors = _Copy(process.stderr, sys.stderr.buffer, ERROR_BYTES)
-        code = children.wait(process, item.lost)
+        code = children.wait(process, lambda: item.lost.is_set() or len(signals.numbers) > 1)
         result, said = output.end(), errors.end().decode("utf-8", "backslashreplace").strip()
-    if code is None:
+    if signals.interrupted(code):
+        note(f"raycons: item {item.id} returns without counting an attempt")
+        item.decline()
+    elif code is None:
         note(f"raycons: item {item.id} was taken away, and the command ended")
         item.give_back()
     elif code:
@@ -133,13 +212,14 @@ class _Copy(threading.Thread):
         super().__init__(daemon=True)
         assert source is not None
         self._source, self._sink, self._most_bytes = source, target, most_bytes
-        self._kept = b""
+        self._kept, self._size_bytes = b"", 0
         self.start()
 
     def run(self) -> None:
         with self._source:
             while data := os.read(self._source.fileno(), 64 * 1024):
                 self._kept = (self._kept + data)[-self._most_bytes :]
+                self._size_bytes += len(data)
                 with suppress(OSError):  # nobody reads on; the command must not block for it
                     self._sink.write(data)
                     self._sink.flush()
@@ -147,4 +227,7 @@ class _Copy(threading.Thread):
     def end(self) -> bytes:
         """The last bytes; a process that the command has left behind may keep the pipe open."""
         self.join(children.ENDING_S)
-        return self._kept
+        kept = self._kept
+        if self._size_bytes > len(kept):  # the cut may be inside a character of UTF-8
+            kept = re.sub(rb"\A[\x80-\xbf]{1,3}", b"", kept)
+        return kept

@@ -1,0 +1,112 @@
+"""The commands of `raycons queue` and `raycons lock`, on a cluster in this process."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import signal
+import subprocess
+import sys
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.cli import children, locks, queue
+from raycons.cli.output import Terminal
+from raycons.cli.queue_work import RESULT_BYTES, as_bytes, work_off
+from raycons.client.claimants import Claimant
+from raycons.errors import BadArgument
+from tests.client.test_workers import Program, _without_a_handler, program  # noqa: F401
+
+# ruff: noqa: F811 - fixtures
+
+
+def run(program: Program, script: str, codec: str = "cloudpickle", timeout: Any = 0) -> int:
+    return work_off(program.queue("bytes", attempts=1), codec, ["sh", "-c", script], timeout)
+
+
+def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Program) -> None:
+    program.queue("bytes").put(b"no pickle")
+    program.queue().put_all(range(2))
+    with pytest.raises(BadArgument, match=r"no item of queue 'jobs' is readable.*--codec"):
+        run(program, "true", "json")
+    assert program.left() == [("free", 0)] * 3
+    assert run(program, "true") == 0
+    assert program.left() == [("aside", 1)]
+
+
+def test_sigterm_lets_the_command_finish_its_item(program: Program) -> None:
+    ticket, _ = program.queue().put(1), program.queue().put(2)
+    assert run(program, "kill $PPID; sleep 0.2; echo finished", timeout=None) == 0
+    assert (ticket.result(timeout=0), program.left()) == ("finished\n", [("free", 0)])
+
+
+def test_sigterm_ends_the_wait_for_an_item(program: Program) -> None:
+    program.terminate_when_idle()
+    assert run(program, "true", timeout=None) == 0
+
+
+@pytest.mark.parametrize(
+    ("script", "code"),
+    [
+        ("while kill $PPID; do sleep 0.2; done", 128 + signal.SIGTERM),
+        ("kill $PPID $$", 0),  # as systemd does
+        ("kill -INT $PPID; exit 130", 128 + signal.SIGINT),
+    ],
+)
+def test_a_command_that_is_ended_with_its_worker_costs_no_attempt(
+    program: Program, script: str, code: int
+) -> None:
+    program.queue().put(1)
+    assert run(program, script, timeout=None) == code
+    assert program.left() == [("free", 0)]
+
+
+def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Program) -> None:
+    good, _ = program.queue().put("good"), program.queue().put("bad")
+    euros = f"yes € | head -n {RESULT_BYTES} | tr -d '\\n'"
+    run(program, f"read v; if [ $v = good ]; then {euros}; else ({euros}; echo) >&2; exit 1; fi")
+    assert good.result() == "€" * (RESULT_BYTES // 3)
+    assert program.queue().aside()[0].error.startswith("exit code 1: €")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, subprocess restores the signals")
+@pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ])
+def test_a_command_inherits_no_signal_that_python_ignores(number: int) -> None:
+    command = children.bound(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
+    assert subprocess.run(command, check=False).returncode == -number
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"data": b"\xff\x00", b"key": bytearray(b"a")}, {"data": "/wA=", "a2V5": "YQ=="}),
+        ([{10, 9}, frozenset({"a", 1}), {(1, 2)}], [[9, 10], ["a", 1], [[1, 2]]]),
+    ],
+)
+def test_bytes_and_sets_become_json(value: Any, expected: Any) -> None:
+    assert json.loads(as_bytes(pickle.dumps(value, 5), "cloudpickle")) == expected
+
+
+def test_a_time_of_msgpack_becomes_json() -> None:
+    data = msgspec.msgpack.encode([datetime(2026, 1, 2, tzinfo=UTC)])
+    assert as_bytes(data, "msgpack") == b'["2026-01-02T00:00:00Z"]'
+
+
+def test_tables_show_names_in_one_line_and_schedules_as_paused() -> None:
+    name, console = "a\nb\tc", Terminal(width=200)
+    overview = queue.Overview(
+        [queue.Counted(name, 1, 0, 0, 0)],
+        [queue.Planned(name, name, 1.0, "UTC", "all", None, paused=True)],
+    )
+    fields: Any = dict.fromkeys(Claimant._fields, 1) | dict.fromkeys(
+        ("name", "host", "program"), name
+    )
+    with console.capture() as shown:
+        console.print(queue._overview_tables(overview))
+        console.print(queue._items_table([queue.Shown(1, "free", name, 0, "", 0, name)]))
+        console.print(locks._table([Claimant(**fields)]))
+    assert shown.get().count(r"a\nb\tc") == 8
+    assert "paused" in shown.get()
