@@ -38,8 +38,10 @@ from raycons.machines.kv.queues.messages import (
     Contents,
     Enqueue,
     Finish,
+    ResumeSchedule,
     SetSchedule,
     SettleSome,
+    StartSchedule,
     TakeMany,
     Tick,
     Together,
@@ -173,6 +175,8 @@ def operation_bytes(operation: Any) -> int:
         case Together(inner, then, otherwise):
             return sum(map(operation_bytes, (inner, *then, *otherwise, None)))
         case SettleSome() | Tick() | SetSchedule() | Unschedule() | Track() | Contents():
+            return len(_encode(operation))
+        case ResumeSchedule() | StartSchedule():
             return len(_encode(operation))
         case Claim(_, _, name) | Take(_, _, name) | TakeBeside(_, _, name):
             return len(name) + 3 * _OVERHEAD_BYTES

@@ -10,9 +10,9 @@ its own.
     format 3    resumed claims, keys of items, work in slices: `coordination`, `additions`
     format 4    what clients of etcd need: `etcd.messages`; quotas: `quotas.messages`;
                 priorities, delays, results and schedules of queues: `queues.messages`
-    format 5    corrections of permits: `quotas.messages`; schedules that are replaced, resumed and
-                started, items that are set aside at once, freed keys of discarded items: `queues`;
-                a history that is limited by bytes: `history_size`; hidden secrets: `etcd`
+    format 5    corrections of permits: `quotas.messages`; a history that is limited by bytes:
+                `history_size`; secrets that clients of etcd cannot compare: `etcd.transactions`;
+                replaced and resumed schedules, rules for failed and discarded items: `queues`
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
