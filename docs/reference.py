@@ -31,7 +31,7 @@ MODULES = {
     "raycons.client.queues.steps": ("QueueSteps",),
     "raycons.client.transactions": ("Condition", "KeyOf", "Step", "Steps"),
     "raycons.cluster.batches": ("AsyncBatch", "FailedUnit", "Progress"),
-    "raycons.cluster.limiters": ("Limiter", "AsyncLimiter"),
+    "raycons.cluster.limiters": ("Limiter", "AsyncLimiter", "Reservation", "AsyncReservation"),
     "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
     "raycons.databases.transaction": ("Transaction", "AsyncTransaction"),
     "raycons.databases.participants": ("Participant", "Prepared", "Away"),
