@@ -152,6 +152,13 @@ class UnitFailed(RayconsError):
 # --- arguments ------------------------------------------------------------------------------------
 
 
+class PythonMismatch(RayconsError):
+    """Stored code is from another version of Python, and would crash this one.
+
+    Store it again with this Python, or define its class in the program that reads it.
+    """
+
+
 class BadArgument(RayconsError, ValueError):
     """An argument is invalid; nothing was sent."""
 

@@ -4,6 +4,8 @@ Pickle stores only the name of a class. The next run of a program finds the clas
 other processes cannot import the classes of the main program, for example. So their definition is
 stored too, and is used if the program that reads the value has no class of this name.
 
+Definitions of classes and functions are bytecode, which only their version of Python can load.
+
 Ray's own references are refused. They end with their Ray, and an ObjectRef with its process.
 """
 
@@ -15,11 +17,13 @@ import math
 import pickle
 import sys
 from collections.abc import Callable
+from types import CodeType
 from typing import Any
 
 import cloudpickle  # type: ignore[import-untyped]
 
 from raycons.client import classes, first_handles
+from raycons.client.bytecode import check_mark, marked
 from raycons.client.origins import MAIN, module_of
 
 _FILE = b"\n# of "  # precedes a file name after a definition, which `pickle` ignores there
@@ -52,7 +56,8 @@ def dumps_here(value: Any) -> bytes:
 
 
 def loads(data: bytes) -> Any:
-    """The value of these bytes."""
+    """The value of these bytes; raises PythonMismatch if it needs code of another Python."""
+    check_mark(data)
     if classes.may_be_moved(data):
         return classes.Unpickler(io.BytesIO(data)).load()
     try:
@@ -89,8 +94,8 @@ def dumps_any(value: Any, most_bytes: float = math.inf) -> bytes:
     Raises PickleTooLong for more than `most_bytes`, before it has copied a large value.
     """
     file = _Limited(most_bytes)
-    _pickler(_cloudpickle().CloudPickler)(file, {}).dump(value)
-    return file.getvalue()
+    data: bytes = _pickler(_cloudpickle().CloudPickler)(file, {}).dumps(value)
+    return data
 
 
 def dumps_short(value: Any, most_bytes: int) -> bytes:
@@ -105,8 +110,7 @@ def dumps_short(value: Any, most_bytes: int) -> bytes:
 
 def by_value(value: Any) -> bytes:
     """The value's bytes, with the definitions of classes and functions of the main program."""
-    data: bytes = _cloudpickle().dumps(value)
-    return data
+    return marked(_cloudpickle().dumps(value))
 
 
 def _may_refer(data: bytes) -> bool:
@@ -132,10 +136,9 @@ def _cloudpickle() -> Any:
 
 
 def _with_definitions(value: Any, definitions: Definitions | None = None) -> bytes:
-    file = io.BytesIO()
     pickler = _pickler(_cloudpickle().CloudPickler, _refuse_reference)
-    pickler(file, {} if definitions is None else definitions).dump(value)
-    return file.getvalue()
+    data: bytes = pickler(io.BytesIO(), {} if definitions is None else definitions).dumps(value)
+    return data
 
 
 @functools.cache
@@ -143,13 +146,20 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
     class Pickler(base):  # type: ignore[misc]
         def __init__(self, file: io.BytesIO, definitions: Definitions) -> None:
             super().__init__(file)
+            self.file = file
             self.definitions = definitions
+            self.has_bytecode = False  # besides that in definitions, which have their own marks
+
+        def dumps(self, value: Any) -> bytes:
+            self.dump(value)
+            return marked(self.file.getvalue()) if self.has_bytecode else self.file.getvalue()
 
         def reducer_override(self, part: Any) -> Any:
+            self.has_bytecode |= isinstance(part, CodeType)
             if isinstance(part, type) and classes.needs_definition(part):
                 module, name = module_of(part), part.__qualname__
                 if part not in self.definitions:
-                    self.definitions[part] = by_value(part)
+                    self.definitions[part] = _definition(part)
                 definition = self.definitions[part]
                 if module != MAIN:
                     return _class_named, (f"{module}:{name}", definition)
@@ -161,6 +171,12 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
     return Pickler
 
 
+def _definition(kind: type) -> bytes:
+    """The class by value. Any Python can load one without methods, such as most exceptions."""
+    data: bytes = _cloudpickle().dumps(kind)
+    return marked(data) if b"CodeType" in data else data
+
+
 def has_definitions(data: bytes) -> bool:
     """Whether pickled values have the definition of a class."""
     return _class_named.__name__.encode() in data
@@ -169,6 +185,6 @@ def has_definitions(data: bytes) -> bool:
 def _class_named(name: str, definition: bytes) -> Any:
     """The program's class of this name, or else the one with this definition."""
     module, _, path = name.rpartition(":")
-    _, marked, file = definition.rpartition(_FILE)
-    found = classes.find(module or MAIN, path, file.decode() if marked else "")
-    return found if isinstance(found, type) else loads(definition)
+    pickled, has_file, file = definition.rpartition(_FILE)
+    found = classes.find(module or MAIN, path, file.decode() if has_file else "")
+    return found if isinstance(found, type) else loads(pickled if has_file else definition)

@@ -1,0 +1,36 @@
+"""Marks pickles that contain bytecode with their version of Python.
+
+Another version would run such code and crash. The mark follows the end of the pickle, where
+`pickle` and earlier releases ignore it.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+
+from raycons.errors import PythonMismatch
+
+PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
+
+_MARK = re.compile(rb"\n# Python (\d+\.\d+)\Z")
+_LONGEST_MARK = 20
+
+
+def marked(pickled: bytes) -> bytes:
+    """The pickle with the version of this Python."""
+    return pickled + f"\n# Python {PYTHON}".encode()
+
+
+def check_mark(pickled: bytes) -> None:
+    """Raise PythonMismatch if the pickle has the mark of another Python."""
+    if pickled[-1:] != b"." and (found := _MARK.search(pickled[-_LONGEST_MARK:])):
+        check_python(found[1].decode())
+
+
+def check_python(version: str) -> None:
+    """Raise PythonMismatch unless this Python runs the bytecode of that version."""
+    if version != PYTHON:
+        raise PythonMismatch(
+            f"the code was stored by Python {version}, and cannot run in Python {PYTHON}"
+        )
