@@ -3,10 +3,11 @@
     raycons/revive/NAME    a pickled function without arguments
 
 When a cluster resumes, possibly in a new Ray, its supervisor runs each of these functions: those of
-raycons itself at once, and those with code of users in Ray tasks, which take a second to start.
+raycons itself at once, and those with code of users in Ray tasks, which take a second to start. It
+tries again those that fail, because a host with their modules may join later.
 
 A function names its cluster. If the cluster was restored from a backup under another name, that is
-still the old one, where the function must start nothing: see `starter`.
+still the old one, where the function must start nothing: see `PAUSED` and `starter`.
 """
 
 from __future__ import annotations
@@ -19,20 +20,27 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from raycons.client.entries import Entry
 from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted, unquoted
 from raycons.client.pickles import dumps, loads
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import bring_raycons
 from raycons.cluster.shipping import environment, lacks_raycons
-from raycons.errors import Unavailable
+from raycons.errors import PythonMismatch, RayconsError, Unavailable
 from raycons.forks import refuse_fork, without_ray
+from raycons.member.lookup import ask
 
 log = logging.getLogger(__name__)
 
 ROOT = "raycons/revive/"
 OWN = "raycons/"  # begins the names of raycons' own programs
 NAMESPACE = "raycons-programs"  # in Ray
+# Follows the pickle in a copy of another cluster. The program then starts at its first use, which
+# stores the function again.
+PAUSED = b" paused"
+FIRST_RETRY_S = 1.0  # after programs have not started; doubles
+LAST_RETRY_S = 300.0
 
 
 def ray_name(cluster: str, program: str, version: int) -> str:
@@ -92,18 +100,19 @@ async def start_program(client: AsyncClient, name: str, run: partial[None], what
     elif without_ray():
         return  # another process has started it, and Ray restarts it
     try:
-        await asyncio.to_thread(run)
+        await ask(run)
     except Exception as error:  # Ray has no common class for them
         if not lacks_raycons(error):
             raise Unavailable(f"Ray did not start {name!r} for {what}: {error}") from error
         await bring_raycons()
-        await asyncio.to_thread(run)
+        await ask(run)
 
 
-def run_actor(name: str, kind: type, cluster: str) -> Any:
+def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | None = None) -> Any:
     """The actor of a program of raycons itself, which is started unless it runs. May block."""
     import ray
 
+    runtime_env = (environment() or {}) | ({"env_vars": env_vars} if env_vars else {})
     return (
         ray.remote(kind)
         .options(
@@ -113,43 +122,86 @@ def run_actor(name: str, kind: type, cluster: str) -> Any:
             lifetime="detached",
             max_restarts=-1,
             num_cpus=0,
-            runtime_env=environment() or {},
+            runtime_env=runtime_env,
         )
         .remote(cluster)
     )
 
 
 def starter(cluster: str, function: bytes) -> Callable[[], Any]:
-    """The stored function, which starts its program in `cluster`."""
-    start = loads(function)
+    """The stored function, which starts its program in `cluster`. Raises PythonMismatch."""
+    try:
+        start = loads(function.removesuffix(PAUSED))
+    except PythonMismatch as error:
+        raise PythonMismatch(
+            f"{error}: start the durable actor again with its class's remote(); it keeps its state"
+        ) from None
     if isinstance(start, partial):  # of raycons itself; its argument is the cluster
         return partial(start.func, cluster)
     start_again: Callable[[], Any] = start.__self__.options(cluster=cluster).remote
     return start_again  # of a `DurableClass`
 
 
-async def revive_programs(client: AsyncClient, cluster: str) -> int:
-    """Start all programs of `cluster` that do not run; returns their number."""
-    import ray
+class Revival:
+    """Starts the programs of a cluster in the background, until each has started once."""
 
-    kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
-    started = 0
-    async for entry in kv.scan(ROOT):
+    def __init__(self, cluster: str) -> None:
+        self._cluster = cluster
+        self._started: set[bytes] = set()  # keys
+        self._client: AsyncClient | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._is_done = False
+
+    def follow(self, client: AsyncClient) -> None:
+        """Go on through this client, unless that is under way or all have started."""
+        if not self._is_done and client is not self._client:
+            self.stop()
+            self._client, self._task = client, asyncio.create_task(self._run(client))
+
+    def stop(self) -> None:
+        """Start no more programs, until the next `follow`."""
+        if self._task is not None:
+            self._task.cancel()
+        self._client = self._task = None
+
+    async def _run(self, client: AsyncClient) -> None:
+        pause_s = FIRST_RETRY_S
+        while True:
+            with contextlib.suppress(RayconsError):
+                if await self._start_all(client):
+                    self._is_done = True
+                    return
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, LAST_RETRY_S)
+
+    async def _start_all(self, client: AsyncClient) -> bool:
+        """Returns whether all have started. Reads them anew: some may be deleted or replaced."""
+        kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
+        waiting = [
+            entry
+            async for entry in kv.scan(ROOT)
+            if entry.key not in self._started and not (entry.value or b"").endswith(PAUSED)
+        ]
+        return all(await asyncio.gather(*map(self._start, waiting)))
+
+    async def _start(self, entry: Entry[bytes]) -> bool:
+        import ray
+
+        arguments = self._cluster, entry.name, entry.value or b""
+        try:
+            if unquoted(entry.name.removeprefix(ROOT)).startswith(OWN):
+                await asyncio.to_thread(_call, *arguments)
+            else:
+                task = ray.remote(_call).options(num_cpus=0)
+                await task.remote(*arguments)
+        except Exception as error:  # noqa: BLE001  the others can start nevertheless
+            log.warning("event=program-not-revived name=%s error=%r", entry.name, error)
+            return False
         log.info("event=program-revived name=%s", entry.name)
-        if unquoted(entry.name.removeprefix(ROOT)).startswith(OWN):
-            with contextlib.suppress(Exception):  # the others can start nevertheless
-                await asyncio.to_thread(_call, cluster, entry.name, entry.value or b"")
-        else:
-            ray.remote(_call).options(num_cpus=0, max_retries=3).remote(
-                cluster, entry.name, entry.value or b""
-            )
-        started += 1
-    return started
+        self._started.add(entry.key)
+        return True
 
 
 def _call(cluster: str, name: str, function: bytes) -> None:
-    try:
-        starter(cluster, function)()
-    except Exception as error:
-        log.warning("event=program-not-revived name=%s error=%r", name, error)
-        raise
+    """Ray's task; its arguments stay as they are for hosts with an earlier release."""
+    starter(cluster, function)()

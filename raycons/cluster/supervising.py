@@ -30,7 +30,7 @@ from raycons.cluster.repair import (
     plan,
     spreading,
 )
-from raycons.cluster.revival import revive_programs
+from raycons.cluster.revival import Revival
 from raycons.cluster.scheduling import Ticking
 from raycons.cluster.seed import Seed
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -66,7 +66,7 @@ class Supervising(Upkeep):
         self._leader: PeerId = 0  # at the last check
         self._calm = False  # at the last check, there was nothing to do
         self._looked_at = float("-inf")
-        self._revived = False  # whether programs were started again with this cluster
+        self._revival = Revival(name)
         self.gateways = Gateways(name, lambda: self._fleet)
         self._ticking = Ticking()
         self._task = asyncio.get_running_loop().create_task(self._supervise())
@@ -132,10 +132,7 @@ class Supervising(Upkeep):
         self._calm = await self._look_at_everyone(self._fleet)
         if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
             self._ticking.follow(await self._connected())
-        if self._leader and not self._revived:
-            if self._fleet.charter.settings.protocol != "caspaxos":  # it cannot list programs
-                await revive_programs(await self._connected(), self._name)
-            self._revived = True
+            self._revival.follow(await self._connected())
 
     async def _leader_is_content(self) -> bool:
         """Whether the leader is connected to all members. This needs one call instead of many."""
@@ -344,6 +341,7 @@ class Supervising(Upkeep):
         """Stop supervising, because the members are about to be stopped."""
         async with self._changing:
             self._stopping = True
+            self._revival.stop()
             await self._forget_fleet()
             await self.gateways.halt()
 

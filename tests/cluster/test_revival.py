@@ -1,8 +1,9 @@
-"""Programs that cannot start again with their cluster are named in Ray's log."""
+"""Programs start again with their cluster; those that cannot are named, and tried again."""
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from functools import partial
 from types import SimpleNamespace
 from typing import Any
@@ -12,19 +13,16 @@ import ray
 
 import raycons
 from raycons.client.kv import AsyncKv
-from raycons.client.pickles import dumps
+from raycons.client.names import unquoted
+from raycons.client.pickles import by_value, dumps
 from raycons.client.shell import AsyncClient
-from raycons.cluster.revival import _call, key_of, revive_programs, starter
+from raycons.cluster import revival
+from raycons.cluster.revival import PAUSED, Revival, key_of, starter
 from raycons.databases.resolver import run_resolver
+from raycons.errors import PythonMismatch
 from tests.client.cluster import ADDRESSES, Cluster
 
 MISSING = b"cmissing\nstart\n."  # pickled by a program that had a module of this name
-
-
-def test_a_program_whose_module_is_missing_is_named(caplog: pytest.LogCaptureFixture) -> None:
-    with pytest.raises(ModuleNotFoundError):
-        _call("prod", "raycons/revive/till", MISSING)
-    assert "name=raycons/revive/till error=ModuleNotFoundError" in caplog.text
 
 
 def test_programs_start_in_the_cluster_that_stores_them() -> None:
@@ -38,23 +36,53 @@ def test_programs_start_in_the_cluster_that_stores_them() -> None:
     assert (resolver.func, resolver.args) == (run_resolver, ("copy",))
 
 
-def test_a_program_that_does_not_start_does_not_prevent_others(
-    monkeypatch: pytest.MonkeyPatch,
+@pytest.mark.parametrize("suffix", [b"", PAUSED])
+def test_the_class_of_another_python_is_not_loaded(
+    monkeypatch: pytest.MonkeyPatch, suffix: bytes
 ) -> None:
-    started: list[str] = []
+    class Till: ...
+
+    stored = by_value(raycons.durable(Till).options(name="till")._find_again) + suffix
+    monkeypatch.setattr("raycons.client.bytecode.PYTHON", "3.99")
+    with pytest.raises(PythonMismatch, match=r"cannot run in Python 3\.99: start .* remote"):
+        starter("prod", stored)
+
+
+def test_programs_are_tried_until_they_start_or_are_deleted(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    tries: Counter[str] = Counter()
+
+    def call(cluster: str, name: str, function: bytes) -> None:
+        name = unquoted(name.removeprefix(revival.ROOT))
+        tries[name] += 1
+        if name == "deleted" or (name.endswith("late") and tries[name] < 3):
+            starter(cluster, function)
 
     def remote(function: Any) -> Any:
-        task = SimpleNamespace(remote=lambda cluster, name, _: started.append(name))
+        task = SimpleNamespace(remote=partial(asyncio.to_thread, function))
         return SimpleNamespace(options=lambda **_: task)
 
     monkeypatch.setattr(ray, "remote", remote)
+    monkeypatch.setattr(revival, "_call", call)
+    monkeypatch.setattr(revival, "FIRST_RETRY_S", 0.001)
 
     async def main() -> None:
         client = AsyncClient(Cluster().transport, ADDRESSES)
-        for name in ("raycons/old", "till"):
-            await AsyncKv(client).put(key_of(name), MISSING)
-        await revive_programs(client, "prod")
+        kv, reviving = AsyncKv(client), Revival("prod")
+        for name in ("raycons/late", "late", "deleted", "till"):
+            await kv.put(key_of(name), MISSING)
+        await kv.put(key_of("copied"), MISSING + PAUSED)
+        reviving.follow(client)
+        async with asyncio.timeout(20):
+            while tries["deleted"] < 4:  # noqa: ASYNC110
+                await asyncio.sleep(0.001)
+            await kv.delete(key_of("deleted"))
+            assert reviving._task is not None
+            await reviving._task
         await client.close()
 
     asyncio.run(main())
-    assert started == ["raycons/revive/till"]
+    del tries["deleted"]
+    assert tries == {"raycons/late": 3, "late": 3, "till": 1}
+    assert "name=raycons/revive/late error=ModuleNotFoundError" in caplog.text
