@@ -20,7 +20,6 @@ usual.
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 import sys
 import threading
@@ -42,7 +41,7 @@ from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.errors import BadArgument
 from raycons.forks import refuse_fork
 from raycons.legible import brief
-from raycons.member.lookup import connection
+from raycons.member.lookup import ask, connection
 from raycons.programs.classes import check_class, check_option, methods, options_of_methods
 from raycons.programs.finding import find_host, running_host
 from raycons.programs.host import CONCURRENCY, Asked, Host, encode_asked
@@ -221,7 +220,7 @@ class DurableClass(Generic[T]):
 
 async def _in_time(start: Callable[[], T], timeout_s: float) -> T:
     async with within(timeout_s, "Ray did not start the actor: its head may be away; try again"):
-        return await asyncio.to_thread(start)
+        return await ask(start)
 
 
 @cache

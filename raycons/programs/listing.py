@@ -10,6 +10,7 @@ import msgspec
 
 from raycons.cluster.blocking import Cluster, connect
 from raycons.cluster.revival import end_program, key_of, running_programs
+from raycons.cluster.settings import check_seconds
 from raycons.errors import Unavailable
 from raycons.programs.finding import find_host, running_host
 from raycons.programs.storage import Head, heads, prefix_of
@@ -54,16 +55,17 @@ def restart_actor(name: str, *, cluster: str = "default", timeout: float = 60.0)
     and those that wait behind it run. Returns whether the actor exists. Raises Unavailable if it
     has not started after `timeout` seconds.
     """
+    timeout = check_seconds("timeout", timeout)
     deadline = time.monotonic() + timeout
-    with connect(cluster) as handle:
-        before = _starts(handle, name)
+    with connect(cluster, timeout=timeout) as handle:
+        before = _starts(handle, name, deadline)
         if not before:
             return False
         if not _has_left(cluster, name):
             end_program(cluster, name)
             _await(lambda: name not in running_programs(cluster), deadline, name)
             find_host(cluster, name)
-        _await(lambda: _starts(handle, name) > before, deadline, name)
+        _await(lambda: _starts(handle, name, deadline) > before, deadline, name)
     return True
 
 
@@ -88,9 +90,11 @@ def _await(condition: Callable[[], bool], deadline: float, name: str) -> None:
         time.sleep(0.05)
 
 
-def _starts(cluster: Cluster, name: str) -> int:
+def _starts(cluster: Cluster, name: str, deadline: float) -> int:
     """How often a durable actor has started; 0 if it does not exist."""
-    head = cluster.kv().get(prefix_of(name) + b"head")
+    head = cluster.kv().get(
+        prefix_of(name) + b"head", timeout=max(0.001, deadline - time.monotonic())
+    )
     return 0 if head is None else msgspec.msgpack.decode(head, type=Head).epoch
 
 
