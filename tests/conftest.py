@@ -86,6 +86,7 @@ def _start_ray() -> None:
     ray.init(
         address="local",  # whatever `ray start` may have left on this machine
         num_cpus=4,
+        num_gpus=1,  # which Ray only counts
         include_dashboard=False,
         log_to_driver=False,
         object_store_memory=80 * 1024 * 1024,

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
+from contextlib import suppress
 
 import msgspec
 
@@ -22,6 +23,7 @@ from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Step
+from raycons.errors import Compacted
 from raycons.machines.kv.commands import Txn
 
 NAMES = ROOT + b"names/"
@@ -97,12 +99,24 @@ class Batches:
             start=after, end=_AFTER_DATA, limit=1, keys_only=True, counted=False
         ):
             id = found[0].key.removeprefix(DATA).partition(b"/")[0]
-            # Data is written only while one of these exists, and no identity is used twice.
-            owners = [kv.key(owner + id).version == 0 for owner in (MADE, DRAFTS)]
-            txn = kv.txn().when(*owners)
-            swept += (await txn.then(self._delete_data(id)).commit()).succeeded
+            swept += await self._sweep(id)
             after = DATA + id + b"0"
         return swept
+
+    async def keep_swept(self) -> None:
+        """Delete the data of each draft as soon as its program has ended."""
+        while True:
+            revision = (await self._kv.range(prefix=DRAFTS, limit=1, counted=False)).revision
+            await self.sweep()
+            with suppress(Compacted):
+                async for change in self._kv.watch(DRAFTS, after=revision):
+                    if change.value is None:
+                        await self._sweep(change.key.removeprefix(DRAFTS))
+
+    async def _sweep(self, id: bytes) -> bool:
+        # Data is written only while one of these exists, and no identity is used twice.
+        owners = [self._kv.key(owner + id).version == 0 for owner in (MADE, DRAFTS)]
+        return (await self._kv.txn().when(*owners).then(self._delete_data(id)).commit()).succeeded
 
     def _delete_data(self, id: bytes) -> Step:
         return self._kv.op.delete_range(prefix=DATA + id + b"/")

@@ -13,14 +13,17 @@ from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
+from raycons.batches.deaths import store_deaths, stored_deaths
 from raycons.batches.description import Deleted, Description
 from raycons.batches.failures import release_failures
 from raycons.batches.planner import RUNS_PER_SLOT, Planner, Report, Run
 from raycons.batches.progress import Speedometer
+from raycons.batches.provenance import finish_change
 from raycons.batches.records import BatchRecords, Pace
 from raycons.client.patience import served
 from raycons.client.shell import AsyncClient
 from raycons.errors import RayconsError
+from raycons.legible import printable
 
 log = logging.getLogger(__name__)
 
@@ -33,11 +36,20 @@ NOTHING_RAN = Report(recorded=0, raised=0, executed=0, took_s=0.0)
 class WorkerDied(Exception):
     """The process of a run has ended in the middle of it, for this reason."""
 
+    is_shared = False  # whether another run may be the cause
+
+
+class SharedDeath(WorkerDied):
+    """The host lacked memory, or the process had several runs."""
+
+    is_shared = True
+
 
 class Hands(Protocol):
     """The processes that carry out runs."""
 
-    shortage: str  # what `slots` found missing for even one run; "": nothing
+    shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
+    has_single_units: bool  # whether `slots` found that each run must have one unit
 
     async def slots(self, description: Description) -> int:
         """How many runs are carried out at the same time."""
@@ -60,8 +72,10 @@ class Conductor:
         self._description = description
         self._hands = hands
         self._planner = Planner({}, slots=1)
+        self._restored: Planner | None = None  # the planner that knows the stored deaths
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
+        self._storing_deaths = asyncio.Lock()
         self._pause_s = FIRST_PAUSE_S
         self._paused_until = 0.0
         self._is_deleted = False
@@ -73,12 +87,14 @@ class Conductor:
         """The batch has this description now."""
         before, self._description = self._description, description
         # The reason for other options or another function may be runs that never end.
-        is_mended = (before.options, before.source) != (description.options, description.source)
+        is_mended = before.options != description.options or description.has_other_code(before)
         if description.is_stopped or is_mended:
             self._hands.stop()
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
             self._planner = Planner({}, slots=1)
+        if description.code != before.code:  # which may be what the runs have waited for
+            self._paused_until, self._pause_s = 0.0, FIRST_PAUSE_S
         self._wake.set()
 
     async def conduct(self) -> None:
@@ -98,7 +114,7 @@ class Conductor:
                         self._hands.stop()
                     while self._is_current(description):
                         await self._next_event(None)
-            log.info("event=batch-deleted batch=%s", self._description.name)
+            log.info("event=batch-deleted batch=%s", printable(self._description.name))
         finally:
             for task in self._running:
                 task.cancel()
@@ -107,10 +123,12 @@ class Conductor:
     async def _work(self, description: Description) -> None:
         """Run until all units have an answer, or the description changes."""
         records, planner = self._records, self._planner
+        await served(partial(finish_change, records))  # its program may have died in it
         if description.retried:
             await served(partial(release_failures, records, description.retried))
         selection = await served(partial(records.selection, description))
         self.trouble = ""
+        planner.max_deaths = description.max_deaths
         if planner.is_done:
             self._speedometer = Speedometer(time.monotonic())
         # Ray would start the runs that wait, unless they wait for an instance.
@@ -120,6 +138,9 @@ class Conductor:
         while self._is_current(description):
             pages = await served(records.pages)
             missing = selection.without({page: each.recorded for page, each in pages.items()})
+            if self._restored is not planner:
+                planner.restore(await served(partial(stored_deaths, records, description)), missing)
+                self._restored = planner
             planner.replan(missing, attempts=description.attempts, delay_s=description.delay_s)
             if planner.is_done:
                 return
@@ -129,16 +150,21 @@ class Conductor:
         """Hand out runs until the plan has none left, or the description changes."""
         while not planner.is_done:
             planner.slots = await self._hands.slots(description)
+            planner.has_single_units = self._hands.has_single_units
             if not self._is_current(description):
                 return
             now = time.monotonic()
-            while now >= self._paused_until and (run := planner.next_run(now)):
+            while self._may_hand_out(now) and (run := planner.next_run(now)):
                 task = asyncio.create_task(self._carry_out(planner, run, description))
                 self._running.add(task)
                 task.add_done_callback(self._ended)
             waits = [at - now for at in (self._paused_until, planner.wake_at or 0.0) if at > now]
             await self._next_event(min([LOOK_S, *waits]))
             self._tell_pace()
+
+    def _may_hand_out(self, now: float) -> bool:
+        """Not before a death is stored: the next one may take this process with it."""
+        return now >= self._paused_until and not self._storing_deaths.locked()
 
     def _is_current(self, description: Description) -> bool:
         return self._description is description and not self._is_deleted
@@ -154,9 +180,7 @@ class Conductor:
             self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
             planner.finished(run, report, time.monotonic())
         except WorkerDied as death:
-            log.warning("event=worker-died batch=%s reason=%s", description.name, death)
-            page = await served(partial(self._records.page, run.page))
-            planner.died(run, page.coverage.recorded, str(death), time.monotonic())
+            await self._count_death(planner, run, description, death)
         except Deleted:
             self._is_deleted = True
         except Exception as error:  # noqa: BLE001  a module is missing, or Ray has no such resource
@@ -164,6 +188,19 @@ class Conductor:
                 self._pause(error)
         finally:  # nothing ran, unless the planner has heard of the end already
             planner.finished(run, NOTHING_RAN, time.monotonic())
+
+    async def _count_death(
+        self, planner: Planner, run: Run, description: Description, death: WorkerDied
+    ) -> None:
+        log.warning("event=worker-died batch=%s reason=%s", printable(description.name), death)
+        records = self._records
+        recorded = (await served(partial(records.page, run.page))).coverage.recorded
+        async with self._storing_deaths:
+            planner.died(run, recorded, str(death), time.monotonic(), is_shared=death.is_shared)
+            with suppress(
+                RayconsError
+            ):  # the disks are full, for example; the planner still counts
+                await store_deaths(records, description, run.page, planner.deaths(run.page))
 
     async def _wait_for_better(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""
@@ -175,7 +212,9 @@ class Conductor:
         """Hand out nothing for a while, because no unit can run."""
         now, reason = time.monotonic(), str(error).strip() or repr(error)
         if now >= self._paused_until:  # the other runs of this moment failed for the same reason
-            log.warning("event=batch-waits batch=%s reason=%s", self._description.name, reason)
+            log.warning(
+                "event=batch-waits batch=%s reason=%s", printable(self._description.name), reason
+            )
             self.trouble = reason
             self._paused_until = now + self._pause_s
             self._pause_s = min(2 * self._pause_s, LAST_PAUSE_S)

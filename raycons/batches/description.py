@@ -29,14 +29,14 @@ class Description(msgspec.Struct, frozen=True):
     fingerprint: str = ""  # of the function with all that it uses; earlier releases drop it
     data_fingerprint: str = ""  # of a part of that, for other versions of Python; see `fingerprint`
     redone: int = 0  # changes when answers of other code are removed; see `provenance`
+    max_deaths: int = 0  # of a unit's workers, after which it fails; 0: see `planner`
+    paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
 
     def has_other_code(self, before: Description) -> bool:
         """Whether the function has changed since that description."""
         if self.fingerprint and before.fingerprint and self.fingerprint != before.fingerprint:
             return True
         return self.source != before.source
-
-    paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
 
     @property
     def is_stopped(self) -> bool:

@@ -105,12 +105,12 @@ class Execution:
         self._left ^= self._unit
         return Execute(self._run.page * PAGE + self._place())
 
-    def answered(self, answer: Answer, now: float) -> None:
-        """The unit of the last `Execute` has returned or raised."""
+    def answered(self, answer: Answer, now: float, *, is_final: bool = False) -> None:
+        """The unit of the last `Execute` has returned or raised; `is_final`: no attempt follows."""
         self._executed += 1
         self._worked_s += now - self._unit_began_at
         place = self._place()
-        if answer.failed and self._run.tries.get(place, 0) + 1 < self._attempts:
+        if answer.failed and not is_final and self._run.tries.get(place, 0) + 1 < self._attempts:
             self._raised |= self._unit
         else:
             self._answers[place] = answer

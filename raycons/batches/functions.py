@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import io
 import os
+import re
 import secrets
 import sys
 import sysconfig
@@ -27,13 +28,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from raycons.batches.references import is_reference
 from raycons.client import classes
+from raycons.client.bytecode import PYTHON, check_python
 from raycons.client.origins import MAIN
 from raycons.client.pickles import by_value, loads
 
 PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `Description.program`
 
 _THIS_RUN = secrets.token_bytes(16)  # the next one may find other modules in the same folders
+_ARCHIVE = re.compile(rb"/python3(\d+)\.zip$")
 _loading = False
 _kept: list[type] = []  # `classes.learn` keeps none alive
 
@@ -57,6 +61,9 @@ class _Parts(msgspec.Struct, frozen=True, array_like=True):
     folders: list[bytes]  # for modules that the function imports when it runs
     modules: dict[str, Module]
     pickled: bytes  # the function, and its classes that no module has, by name
+    python: str = ""  # the version, whose bytecode is in `pickled`
+    references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
+    retry_on: bytes = b""  # pickled; see `stored_function`
 
 
 def makes_function(code: Any) -> bool:
@@ -70,21 +77,47 @@ def makes_function(code: Any) -> bool:
     return isinstance(kind, type) and any("__call__" in vars(each) for each in kind.__mro__)
 
 
-def stored_function(code: Any) -> StoredFunction:
-    """A function or class of this program; raises what pickling raises."""
-    copied = _copied_classes(code)
+def stored_function(code: Any, retry_on: tuple[type[BaseException], ...] = ()) -> StoredFunction:
+    """A function or class of this program; raises what pickling raises.
+
+    `retry_on` are the only errors after which a unit gets another attempt; (): all.
+    """
+    copied, references = _classes_and_references((code, retry_on))
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
-    folders = [os.fsencode(path) for path in dict.fromkeys(paths) if _is_own(path + os.sep)]
-    parts = _Parts(folders, dict(sorted(_own_modules())), by_value((code, copied)))
-    lasting = parts if copied else msgspec.structs.replace(parts, pickled=b"")
+    folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_own(path + os.sep)]
+    modules, pickled = dict(sorted(_own_modules())), by_value((code, copied))
+    lasting = _Parts(folders, modules, pickled if copied else b"")
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
+    extras = (by_value(each) if each else b"" for each in (references, retry_on))
+    parts = _Parts(folders, modules, pickled, PYTHON, *extras)
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
-def load_function(stored: bytes) -> Any:
-    """The function, or the class; raises what its modules raise."""
-    global _loading
+def load_references(stored: bytes) -> list[Any]:
+    """The ObjectRefs and actor handles that a function holds; raises PythonMismatch."""
+    pickled = _parts(stored).references
+    return loads(pickled) if pickled else []
+
+
+def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
+    """The errors that get another attempt, after `load_function`."""
+    pickled = _parts(stored).retry_on
+    return loads(pickled) if pickled else (BaseException,)
+
+
+def _parts(stored: bytes) -> _Parts:
+    """Raises PythonMismatch for a function of another Python, which would crash this one."""
     parts = msgspec.msgpack.decode(zlib.decompress(stored), type=_Parts)
+    # Earlier releases stored no version, but among the folders an archive that is named after it.
+    archives = filter(None, map(_ARCHIVE.search, parts.folders))
+    check_python(parts.python or next((f"3.{each[1].decode()}" for each in archives), PYTHON))
+    return parts
+
+
+def load_function(stored: bytes) -> Any:
+    """The function, or the class; raises PythonMismatch, and what its modules raise."""
+    global _loading
+    parts = _parts(stored)
     # First: Ray has put there those of the program that started the coordinator.
     sys.path[:] = dict.fromkeys([*map(os.fsdecode, parts.folders), *sys.path])
     _finder.modules = parts.modules
@@ -108,24 +141,27 @@ def is_loading() -> bool:
     return _loading
 
 
-def _copied_classes(code: Any) -> dict[str, type]:
-    """The classes that are pickled with a function, because no module has them."""
+def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
+    """The classes that no module has, and the references of Ray, that are pickled with `code`."""
     from ray import cloudpickle
 
     found: dict[str, type] = {}
+    references: list[Any] = []
     base: Any = cloudpickle.CloudPickler
 
     class Pickler(base):  # type: ignore[misc]
         def reducer_override(self, part: Any) -> Any:
             if isinstance(part, type) and classes.needs_definition(part):
                 found[part.__qualname__] = part
+            elif is_reference(part):
+                references.append(part)
             return super().reducer_override(part)
 
     Pickler(io.BytesIO()).dump(code)
-    return found
+    return found, references
 
 
-def _is_own(path: str) -> bool:
+def is_own(path: str) -> bool:
     """Whether a file belongs to the program, and to no installed package."""
     return not path.startswith(_STANDARD) and not any(each in path for each in _INSTALLED)
 
@@ -144,7 +180,7 @@ def _own_modules() -> Iterator[tuple[str, Module]]:
             folders = spec.submodule_search_locations
             places = [spec.origin] if spec.origin else [*(folders or ())]
             is_python = spec.origin is None or spec.origin.endswith(".py")
-            if spec.name == name and is_python and places and all(map(_is_own, places)):
+            if spec.name == name and is_python and places and all(map(is_own, places)):
                 text = _text_of(spec) if spec.origin else b""
                 paths = None if folders is None else [*map(os.fsencode, folders)]
                 yield name, Module(os.fsencode(spec.origin or ""), text, paths)

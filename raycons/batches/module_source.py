@@ -16,7 +16,7 @@ from importlib.util import resolve_name
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from raycons.batches.functions import _is_own as is_own
+from raycons.batches.functions import is_own
 from raycons.client.origins import MAIN
 
 

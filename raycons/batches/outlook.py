@@ -7,6 +7,7 @@ import logging
 from raycons.batches.description import Cancelled, Description, replaced
 from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
+from raycons.legible import printable
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +35,9 @@ class Outlook:
             )
         trouble = description.paused or (await self._records.pace()).trouble
         if trouble and trouble != self._trouble:
-            log.warning("event=batch-waits batch=%s reason=%s", description.name, trouble)
+            log.warning(
+                "event=batch-waits batch=%s reason=%s", printable(description.name), trouble
+            )
         self._trouble = trouble
 
     async def _compare(self, description: Description) -> None:

@@ -7,11 +7,14 @@
 
 Rules of this file
 - All that lasts is in the store. A planner begins with the units that have no answer there, and
-  may be replaced at any time. Several planners of one batch only repeat each other's work.
+  with the deaths, and may be replaced at any time. Several planners of one batch only repeat each
+  other's work.
 - A run is a proposal. Its worker skips units that have got an answer, and returns those for which
   the time was too short. So a wrong estimate of the pace costs little.
 - A death is blamed on a unit only in a careful run, whose worker stores each answer before the next
   unit begins. The first unit without an answer is then the one that ran.
+- Another run may be the cause of a death, if it has filled the memory or shares the process. Such a
+  death never fails a unit, unless the unit ran alone: its last try waits until nothing else runs.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ RUNS_PER_PAGE = 32
 # A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
 # may have other reasons, such as a host that was taken away.
 LEAST_DEATHS = 3
+NEVER = 2**31  # attempts or deaths without a limit
 
 
 class Run(NamedTuple):
@@ -57,6 +61,15 @@ class Report(NamedTuple):
     overhead_s: float = 0.0  # to read their inputs, and to store their answers
 
 
+class Deaths(NamedTuple):
+    """What the deaths of workers have shown about the units of a page."""
+
+    careful: int  # units whose worker has died
+    alone: int  # units that run only while no other one does
+    tries: dict[int, int]  # by place in the page
+    given_up: dict[int, str]  # the reason of the last death, by place
+
+
 class Planner:
     """Hands out the units of one batch."""
 
@@ -75,6 +88,8 @@ class Planner:
         """
         self.slots = slots
         self.runs_per_slot = RUNS_PER_SLOT
+        self.max_deaths = 0  # after which a unit fails; 0: its attempts, at least LEAST_DEATHS
+        self.has_single_units = False  # in each run, so that Ray's count of tasks is one of units
         self._numbers = 0
         self._unit_s: float | None = None  # the duration of a unit; None: none has ended
         self._overhead_s = 0.0  # the duration of a run without its units
@@ -85,13 +100,16 @@ class Planner:
         self._running: dict[int, Run] = {}  # by number
         self._runs_of: Counter[int] = Counter()  # by page
         self._careful: dict[int, int] = {}  # units whose worker has died, by page
+        self._alone: dict[int, int] = {}  # units that run only while no other one does, by page
+        self._ready_alone: dict[int, int] = {}  # those of them that can run; not in `_ready`
+        self._is_exclusive = False  # whether one of them runs
         self._tries: dict[int, dict[int, int]] = {}  # by page, and by place in the page
         self.replan(missing, attempts=attempts, delay_s=delay_s)
 
     def replan(self, missing: Mapping[int, int], *, attempts: int, delay_s: float) -> None:
         """Plan for these units from now on. Runs under way go on, and delays last."""
         self._wanted = missing
-        self._most_deaths = max(attempts, LEAST_DEATHS)
+        self._attempts = attempts
         self._delay_s = delay_s
         self._delayed = [each for each in self._delayed if each[2] & missing.get(each[1], 0)]
         heapq.heapify(self._delayed)
@@ -103,14 +121,37 @@ class Planner:
         ):
             free[page] = free.get(page, 0) & ~units
         self._ready.clear()
+        self._ready_alone.clear()
         self._ready_count = 0
         for page, units in free.items():
             self._make_ready(page, units)
 
+    def deaths(self, page: int) -> Deaths:
+        """What the next planner should know about the deaths in a page."""
+        given_up = {
+            unit.bit_length() - 1: reason for each, unit, reason in self._given_up if each == page
+        }
+        for run in self._running.values():
+            if run.given_up and run.page == page:
+                given_up[run.units.bit_length() - 1] = run.given_up
+        careful, alone = self._careful.get(page, 0), self._alone.get(page, 0)
+        return Deaths(careful, alone, dict(self._tries.get(page, {})), given_up)
+
+    def restore(self, deaths: Mapping[int, Deaths], missing: Mapping[int, int]) -> None:
+        """Take over the deaths that an earlier planner has seen, by page, before `replan`."""
+        for page, each in deaths.items():
+            left = missing.get(page, 0)
+            self._careful[page], self._alone[page] = each.careful & left, each.alone & left
+            self._tries[page] = {place: n for place, n in each.tries.items() if left >> place & 1}
+            for place, reason in each.given_up.items():
+                if left >> place & 1:
+                    self._given_up.append((page, 1 << place, reason))
+
     @property
     def is_done(self) -> bool:
         """Whether every unit has an answer."""
-        return not (self._ready or self._running or self._delayed or self._given_up)
+        waiting = self._ready or self._ready_alone or self._delayed or self._given_up
+        return not (waiting or self._running)
 
     @property
     def wake_at(self) -> float | None:
@@ -122,9 +163,13 @@ class Planner:
         while self._delayed and self._delayed[0][0] <= now:
             _, page, units = heapq.heappop(self._delayed)
             self._make_ready(page, units)
+        if self._is_exclusive:
+            return None
         if self._given_up:
             page, unit, reason = self._given_up.pop()
             return self._begin(page, unit, careful=True, given_up=reason)
+        if self._ready_alone and not (self._ready or self._running):
+            return self._begin_alone(min(self._ready_alone))
         if len(self._running) < self.runs_per_slot * self.slots:
             for page, ready in self._ready.items():
                 if self._runs_of[page] < RUNS_PER_PAGE:
@@ -143,23 +188,43 @@ class Planner:
         for place in run.tries:
             if not left >> place & 1:
                 del self._tries[run.page][place]
+        if run.page in self._alone:  # a unit that `retry` releases begins like any other
+            self._alone[run.page] &= ~report.recorded
         raised = left & report.raised
         self._make_ready(run.page, left & ~raised)
         self._count_try(run.page, raised)
         self._delay(run.page, raised, now)
 
-    def died(self, run: Run, recorded: int, reason: str, now: float) -> None:
-        """The worker of `run` has died; `recorded` are the units of its page with an answer now."""
+    def died(
+        self, run: Run, recorded: int, reason: str, now: float, *, is_shared: bool = False
+    ) -> None:
+        """The worker of `run` has died; `recorded` are the units of its page with an answer now.
+
+        `is_shared`: another run can cause such a death.
+        """
+        is_certain = self._is_exclusive or not is_shared
         if not self._ended(run):
             return
         left = run.units & ~recorded
         suspect = lowest(left, 1) if run.careful else 0
         self._careful[run.page] = self._careful.get(run.page, 0) | left
         self._make_ready(run.page, left & ~suspect)
-        if self._count_try(run.page, suspect) >= self._most_deaths:
+        allowed = self.max_deaths or max(self._attempts, LEAST_DEATHS)
+        remaining = allowed - self._count_try(run.page, suspect)
+        if remaining <= 0 and is_certain:
             self._given_up.append((run.page, suspect, reason))
-        else:
-            self._delay(run.page, suspect, now)
+            return
+        if remaining <= 1 and not is_certain:
+            self._alone[run.page] = self._alone.get(run.page, 0) | suspect
+        self._delay(run.page, suspect, now)
+
+    def _begin_alone(self, page: int) -> Run:
+        unit = lowest(self._ready_alone[page], 1)
+        self._ready_alone[page] ^= unit
+        if not self._ready_alone[page]:
+            del self._ready_alone[page]
+        self._is_exclusive = True
+        return self._begin(page, unit, careful=True)
 
     def _cut(self, page: int, ready: int) -> Run:
         """Begin a run with the first units of a page."""
@@ -169,7 +234,10 @@ class Planner:
         if self._unit_s is not None:
             least_s = min(max(SHORTEST_RUN_S, 2 * self._overhead_s), RUN_S)
             count = min(max(count, least_s / self._unit_s), RUN_S / self._unit_s)
-        careful = self._careful.get(page, 0)
+        if self.has_single_units:
+            count = 1
+        # Where the first death counts, it must show which unit ran.
+        careful = ready if self.max_deaths == 1 else self._careful.get(page, 0)
         is_careful = lowest(ready, 1) & careful != 0
         units = lowest(ready & careful if is_careful else ready & ~careful, max(1, int(count)))
         self._ready_count -= units.bit_count()
@@ -192,10 +260,14 @@ class Planner:
         if self._running.pop(run.number, None) is None:
             return False  # Ray repeats calls
         self._runs_of[run.page] -= 1
+        self._is_exclusive = False
         return True
 
     def _make_ready(self, page: int, units: int) -> None:
-        if units := units & self._wanted.get(page, 0):
+        units &= self._wanted.get(page, 0)
+        if alone := units & self._alone.get(page, 0):
+            self._ready_alone[page] = self._ready_alone.get(page, 0) | alone
+        if units := units & ~alone:
             self._ready[page] = self._ready.get(page, 0) | units
             self._ready_count += units.bit_count()
 

@@ -7,6 +7,7 @@ raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `co
 raycons/batches/data/ID/out/UNIT     the answers from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
+raycons/batches/data/ID/deaths/PAGE  the units of a page whose workers have died; see `deaths`
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 
 Each write of data requires the draft or the description in the same transaction. So nothing arrives
@@ -350,6 +351,15 @@ class BatchRecords:
         start, end = self._at("out", page * PAGE), self._at("out", (page + 1) * PAGE)
         steps = [self._kv.op.delete_range(start=start, end=end)]
         return (await self.store(page, before, Store(Coverage(), []), [condition], steps))[0]
+
+    async def put_deaths(self, page: int, deaths: bytes) -> None:
+        """Store the deaths of workers in a page."""
+        await self._write([self._kv.op.put(self._at("deaths", page), deaths)])
+
+    async def deaths(self) -> dict[int, bytes]:
+        """The stored deaths, by page."""
+        found = await self._kv.range(prefix=self._data + b"deaths/")
+        return {_unit(entry.key): entry.value or b"" for entry in found}
 
     async def put_pace(self, pace: Pace) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""

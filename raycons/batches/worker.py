@@ -6,23 +6,32 @@ import asyncio
 import inspect
 import logging
 import os
+import threading
 import time
-import weakref
 from collections.abc import Awaitable, Callable
-from functools import cached_property, partial
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
 from raycons.batches.answers import encode_failure
+from raycons.batches.coroutines import SharedLoop
 from raycons.batches.execution import Answer, Execute, Execution, Store
-from raycons.batches.functions import PROGRAM_VARIABLE, load_function, makes_function
+from raycons.batches.functions import (
+    PROGRAM_VARIABLE,
+    load_function,
+    load_references,
+    load_retry_on,
+    makes_function,
+)
 from raycons.batches.planner import Report, Run
+from raycons.batches.provenance import CodeChanged, Fence
 from raycons.batches.records import BatchRecords, PageState, inlined
+from raycons.batches.references import lost_reference
 from raycons.batches.unitsets import PAGE, lowest
 from raycons.client.blocking import BlockingClient
 from raycons.client.patience import served
 from raycons.client.pickles import Definitions, dumps, loads
 from raycons.client.shell import AsyncClient
-from raycons.errors import NoRoom, OutcomeUnknown, UnitFailed
+from raycons.errors import NoRoom, OutcomeUnknown, PythonMismatch, UnitFailed
 
 log = logging.getLogger(__name__)
 
@@ -35,10 +44,20 @@ class CannotRun(Exception):
     """This process cannot load the function or its inputs, for which no unit is to blame."""
 
 
+class _Loaded(NamedTuple):
+    """The function of a batch, in this process."""
+
+    function: Callable[[Any], Any]
+    fence: Fence
+    references: list[Any]  # of Ray, which the function holds
+    retry_on: tuple[type[BaseException], ...]
+
+
 class Worker:
     """The part of one process in a batch.
 
-    It raises CannotRun, and Deleted as soon as the batch is deleted.
+    It raises CannotRun, and Deleted as soon as the batch is deleted. Several threads can carry out
+    runs.
     """
 
     def __init__(self, client: BlockingClient, id: str, *, attempts: int) -> None:
@@ -49,14 +68,15 @@ class Worker:
             return BatchRecords(client, id)
 
         self._records = client.run(opened)
-        self._function: Callable[[Any], Any] | None = None
-        self._definitions: Definitions = {}  # of the classes of this run's results
+        self._loaded: _Loaded | None = None
+        self._loading = threading.Lock()
+        self._loop = SharedLoop()
 
     def carry_out(self, run: Run) -> Report:
         """Run units until all of `run` have an answer, or its time is over."""
-        if not run.given_up:
-            self.load()
-        self._definitions = {}
+        loaded = self._given_up(run.given_up) if run.given_up else self._load()
+        _check(loaded.references)
+        definitions: Definitions = {}  # of the classes of this run's results
         began_at = time.monotonic()
         page, first, inputs = self._wait(partial(self._begin, run))
         execution = Execution(
@@ -69,30 +89,56 @@ class Worker:
         while True:
             match execution.next_step(time.monotonic()):
                 case Execute(unit):
-                    execution.answered(self._answer(run, inputs[unit - first]), time.monotonic())
+                    # To load the input may be what kills the workers.
+                    packed = None if run.given_up else inputs[unit - first]
+                    answer, is_final = self._answer(loaded, packed, definitions)
+                    execution.answered(answer, time.monotonic(), is_final=is_final)
                 case Store() as change:
-                    stored, page = self._wait(partial(self._store, run.page, page, change))
+                    _check(loaded.references)
+                    stored, page = self._wait(partial(self._store, loaded, run.page, page, change))
                     if stored:
                         execution.stored(change, time.monotonic())
                     else:
                         execution.refused(page.coverage)
                 case Report() as report:
+                    if report.raised:
+                        _check(loaded.references)
                     return report
 
     def load(self) -> None:
         """Load the function, or make an instance of the class, unless this was done."""
-        if self._function is not None:
-            return
-        program, data = self._wait(self._records.function)
+        self._load()
+
+    def _load(self) -> _Loaded:
+        with self._loading:
+            self._loaded = self._loaded or self._load_present()
+            return self._loaded
+
+    def _load_present(self) -> _Loaded:
+        fence = Fence(self._records)
+        program, data = self._wait(fence.function)
         if os.environ.get(PROGRAM_VARIABLE, program) != program:
             raise CannotRun("the function has changed, and gets other workers")
         try:
-            function = load_function(data)
-            self._function = function() if makes_function(function) else function
+            references = load_references(data)
+            _check(references)  # first: another Ray may have other objects with the same ids
+            code = load_function(data)
+            function = code() if makes_function(code) else code
+            return _Loaded(function, fence, references, load_retry_on(data))
+        except PythonMismatch as error:
+            raise CannotRun(f"{error}: call map again") from error
         except BaseException as error:  # the user's code may raise anything
-            if _ends_worker(error):
+            if isinstance(error, CannotRun) or _ends_worker(error):
                 raise
             raise CannotRun(f"the function cannot be loaded: {error!r}") from error
+
+    def _given_up(self, reason: str) -> _Loaded:
+        """What stands in for the function with a unit that kills its workers."""
+
+        def fail(_: Any) -> None:
+            raise UnitFailed(f"its workers died too often; the last one: {reason}")
+
+        return _Loaded(fail, Fence(self._records), [], ())
 
     async def _begin(self, run: Run) -> tuple[PageState, int, list[bytes]]:
         """The state of the page, and the inputs from the first unit of the run on."""
@@ -103,37 +149,35 @@ class Worker:
         )
         return page, first, inputs
 
-    async def _store(self, page: int, before: PageState, change: Store) -> tuple[bool, PageState]:
+    async def _store(
+        self, loaded: _Loaded, page: int, before: PageState, change: Store
+    ) -> tuple[bool, PageState]:
         try:
-            return await self._records.store(page, before, change)
+            return await loaded.fence.store(page, before, change)
         except OutcomeUnknown:  # the page shows whether it was stored
             return False, await self._records.page(page)
+        except CodeChanged as error:  # the next run loads the present function
+            if self._loaded is loaded:
+                self._loaded = None
+            raise CannotRun(str(error)) from None
 
-    def _answer(self, run: Run, packed: bytes) -> Answer:
-        """Run a unit with this input."""
-        failed = False
+    def _answer(
+        self, loaded: _Loaded, packed: bytes | None, definitions: Definitions
+    ) -> tuple[Answer, bool]:
+        """Run a unit with this input; returns its answer, and whether no attempt can follow."""
+        failed, is_final = False, True
         try:
-            if run.given_up:
-                raise UnitFailed(f"its workers died again and again; the last one: {run.given_up}")
-            data = dumps(self._call(self._input(packed)), self._definitions)
+            result = loaded.function(None if packed is None else self._input(packed))
+            if inspect.iscoroutine(result):
+                result = self._loop.run(result)
+            data = dumps(result, definitions)
         except BaseException as error:  # the user's code may raise anything
             if isinstance(error, CannotRun) or _ends_worker(error):
                 raise
             data, failed = encode_failure(error), True
+            is_final = not isinstance(error, loaded.retry_on)
         inline = self._records.inline(data)
-        return Answer(inline or self._wait(partial(self._records.put_long, data)), failed)
-
-    def _call(self, value: Any) -> Any:
-        assert self._function is not None
-        result = self._function(value)
-        return self._loop.run_until_complete(result) if inspect.iscoroutine(result) else result
-
-    @cached_property
-    def _loop(self) -> asyncio.AbstractEventLoop:
-        """For all units of an `async def`: an instance may keep what belongs to a loop."""
-        loop = asyncio.new_event_loop()
-        weakref.finalize(self, loop.close)
-        return loop
+        return Answer(inline or self._wait(partial(self._records.put_long, data)), failed), is_final
 
     def _input(self, packed: bytes) -> Any:
         data = inlined(packed)
@@ -141,11 +185,16 @@ class Worker:
             data = self._wait(partial(self._records.long, packed))
         try:
             return loads(data)
-        except ImportError as error:
+        except (ImportError, PythonMismatch) as error:
             raise CannotRun(f"an input cannot be loaded: {error}") from error
 
     def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
         return self._client.run(lambda _: with_room(call))
+
+
+def _check(references: list[Any]) -> None:
+    if lost := lost_reference(references):
+        raise CannotRun(f"the function holds {lost}: call map again")
 
 
 def _ends_worker(error: BaseException) -> bool:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import sys
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -19,6 +21,7 @@ from raycons.batches.description import Description
 from raycons.batches.records import MADE
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
+from raycons.cluster.batch_options import OOM_RETRIES_VARIABLE
 from raycons.cluster.batch_tasks import RayHands
 from raycons.cluster.revival import run_actor, start_program
 from raycons.cluster.shipping import lacks_raycons
@@ -28,7 +31,9 @@ log = logging.getLogger(__name__)
 
 PROGRAM = "raycons/batches"
 RETRY_S = 0.5
+SWEEP_RETRY_S = 5.0
 START_S = 10.0  # how long a program waits for the coordinator, which also starts without it
+ENSURE_S = 3.0  # how long a call waits for Ray that can do without a coordinator
 
 
 class Conducting:
@@ -45,7 +50,11 @@ class Conducting:
         while True:
             try:
                 async with await connect_cluster(self._cluster, None, timeout_s=60.0) as cluster:
-                    await self._follow(cluster.client)
+                    sweeping = asyncio.create_task(_sweep(cluster.client))
+                    try:
+                        await self._follow(cluster.client)
+                    finally:
+                        sweeping.cancel()
             except RayconsError as error:
                 log.warning("event=batches-postponed cluster=%s error=%s", self._cluster, error)
             except Exception:
@@ -58,7 +67,6 @@ class Conducting:
     async def _follow(self, client: AsyncClient) -> None:
         """Conduct the batches that there are, and those that programs add."""
         kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
-        await Batches(client).sweep()
         while True:
             found = await kv.range(prefix=MADE)
             present = {entry.key: entry.value for entry in found}
@@ -91,6 +99,16 @@ class Conducting:
             self._conductors.pop(id)[1].cancel()
 
 
+async def _sweep(client: AsyncClient) -> None:
+    """Delete the inputs of programs that ended while they stored them."""
+    while True:
+        try:
+            await Batches(client).keep_swept()
+        except RayconsError as error:
+            log.warning("event=sweep-postponed error=%s", error)
+        await asyncio.sleep(SWEEP_RETRY_S)
+
+
 class Coordinator:
     """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
 
@@ -113,9 +131,18 @@ async def start_coordinator(client: AsyncClient, cluster: str) -> None:
     await start_program(client, PROGRAM, partial(run_coordinator, cluster), "the first map")
 
 
+async def ensure_coordinator(client: AsyncClient) -> None:
+    """Start the coordinator if possible, for a call that works without Ray, too."""
+    ray = sys.modules.get("ray")
+    if ray is not None and ray.is_initialized() and client.cluster:
+        with suppress(RayconsError, TimeoutError):
+            async with asyncio.timeout(ENSURE_S):
+                await start_coordinator(client, client.cluster)
+
+
 def run_coordinator(cluster: str) -> None:
     """Start the coordinator's actor unless it runs. Raises an error if its host lacks raycons."""
-    actor = run_actor(PROGRAM, Coordinator, cluster)
+    actor = run_actor(PROGRAM, Coordinator, cluster, {OOM_RETRIES_VARIABLE: "0"})
     try:
         # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
         actor.pid.remote().future().result(START_S)

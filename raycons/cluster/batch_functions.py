@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import math
-import reprlib
 from functools import partial
 from hashlib import sha256
 from pickle import PicklingError
@@ -18,6 +17,7 @@ from raycons.batches.functions import StoredFunction, is_loading, makes_function
 from raycons.client.names import check_quoted
 from raycons.client.pickles import dumps
 from raycons.cluster.batch_options import job_environment
+from raycons.cluster.batch_remote import RemoteCode, unwrap_remote
 from raycons.errors import BadArgument
 from raycons.numeric import real_number, whole_number
 
@@ -28,22 +28,6 @@ _TABLES = (
     ("polars", "DataFrame", "iter_rows(named=True)"),
     ("pyarrow", "Table", "to_pylist()"),
     ("pyarrow", "RecordBatch", "to_pylist()"),
-)
-
-# The rest of Ray's options are for calls, and raycons makes these.
-_KEPT = frozenset(
-    {
-        "num_cpus",
-        "num_gpus",
-        "resources",
-        "memory",
-        "accelerator_type",
-        "runtime_env",
-        "scheduling_strategy",
-        "label_selector",
-        "fallback_strategy",
-        "max_calls",
-    }
 )
 
 
@@ -64,16 +48,14 @@ def wanted_batch(
     attempts, delay_s = _count("attempts", attempts), real_number(delay)
     if delay_s is None or not 0 <= delay_s < math.inf:
         raise BadArgument(f"delay is {delay!r}; give the seconds between two attempts")
-    code, given = _unwrapped(function)
-    options = {key: value for key, value in given.items() if key in _KEPT and value is not None}
-    is_class = makes_function(code)
-    if is_class:
-        options.pop("max_calls", None)
-    stored = _stored(code)
+    remote = unwrap_remote(function)
+    code, options, is_class = remote.code, remote.options, makes_function(remote.code)
+    stored = _stored(remote)
     description = Description(
         name,
         total=0,
-        attempts=attempts,
+        attempts=attempts if attempts > 1 else remote.attempts,
+        max_deaths=remote.max_deaths,
         delay_s=delay_s,
         source=_source_of(code),
         fingerprint=fingerprint(code),
@@ -85,26 +67,6 @@ def wanted_batch(
         program=stored.program,
     )
     return description, stored.data
-
-
-def _unwrapped(function: Any) -> tuple[Any, dict[str, Any]]:
-    """The plain function or class, and its options if it is a Ray task or actor class."""
-    if type(function).__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
-        node = function.bind()
-        code, options = node._body, node.get_options()
-    elif hasattr(function, "__ray_metadata__"):
-        code, options = function.__ray_metadata__.modified_class, function._default_options
-    elif hasattr(function, "_default_options"):
-        code, options = function._function, function._default_options
-    else:
-        code, options = function, {}
-    if hasattr(code, "__ray_actor_class__"):
-        code = code.__ray_actor_class__
-        if not makes_function(code):
-            raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
-    if not callable(code):
-        raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
-    return code, options
 
 
 def check_inputs(inputs: object) -> None:
@@ -143,9 +105,9 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def _stored(code: Any) -> StoredFunction:
+def _stored(remote: RemoteCode) -> StoredFunction:
     try:
-        return stored_function(code)
+        return stored_function(remote.code, remote.retry_on)
     except (TypeError, PicklingError) as error:
         raise BadArgument(
             f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "

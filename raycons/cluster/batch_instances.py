@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from asyncio import Future, Task, TimerHandle
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Awaitable
 from typing import Any, Protocol
 
@@ -33,11 +33,13 @@ class Actors(Protocol):
 
 
 class Instances:
-    """At most `most` actors with an instance."""
+    """At most `most` actors with an instance, each with at most `concurrency` runs."""
 
-    def __init__(self, actors: Actors, most: int) -> None:
+    def __init__(self, actors: Actors, most: int, concurrency: int = 1) -> None:
         self._actors = actors
         self._most = most
+        self._concurrency = concurrency
+        self._runs: Counter[Any] = Counter()  # by actor
         self._ready: dict[Any, float] = {}  # actors with an instance, and how long they may be idle
         self._free: dict[Any, TimerHandle] = {}  # those without a run
         self._starting: dict[Any, Task[None]] = {}
@@ -50,6 +52,11 @@ class Instances:
         if self._free:
             actor, idle = self._free.popitem()
             idle.cancel()
+            self._runs[actor] = 1
+            return actor
+        actor = min(self._ready, key=self._runs.__getitem__, default=None)
+        if actor is not None and self._runs[actor] < self._concurrency:
+            self._runs[actor] += 1
             return actor
         waiting: Future[Any] = asyncio.get_running_loop().create_future()
         self._waiting.append(waiting)
@@ -62,22 +69,30 @@ class Instances:
 
     def give_back(self, actor: Any) -> None:
         """The run of this actor has ended. Does nothing for an actor that was ended."""
-        if self._is_retired:
-            self.drop(actor)
-        if actor not in self._ready:
-            return
-        while self._waiting:
+        if actor in self._ready:
+            self._runs[actor] -= 1
+            self._offer(actor)
+
+    def _offer(self, actor: Any) -> None:
+        """Give an actor the waiting runs for which it has room."""
+        while self._waiting and self._runs[actor] < self._concurrency:
             waiting = self._waiting.popleft()
             if not waiting.done():
+                self._runs[actor] += 1
                 waiting.set_result(actor)
-                return
-        loop = asyncio.get_running_loop()
-        self._free[actor] = loop.call_later(self._ready[actor], self.drop, actor)
+        if self._runs[actor]:
+            return
+        if self._is_retired:
+            self.drop(actor)
+        else:
+            loop = asyncio.get_running_loop()
+            self._free[actor] = loop.call_later(self._ready[actor], self.drop, actor)
 
     def drop(self, actor: Any) -> None:
         """End an actor."""
         if self._ready.pop(actor, None) is not None:
             self._free.pop(actor, None)
+            self._runs.pop(actor, None)
             self._actors.end(actor)
 
     @property
@@ -117,7 +132,7 @@ class Instances:
             del self._starting[actor]
             self._retry_at = 0.0
             self._ready[actor] = max(IDLE_S, time.monotonic() - began_at)
-            self.give_back(actor)
+            self._offer(actor)
 
     def _fail(self, error: Exception) -> None:
         while self._waiting:

@@ -24,6 +24,8 @@ _UPLOADED = ("working_dir", "py_modules", "py_executable")
 _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one of them
 _INHERITED_VARIABLE = "RAYCONS_INHERITED"
 _OF_ONE_JOB = ("__RAY", PROGRAM_VARIABLE, _INHERITED_VARIABLE)  # how such variables begin
+# Ray reads it in the process that submits a task. The coordinator has to hear of each such death.
+OOM_RETRIES_VARIABLE = "RAY_task_oom_retries"
 
 
 def job_environment() -> bytes:
@@ -60,7 +62,7 @@ class RayOptions:
         if self._without_files == description.environment:
             job = {part: job[part] for part in _LASTING if part in job}
         wanted = within(job, options.get("runtime_env") or {})
-        variables = wanted.get("env_vars") or {}
+        variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
         ours = {
             PROGRAM_VARIABLE: description.program,
             _INHERITED_VARIABLE: json.dumps(sorted(self._inherited - variables.keys())),
@@ -113,8 +115,11 @@ def slots_for(options: Mapping[str, Any], present: Mapping[str, float]) -> int:
     >>> slots_for({"num_cpus": 2, "resources": {"disk": 1}}, {"CPU": 16, "disk": 3, "GPU": 1})
     3
     """
-    room = [present.get(name, 0) / need for name, need in _needs(options).items()]
-    return max(1, int(min(room, default=present.get("CPU", 1))))
+    needs = _needs(options)
+    room = [present.get(name, 0) / need for name, need in needs.items()]
+    if needs.keys() <= {"memory"}:  # a little of it would allow thousands
+        room.append(present.get("CPU", 1))
+    return max(1, int(min(room)))
 
 
 def shortage(options: Mapping[str, Any], present: Mapping[str, float]) -> str:
@@ -122,15 +127,44 @@ def shortage(options: Mapping[str, Any], present: Mapping[str, float]) -> str:
 
     >>> shortage({"num_gpus": 1}, {"CPU": 16})
     'a worker needs 1 GPU, and the Ray cluster has 0'
+    >>> shortage({"memory": 3 << 30}, {"CPU": 16, "memory": 2e9})
+    'a worker needs 3.22 GB of memory, and the Ray cluster has 2 GB'
     """
     for name, need in _needs(options).items():
-        if present.get(name, 0) < need:
-            return (
-                f"a worker needs {need:g} {name}, and the Ray cluster has {present.get(name, 0):g}"
-            )
+        if (has := present.get(name, 0)) < need:
+            amount = f"{has / 1e9:.3g} GB" if name == "memory" else f"{has:g}"
+            return f"a worker needs {_in_words(name, need)}, and the Ray cluster has {amount}"
     return ""
 
 
+def not_started(options: Mapping[str, Any]) -> str:
+    """The trouble of a batch whose workers wait for Ray, with all that they wait for.
+
+    >>> not_started({"accelerator_type": "H100"})
+    "Ray has not started a worker, which needs 1 CPU, accelerator_type='H100'"
+    """
+    needs = [_in_words(name, need) for name, need in _needs(options).items()]
+    places = "accelerator_type", "label_selector", "fallback_strategy"
+    needs += [f"{name}={options[name]!r}" for name in places if options.get(name)]
+    strategy = options.get("scheduling_strategy")
+    if group := getattr(strategy, "placement_group", options.get("placement_group")):
+        if not isinstance(group, str):  # Ray's "default"
+            needs.append(f"the placement group {group.id.hex()}")
+    elif not isinstance(strategy, str | None):
+        needs.append(f"a node for its {type(strategy).__name__}")
+    if parts := sorted(options.get("runtime_env", {}).keys() - {"env_vars"}):
+        needs.append(f"a runtime_env with {' and '.join(parts)}")
+    return "Ray has not started a worker" + (f", which needs {', '.join(needs)}" if needs else "")
+
+
+def _in_words(resource: str, amount: float) -> str:
+    return f"{amount / 1e9:.3g} GB of memory" if resource == "memory" else f"{amount:g} {resource}"
+
+
 def _needs(options: Mapping[str, Any]) -> dict[str, float]:
-    needs = {"CPU": options.get("num_cpus", 1), "GPU": options.get("num_gpus", 0)}
+    needs = {
+        "CPU": options.get("num_cpus", 1),
+        "GPU": options.get("num_gpus", 0),
+        "memory": options.get("memory", 0),
+    }
     return {name: need for name, need in (needs | (options.get("resources") or {})).items() if need}

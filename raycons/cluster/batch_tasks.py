@@ -1,4 +1,9 @@
-"""Carries out the runs of a batch in Ray tasks, or in actors that keep an instance of a class."""
+"""Carries out the runs of a batch in Ray tasks, or in actors that keep an instance of a class.
+
+If a host lacks memory, Ray kills the youngest of the workers that it may start again, and members
+are such workers. So these tasks and actors have a retry, too, although they never use it: they are
+younger than the members, and are killed first.
+"""
 
 from __future__ import annotations
 
@@ -7,22 +12,25 @@ import functools
 import threading
 import time
 from asyncio import Future
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raycons.batches.conductor import WorkerDied
+from raycons.batches.conductor import SharedDeath, WorkerDied
 from raycons.batches.description import Description
 from raycons.batches.planner import Report, Run
 from raycons.batches.worker import CannotRun, Worker
+from raycons.client.limits import give_back_stocks
 from raycons.cluster.batch_instances import Instances
 from raycons.cluster.batch_options import (
     RayOptions,
     drop_inherited,
     job_environment,
+    not_started,
     shortage,
     slots_for,
 )
+from raycons.cluster.batch_starts import WorkerStarts
 from raycons.cluster.hosts import bring_raycons
 from raycons.cluster.rays import unwrap
 from raycons.cluster.shipping import environment, lacks_raycons
@@ -35,6 +43,7 @@ T = TypeVar("T")
 
 LOOK_S = 5.0  # between two looks at the resources of the Ray cluster
 FIRST_LOOK_S = 2.0  # how long to wait for the first one
+START_S = 8.0  # after which it is trouble that Ray has started no worker
 
 _bringing = asyncio.Lock()
 _lock = threading.Lock()
@@ -43,7 +52,10 @@ _clusters: dict[str, Cluster] = {}  # that tasks in this process are connected t
 
 def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> Report:
     """Carry out a run in this process, which keeps its connection and the function."""
-    return _with_worker(cluster, id, attempts, code, lambda worker: worker.carry_out(run))
+    try:
+        return _with_worker(cluster, id, attempts, code, lambda worker: worker.carry_out(run))
+    finally:
+        give_back_stocks()  # of limiters: after any run, this process may be killed
 
 
 def load(cluster: str, id: str, attempts: int, code: int) -> None:
@@ -93,12 +105,14 @@ class RayHands:
 
     def __init__(self, cluster: str, id: str) -> None:
         self.shortage = ""
+        self.has_single_units = False
         self._cluster = cluster
         self._id = id
+        self._starts = WorkerStarts()
         self._options = RayOptions(job_environment())
         self._tasks: set[Any] = set()  # references to those under way
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
-        self._look: Future[Mapping[str, float]] | None = None
+        self._look: Future[tuple[Mapping[str, float], set[str]]] | None = None
         self._looked_at = 0.0
         self._loaded: int | None = None  # the version of the function that a worker has loaded
         self._instances: Instances | None = None
@@ -109,20 +123,23 @@ class RayHands:
         """See Hands."""
         now = time.monotonic()
         if self._look is None and now - self._looked_at > LOOK_S:
-            import ray
-
             self._looked_at = now
-            self._look = asyncio.get_running_loop().run_in_executor(None, ray.cluster_resources)
+            self._look = asyncio.get_running_loop().run_in_executor(None, _resources_and_nodes)
         # Without Ray's head there is no answer, and the work goes on with what was known.
         if self._look is not None:
             await asyncio.wait([self._look], timeout=0.0 if self._present else FIRST_LOOK_S)
             if self._look.done():
                 look, self._look = self._look, None
                 with suppress(Exception):
-                    self._present = look.result()
+                    self._present, dead = look.result()
+                    self._starts.nodes_died(dead, now)
         options = self._options.of(description)
         self.shortage = shortage(options, self._present) if self._present else ""
-        return description.parallel or slots_for(options, self._present)
+        if not self.shortage and self._starts.waiting_s(now) > START_S:
+            self.shortage = not_started(options)
+        self.has_single_units = bool(options.get("max_calls"))
+        workers = description.parallel or slots_for(options, self._present)
+        return workers * _concurrency(options)
 
     async def carry_out(self, run: Run, description: Description) -> Report:
         """See Hands."""
@@ -159,12 +176,19 @@ class RayHands:
         self, function: Callable[..., Any], arguments: tuple[Any, ...], description: Description
     ) -> Any:
         options = self._options.of(description)
-        task = _remote(function).options(max_retries=0, **options).remote(*arguments)
+        remote = _remote_task(function, options.pop("max_calls", 0))
+        task = remote.options(max_retries=1, **options).remote(*arguments)
         self._tasks.add(task)
+        self._starts.submitted(task, time.monotonic())
         try:
-            return await _answer(task)
+            self._starts.started(task, node=await _answer(await anext(task)))
+            is_retry, result = await _answer(await anext(task))
         finally:
             self._tasks.discard(task)
+            self._starts.ended(task, time.monotonic())
+        if is_retry:
+            raise WorkerDied("its process has crashed or was killed, or its host is gone")
+        return result
 
     async def _carry_out_in_instance(
         self, arguments: tuple[Any, ...], description: Description
@@ -175,7 +199,12 @@ class RayHands:
         actor = await instances.take()
         try:
             report: Report = await _answer(actor.carry_out.remote(*arguments))
-        except (WorkerDied, RayError):
+        except WorkerDied as death:
+            instances.drop(actor)
+            if _concurrency(self._options.of(description)) > 1:
+                raise SharedDeath(*death.args) from death
+            raise
+        except RayError:
             instances.drop(actor)
             raise
         finally:
@@ -194,8 +223,8 @@ class RayHands:
                 self._instances.retire()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
-            actors = _Actors(options, self._arguments(description))
-            self._instances = Instances(actors, description.parallel)
+            actors = _Actors(options, self._arguments(description), self._starts)
+            self._instances = Instances(actors, description.parallel, _concurrency(options))
             self._made_for = needs
         return self._instances
 
@@ -216,15 +245,22 @@ class RayHands:
 class _Actors:
     """The Ray actors of `Instances`."""
 
-    def __init__(self, options: dict[str, Any], arguments: tuple[Any, ...]) -> None:
+    def __init__(
+        self, options: dict[str, Any], arguments: tuple[Any, ...], starts: WorkerStarts
+    ) -> None:
         self._options = options
         self._arguments = arguments
+        self._starts = starts
 
     def make(self) -> Any:
-        return _remote(Instance).options(**self._options).remote()
+        actor = _remote_instance().options(max_restarts=1, **self._options).remote()
+        self._starts.submitted(actor, time.monotonic())
+        return actor
 
     async def load(self, actor: Any) -> None:
         try:
+            await _answer(actor.__ray_ready__.remote())
+            self._starts.started(actor)
             await _answer(actor.load.remote(*self._arguments))
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
@@ -232,14 +268,50 @@ class _Actors:
     def end(self, actor: Any) -> None:
         import ray
 
+        self._starts.ended(actor, time.monotonic())
         ray.kill(actor)
 
 
-@functools.cache
-def _remote(code: Any) -> Any:
+def _resources_and_nodes() -> tuple[Mapping[str, float], set[str]]:
+    """The resources of the Ray cluster, and its dead nodes."""
     import ray
 
-    return ray.remote(code)
+    untyped: Any = ray
+    return untyped.cluster_resources(), {
+        node["NodeID"] for node in untyped.nodes() if not node["Alive"]
+    }
+
+
+def _concurrency(options: Mapping[str, Any]) -> int:
+    """How many runs an instance has at the same time."""
+    return int(options.get("max_concurrency") or 1)
+
+
+@functools.cache
+def _remote_instance() -> Any:
+    import ray
+
+    return ray.remote(Instance)
+
+
+@functools.cache
+def _remote_task(function: Callable[..., Any], max_calls: int) -> Any:
+    """The Ray task for a function. It yields its node at its start, and then (is_retry, result).
+
+    Ray pickles it as a whole, so workers with an earlier release can run it.
+    """
+    import ray
+
+    def task(*arguments: Any) -> Iterator[Any]:
+        yield ray.get_runtime_context().get_node_id()
+        worker: Any = ray._private.worker.global_worker
+        is_retry = getattr(worker.core_worker, "get_current_task_attempt_number", int)() > 0
+        yield is_retry, None if is_retry else function(*arguments)
+
+    # Workers know a function by its name and code, and keep the first `max_calls` for it.
+    task.__name__ = function.__name__ + (f"_max_calls_{max_calls}" if max_calls else "")
+    task.__qualname__ = task.__name__
+    return ray.remote(max_calls=max_calls)(task)
 
 
 async def _answer(ref: Any) -> Any:
@@ -258,10 +330,12 @@ async def _answer(ref: Any) -> Any:
             exceptions.NodeDiedError,
             exceptions.LocalRayletDiedError,
             exceptions.ActorDiedError,
+            exceptions.ActorUnavailableError,  # Ray restarts it
         )
         if isinstance(error, deaths):
             reason = str(error).strip().partition("\n")[0] or type(error).__name__
-            raise WorkerDied(reason) from error
+            is_shared = isinstance(error, exceptions.OutOfMemoryError)
+            raise (SharedDeath if is_shared else WorkerDied)(reason) from error
         raise unwrap(error) from None
 
 

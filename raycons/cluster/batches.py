@@ -37,7 +37,7 @@ from raycons.client.patience import served
 from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.cluster.batch_bar import Bar, Log, find_screen
-from raycons.cluster.batch_coordinator import start_coordinator
+from raycons.cluster.batch_coordinator import ensure_coordinator, start_coordinator
 from raycons.cluster.batch_results import Errors, Results, patiently, time_limit
 from raycons.cluster.deadline import within
 from raycons.cluster.settings import check_seconds
@@ -133,7 +133,9 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
-        return await limited(self._retry, timeout, OutcomeUnknown)
+        count = await limited(self._retry, timeout, OutcomeUnknown)
+        await ensure_coordinator(self._client)
+        return count
 
     async def cancel(self, *, timeout: float | None = None) -> None:
         """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
@@ -221,6 +223,7 @@ def readable(pickled: bytes) -> Any:
 
 async def begun(
     client: AsyncClient,
+    cluster: str,
     wanted: Description,
     code: bytes,
     key: Callable[[Any], object] | None,
@@ -230,6 +233,7 @@ async def begun(
     if if_changed not in get_args(IfChanged):
         raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
     starting = Starting(client, wanted, code, key, if_changed)
+    await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
     await starting.begin()
     return starting
 
@@ -259,7 +263,7 @@ async def start_batch(
     if_changed: IfChanged,
 ) -> tuple[str, Description]:
     """Store a batch unless it exists, and have it run; returns its identity and description."""
-    starting = await begun(client, wanted, code, key, if_changed)
+    starting = await begun(client, cluster, wanted, code, key, if_changed)
     try:
         if isinstance(inputs, AsyncIterable):
             async for each in inputs:
@@ -272,7 +276,6 @@ async def start_batch(
         found = await starting.end()
     finally:
         await starting.close()
-    await start_coordinator(client, cluster)
     warn_of_change(starting, wanted.name)
     return found
 
@@ -283,7 +286,12 @@ async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
     if found is None:
         raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
     id, _ = found
-    return id, await BatchRecords(client, id).whole_description()
+    records = BatchRecords(client, id)
+    description = await records.whole_description()
+    if not description.is_stopped:
+        if not (await progress_of(records, await records.selection(description))).finished:
+            await ensure_coordinator(client)
+    return id, description
 
 
 async def all_batches(

@@ -15,7 +15,6 @@ from raycons.client.blocking import BlockingClient, documented_like
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.cluster.batch_coordinator import start_coordinator
 from raycons.cluster.batch_results import Results
 from raycons.cluster.batches import (
     SEND_INSTEAD,
@@ -120,7 +119,7 @@ def start_batch(
     if_changed: IfChanged,
 ) -> tuple[str, Description]:
     """See `batches.start_batch`."""
-    starting = client.run(lambda client: begun(client, wanted, code, key, if_changed))
+    starting = client.run(lambda client: begun(client, cluster, wanted, code, key, if_changed))
     try:
         for each in inputs:
             if starting.add(each):
@@ -128,6 +127,5 @@ def start_batch(
         found = client.run(lambda _: starting.end())
     finally:
         client.run(lambda _: starting.close())
-    client.run(lambda client: start_coordinator(client, cluster))
     warn_of_change(starting, wanted.name)
     return found

@@ -135,6 +135,7 @@ class Tasks:
         self.id = id
         self.workers: list[Process] = []
         self.shortage = ""
+        self.has_single_units = False
         self.free = asyncio.Semaphore(2)
 
     async def slots(self, description: Description) -> int:
@@ -189,6 +190,7 @@ async def coordinate(process: Process) -> None:
     """Conduct all batches, as the coordinator's actor does."""
     world, known = process.world, dict[str, tuple[Conductor, Description]]()
     batches = Batches(process.client)
+    process.start(served(batches.keep_swept))
     while True:
         present = await served(batches.all)
         for id, description in present.items():
@@ -330,7 +332,6 @@ class World:
         """Each unit has one answer, to its input; a deleted batch has left nothing."""
         await asyncio.sleep(2 * SLOW_S)  # late messages arrive
         kv, records = AsyncKv(client), BatchRecords(client, id)
-        await Batches(client).sweep()  # as each coordinator does when it begins
         drafts = {entry.key.split(b"/")[3] async for entry in kv.scan(DRAFTS)}
         assert {entry.key.split(b"/")[3] async for entry in kv.scan(DATA)} <= {id.encode(), *drafts}
         for page, coverage in (await records.pages()).items():

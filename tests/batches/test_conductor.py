@@ -11,9 +11,10 @@ import pytest
 
 from raycons.batches import conductor as module
 from raycons.batches.catalogue import Batches
-from raycons.batches.conductor import Conductor, WorkerDied
+from raycons.batches.conductor import Conductor, SharedDeath, WorkerDied
 from raycons.batches.description import Deleted, Description
-from raycons.batches.planner import Report, Run
+from raycons.batches.failures import release_failures
+from raycons.batches.planner import LEAST_DEATHS, Report, Run
 from raycons.batches.reading import AsTheyCome, InOrder, Reading
 from raycons.batches.records import BatchRecords
 from raycons.batches.worker import Worker
@@ -30,6 +31,7 @@ class Threads:
     """Hands whose processes are threads."""
 
     shortage = ""
+    has_single_units = False
 
     def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
         self._worker = Worker(client, id, attempts=1)
@@ -266,3 +268,52 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         id = make(client, "squares", square, range(TOTAL))
         hands = OneHangs(client, id, lambda: None)
         client.run(scenario)
+
+
+@pytest.mark.parametrize("death", [WorkerDied, SharedDeath])
+def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[WorkerDied]) -> None:
+    class Deadly(Threads):
+        deaths = 0
+        has_died = False
+        ended: asyncio.Event
+
+        async def carry_out(self, run: Run, description: Description) -> Report:
+            if self.has_died:
+                self.ended.set()
+                await asyncio.Event().wait()
+            try:
+                return await super().carry_out(run, description)
+            except WorkerDied:
+                self.deaths += 1
+                self.has_died = True
+                raise death("out of memory") from None
+
+    async def conduct_until_failed(client: AsyncClient, description: Description) -> None:
+        records = BatchRecords(client, id)
+        reading = asyncio.create_task(units_of(InOrder(records, description)))
+        while not reading.done():
+            assert hands.deaths <= 1 + LEAST_DEATHS  # the first one does not show the unit
+            hands.has_died, hands.ended = False, asyncio.Event()
+            task = asyncio.create_task(Conductor(client, id, description, hands).conduct())
+            ended = asyncio.create_task(hands.ended.wait())
+            await asyncio.wait([reading, ended], return_when=asyncio.FIRST_COMPLETED)
+            task.cancel()
+            ended.cancel()
+
+    async def scenario(client: AsyncClient) -> None:
+        records, one = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=1)
+        async with asyncio.timeout(60):
+            await conduct_until_failed(client, one)
+            assert hands.deaths == 1 + LEAST_DEATHS
+            hands.deaths, until = 0, await records.revision()
+            await release_failures(records, until)
+            await conduct_until_failed(client, msgspec.structs.replace(one, retried=until))
+            assert hands.deaths == LEAST_DEATHS  # `retry` counts anew
+
+    with house() as client:
+        id = make(client, "squares", square_or_die, range(TOTAL))
+        hands = Deadly(client, id, lambda: None)
+        hands.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
+        client.run(scenario)
+        failed = [n for n, each in enumerate(results(client, id)) if isinstance(each, UnitFailed)]
+        assert failed == [7]

@@ -136,3 +136,38 @@ def test_another_plan_leaves_out_the_runs_under_way() -> None:
     assert sum(run.units for run in handed_out(planner)) == 0b111100
     planner.finished(slow, Report(recorded=0, raised=0, executed=0, took_s=0.0), 0.0)
     assert [run.units for run in handed_out(planner)] == [0b10]  # the other is not wanted any more
+
+
+def test_a_unit_that_dies_beside_one_that_fills_the_memory_is_not_blamed() -> None:
+    planner, recorded, hungry = Planner(units(2), slots=2), 0, 0b10
+    while runs := handed_out(planner):
+        is_full = any(run.units == hungry and not run.given_up for run in runs)
+        for run in runs:
+            if is_full:  # Ray kills the youngest workers first, until there is room
+                planner.died(run, recorded, "out of memory", 0.0, is_shared=True)
+            else:
+                assert bool(run.given_up) == (run.units == hungry)
+                recorded |= run.units
+                planner.finished(run, Report(recorded, 0, 1, 1.0), 0.0)
+    assert recorded == 0b11
+    assert planner.is_done
+
+
+def test_a_unit_that_has_to_run_alone_holds_up_no_others() -> None:
+    planner = Planner(units(3), slots=1)
+    planner.max_deaths = 1
+    first, second = handed_out(planner)
+    planner.died(first, 0, "out of memory", 0.0, is_shared=True)
+    (third,) = handed_out(planner)
+    finish(planner, second, 1.0)
+    assert handed_out(planner) == []
+    finish(planner, third, 1.0)
+    assert [(run.units, run.given_up) for run in handed_out(planner)] == [(first.units, "")]
+
+
+def test_without_retries_the_first_death_fails_the_unit_that_ran() -> None:
+    planner = Planner(units(100), slots=1)
+    planner.max_deaths = 1
+    first, _ = handed_out(planner)
+    planner.died(first, span(0, 7), "a crash", 0.0)
+    assert [run.units for run in handed_out(planner) if run.given_up] == [1 << 7]

@@ -34,7 +34,7 @@ class Embedder:
 def test_options_of_ray_are_kept_however_they_were_given() -> None:
     for code in (lambda text: text.count("") - 1, Embedder):
         task: Any = ray.remote(memory=1, num_cpus=2)(code)
-        for given, cpus in ((task, 2), (task.options(num_cpus=3, name="unused"), 3)):
+        for given, cpus in ((task, 2), (task.options(num_cpus=3), 3)):
             description, stored = wanted_batch("a", given, None, 1, 0)
             assert pickle.loads(description.options) == {"memory": 1, "num_cpus": cpus}
             assert description.is_class == (code is Embedder)

@@ -135,3 +135,22 @@ def test_a_retired_instance_ends_after_its_run() -> None:
         assert not room.alive
 
     played(room, story)
+
+
+def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
+    room = Room(1)
+
+    async def play() -> None:
+        instances = Instances(room, 1, concurrency=2)
+        first, second, third = (asyncio.create_task(instances.take()) for _ in range(3))
+        assert await first == await second == 1
+        assert not third.done()
+        instances.give_back(1)
+        assert await third == 1
+        instances.retire()
+        instances.give_back(1)
+        assert room.alive == {1}
+        instances.give_back(1)
+        assert room.alive == set()
+
+    asyncio.run(asyncio.wait_for(play(), 20))

@@ -22,7 +22,7 @@ def environment(options: RayOptions, job: object) -> dict[str, Any]:
     made = options.of(described(job))
     assert made["num_gpus"] == 1
     variables = made["runtime_env"]["env_vars"]
-    kept = {name: value for name, value in variables.items() if "RAYCONS" not in name}
+    kept = {name: value for name, value in variables.items() if not name.startswith("RAY")}
     return {**made["runtime_env"], "env_vars": kept}
 
 

@@ -107,6 +107,18 @@ def test_processes_that_end_normally_lose_no_permit(yard: Yard) -> None:
         assert not limiter.take(blocking=False), name
 
 
+def test_the_instances_of_a_map_lose_no_permit(yard: Yard) -> None:
+    cluster = yard.start(storage="memory", replicas=1)
+    limiter = cluster.limiter("a", 1000, per=HOUR)
+
+    class Ask:
+        def __call__(self, number: int) -> bool:
+            return limiter.take()
+
+    assert all(cluster.map("asking", Ask, range(100), parallel=1))
+    assert limiter.take(900, timeout=SOON_S)
+
+
 @pytest.mark.long
 def test_a_restored_cluster_counts_the_permits_of_its_backup(yard: Yard, tmp_path: Path) -> None:
     cluster = yard.start(storage="memory", replicas=1)

@@ -1,0 +1,51 @@
+"""Runs the coroutines of one worker on one event loop: an instance may keep what belongs to it."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import weakref
+from collections.abc import Coroutine
+from concurrent.futures import Future
+from typing import Any
+
+
+class SharedLoop:
+    """An event loop without a thread of its own; one of the threads that wait for it runs it.
+
+    So a worker with a single thread runs its units there, where Ray knows their task.
+    """
+
+    def __init__(self) -> None:
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._changed = threading.Condition()
+        self._is_running = False
+
+    def run(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """What the coroutine returns or raises. Those of several threads run concurrently."""
+        outcome: Future[Any] = Future()
+        with self._changed:
+            if self._loop is None:
+                self._loop = asyncio.new_event_loop()
+                weakref.finalize(self, self._loop.close)
+            loop = self._loop
+            ended = asyncio.run_coroutine_threadsafe(self._await(coroutine, outcome), loop)
+            self._changed.wait_for(lambda: outcome.done() or not self._is_running)
+            is_mine = not outcome.done()
+            self._is_running |= is_mine
+        if is_mine:
+            try:
+                loop.run_until_complete(asyncio.wrap_future(ended, loop=loop))
+            finally:
+                with self._changed:
+                    self._is_running = False
+                    self._changed.notify_all()
+        return outcome.result()
+
+    async def _await(self, coroutine: Coroutine[Any, Any, Any], outcome: Future[Any]) -> None:
+        try:
+            outcome.set_result(await coroutine)
+        except BaseException as error:  # noqa: BLE001  `run` raises it, in the thread of its unit
+            outcome.set_exception(error)
+        with self._changed:
+            self._changed.notify_all()

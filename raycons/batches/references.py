@@ -1,0 +1,40 @@
+"""Checks the ObjectRefs and actor handles that the function of a batch holds.
+
+They end with the program that made them, and the batch does not. A unit that meets a lost one may
+raise any error, or catch it and return anything. So a worker checks them before it stores answers.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from concurrent.futures import wait
+from typing import Any
+
+OWNER_S = 10.0  # an owner that is silent for longer may have gone with its host
+BUSY_S = 1.0  # a call of a dead actor fails sooner, if a call of this process has failed before
+
+
+def is_reference(value: Any) -> bool:
+    """Whether this is an ObjectRef or a handle of a Ray actor."""
+    ray: Any = sys.modules.get("ray")
+    return ray is not None and isinstance(value, ray.ObjectRef | ray.actor.ActorHandle)
+
+
+def lost_reference(references: Sequence[Any]) -> str:
+    """What is lost of these references, in words; "": nothing."""
+    if not references:
+        return ""
+    import ray
+    from ray.experimental import get_object_locations
+
+    objects = [each for each in references if isinstance(each, ray.ObjectRef)]
+    actors = [each for each in references if not isinstance(each, ray.ObjectRef)]
+    try:  # asks the owners, without loading the objects
+        found = get_object_locations(objects, int(1000 * OWNER_S)) if objects else {}
+    except ray.exceptions.RayError:
+        found = {}
+    if any(each not in found for each in objects):
+        return "an ObjectRef whose program has ended"
+    calls, _ = wait([each.__ray_ready__.remote().future() for each in actors], BUSY_S)
+    return "the handle of an actor that has ended" if any(c.exception() for c in calls) else ""

@@ -1,0 +1,34 @@
+"""The units of an `async def` share one event loop, also if several threads run them."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from raycons.batches.coroutines import SharedLoop
+
+
+def test_coroutines_of_several_threads_run_concurrently_on_one_loop() -> None:
+    shared, barrier = SharedLoop(), asyncio.Barrier(8)
+
+    async def meet(number: int) -> tuple[int, object]:
+        await asyncio.wait_for(barrier.wait(), 20)
+        await asyncio.sleep(0.001 * (number % 8))  # so that the loop changes its thread
+        return number, asyncio.get_running_loop()
+
+    with ThreadPoolExecutor(8) as threads:
+        found = [*threads.map(lambda number: shared.run(meet(number)), range(80))]
+    assert [number for number, _ in found] == [*range(80)]
+    assert len({loop for _, loop in found}) == 1
+
+
+def test_the_loop_outlasts_a_unit_that_exits() -> None:
+    async def leave() -> None:
+        raise SystemExit(2)
+
+    shared = SharedLoop()
+    with pytest.raises(SystemExit):
+        shared.run(leave())
+    assert shared.run(asyncio.sleep(0, "next")) == "next"
