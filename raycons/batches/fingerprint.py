@@ -9,7 +9,8 @@ classes. It leaves out what differs between two runs of an unchanged program:
 - the identity of references and handles, and the state of random generators
 - what the code itself writes: counters, caches, and values that it loads at the first call
 
-Functions and classes of installed packages count by their names.
+Functions and classes of installed packages count by their names. Only the one that is called first
+also counts by its instructions: the program itself may be installed.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ def fingerprint(code: Any) -> str:
     >>> fingerprint(partial(round, ndigits=2)) == fingerprint(partial(round, ndigits=3))
     False
     """
-    return _digest(code, _Hasher)
+    return _digest((code, _entry_instructions(code)), _Hasher)
 
 
 def data_fingerprint(code: Any) -> str:
@@ -77,6 +78,18 @@ def data_fingerprint(code: Any) -> str:
     True
     """
     return _digest(code, _DataHasher)
+
+
+def _entry_instructions(code: Any) -> list[Any]:
+    """The instructions of a function, or of `__init__` and `__call__`, apart from what they use."""
+    while isinstance(code, partial | MethodType):
+        code = code.func if isinstance(code, partial) else code.__func__
+    members = [code]
+    if callable(code) and not isinstance(code, FunctionType):
+        kind = code if isinstance(code, type) else type(code)
+        members = [vars(kind).get(name) for name in ("__init__", "__call__")]
+    functions = [inspect.unwrap(each) for each in members if isinstance(each, FunctionType)]
+    return [analysis(each.__code__).instructions for each in functions if inspect.isfunction(each)]
 
 
 def _digest(code: Any, hasher: type[_Hasher]) -> str:
@@ -152,7 +165,7 @@ class _Hasher:
     def _parts(self, value: Any) -> Iterable[Any]:
         kind = type(value)
         if kind is _Variable:
-            return self._variable(*value)
+            return self._definition_parts(*value)
         if self._written.has(value):
             return ["written"]
         if kind in (list, tuple):
@@ -277,7 +290,7 @@ class _Hasher:
         if not is_own_module(value):
             return value
         names = sorted(attributes & vars(value).keys())
-        return {name: _Variable(value.__name__, name, attributes) for name in names}
+        return {name: _variable(value.__name__, name, attributes) for name in names}
 
     def _global(self, module: str, name: str, attributes: frozenset[str]) -> Any:
         """What stands for a variable of an imported module.
@@ -292,9 +305,11 @@ class _Hasher:
                 return value
             case Definition([literal], uses) if not uses:
                 return literal
-        return _Variable(module, name, attributes)
+        return _variable(module, name, attributes)
 
-    def _variable(self, module: str, name: str, attributes: frozenset[str]) -> Iterable[Any]:
+    def _definition_parts(
+        self, module: str, name: str, attributes: frozenset[str]
+    ) -> Iterable[Any]:
         if name in _PLACES or not is_own_module(sys.modules.get(module)):
             return [name]
         value, found = vars(sys.modules[module]).get(name), self._definition(module, name)
@@ -302,7 +317,7 @@ class _Hasher:
             is_written = self._written.has(vars(sys.modules[module]), name)
             return [None if is_written else self._used(value, attributes)]
         code = self._used(value, attributes) if isinstance(value, _CODE) else None
-        uses = [_Variable(*each, frozenset(found.attributes)) for each in sorted(found.uses)]
+        uses = [_variable(*each, frozenset(found.attributes)) for each in sorted(found.uses)]
         return [code, found.statements, uses]
 
     def _definition(self, module: str, name: str) -> Definition | None:
@@ -338,7 +353,9 @@ class _DataHasher(_Hasher):
         value = super()._global(module, name, attributes)
         return None if type(value) is _Variable else value
 
-    def _variable(self, module: str, name: str, attributes: frozenset[str]) -> Iterable[Any]:
+    def _definition_parts(
+        self, module: str, name: str, attributes: frozenset[str]
+    ) -> Iterable[Any]:
         return []
 
     def _class(self, kind: type) -> Iterable[Any]:
@@ -347,6 +364,12 @@ class _DataHasher(_Hasher):
     def _reduced(self, value: Any) -> Iterable[Any]:
         has_data = _is_own(type(value)) or is_instance(value, "argparse", "Namespace")
         return [self._attributes(value, getattr(value, "__dict__", {}))] if has_data else []
+
+
+def _variable(module: str, name: str, attributes: frozenset[str]) -> _Variable:
+    """With only the attributes that matter, so that all its readers share one digest."""
+    value = getattr(sys.modules.get(module), "__dict__", {}).get(name)
+    return _Variable(module, name, attributes if is_own_module(value) else frozenset())
 
 
 def _is_defined_by_user(name: str, member: Any) -> bool:

@@ -7,12 +7,16 @@ moment, such as a connection or the time of the import, has no effect on results
 from __future__ import annotations
 
 import ast
+import os
+import re
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import lru_cache
 from importlib.machinery import PathFinder
 from importlib.util import resolve_name
+from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -34,51 +38,88 @@ def is_own_module(module: object) -> bool:
         return False
     variables = object.__getattribute__(module, "__dict__")  # without loading a lazy module
     name, file = variables.get("__name__", ""), variables.get("__file__")
-    if name.partition(".")[0] in ("raycons", "ray"):
-        return False
     places = [file] if file else [*variables.get("__path__", ())]
-    return name == MAIN or (bool(places) and all(map(is_own, places)))
+    return name == MAIN or (bool(places) and all(_is_own_place(name, each) for each in places))
+
+
+@lru_cache(maxsize=4096)
+def _is_own_place(module: str, path: str) -> bool:
+    """Whether this file or folder of a module belongs to the program."""
+    package = module.partition(".")[0]
+    if package in ("raycons", "ray") or not is_own(path):
+        return False
+    folder, found, _ = path.rpartition(os.sep + package)
+    return not (found and package in _installed_in(folder))
+
+
+@lru_cache(maxsize=256)
+def _installed_in(folder: str) -> frozenset[str]:
+    """The packages that `pip install --target` has put into a folder."""
+    names = set()
+    for record in Path(folder).glob("*.dist-info/RECORD"):
+        with suppress(OSError):
+            lines = record.read_text(errors="replace").splitlines()
+            names |= {re.split("[/.,]", line, maxsplit=1)[0] for line in lines}
+    return frozenset(names)
 
 
 def definitions(module: ModuleType) -> dict[str, Definition]:
     """The definitions of a module's variables, apart from `def` and `class`."""
+    return _definitions(module.__name__, module.__package__, _text(module.__spec__))
+
+
+@lru_cache(maxsize=256)
+def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Definition]:
     found: defaultdict[str, Definition] = defaultdict(lambda: Definition([], set(), set()))
-    for statement in _statements(_parsed(module.__spec__)):
+    for statement in _statements(_parsed(text)):
         nodes = [*ast.walk(statement)]
         for node in nodes:
             if isinstance(node, ast.ImportFrom):
                 with suppress(ImportError):
-                    origin = resolve_name(
-                        "." * node.level + (node.module or ""), module.__package__
-                    )
+                    origin = resolve_name("." * node.level + (node.module or ""), package)
                     for alias in node.names:
                         found[alias.asname or alias.name].uses.add((origin, alias.name))
         read = {each.id for each in nodes if isinstance(each, ast.Name)}
-        for name in {*_targets(nodes)}:
-            found[name].statements.append(_value_or_text(statement))
-            found[name].uses.update((module.__name__, each) for each in read - {name})
-            found[name].attributes.update(a.attr for a in nodes if isinstance(a, ast.Attribute))
+        attributes = {each.attr for each in nodes if isinstance(each, ast.Attribute)}
+        targets = {*_targets(nodes)}
+        value = _value_or_text(statement) if targets else None
+        for name in targets:
+            found[name].statements.append(value)
+            found[name].uses.update((module, each) for each in read - {name})
+            found[name].attributes.update(attributes)
     return dict(found)
 
 
 def text_of_import(name: str) -> str:
     """The code of the own module that `import name` would load; "" for any other."""
     spec, folders, parts = None, None, name.split(".")
-    if parts[0] in ("raycons", "ray", *sys.builtin_module_names):
+    if parts[0] in sys.builtin_module_names:
         return ""
     for part in parts:
         spec = PathFinder.find_spec(part, folders) if part else None
-        if spec is None or not is_own(spec.origin or ""):
+        if spec is None or not _is_own_place(name, spec.origin or ""):
             return ""
         folders = [*(spec.submodule_search_locations or ())]
-    return ast.unparse(_parsed(spec))
+    return _normalized(_text(spec))
 
 
-def _parsed(spec: Any) -> ast.Module:
+def _text(spec: Any) -> bytes:
+    with suppress(AttributeError, OSError):
+        if (spec.origin or "").endswith(".py"):
+            return bytes(spec.loader.get_data(spec.origin))
+    return b""
+
+
+@lru_cache(maxsize=256)
+def _normalized(text: bytes) -> str:
+    """The code without its comments and layout."""
+    return ast.unparse(_parsed(text))
+
+
+def _parsed(text: bytes) -> ast.Module:
     try:
-        text: bytes = spec.loader.get_data(spec.origin)
         return ast.parse(text)
-    except (AttributeError, OSError, SyntaxError, TypeError, ValueError):  # it has no Python text
+    except (SyntaxError, ValueError):  # somebody is editing it
         return ast.Module([], [])
 
 

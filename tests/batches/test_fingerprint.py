@@ -9,6 +9,7 @@ import sys
 import textwrap
 from functools import partial
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import pytest
@@ -181,6 +182,23 @@ def fingerprints(folder: Path, seed: int, edits: dict[str, str]) -> dict[str, st
     environment = os.environ | {"PYTHONHASHSEED": str(seed)}
     printed = subprocess.check_output([sys.executable, folder / "job.py"], env=environment)
     return dict(json.loads(printed))
+
+
+def test_an_installed_package_counts_only_by_the_function_that_is_called(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def installed(outer: int, inner: int) -> str:
+        folder = tmp_path / f"{outer}-{inner}"
+        (folder / "jobs-1.dist-info").mkdir(parents=True)
+        (folder / "jobs-1.dist-info" / "RECORD").write_text("jobs.py,,")
+        (folder / "jobs.py").write_text(f"def g(): return {inner}\ndef f(): return g() + {outer}")
+        module = ModuleType("jobs")
+        module.__file__ = str(folder / "jobs.py")
+        monkeypatch.setitem(sys.modules, "jobs", module)
+        exec((folder / "jobs.py").read_text(), vars(module))
+        return fingerprint(partial(module.f))
+
+    assert installed(1, 1) == installed(1, 2) != installed(2, 1)
 
 
 def test_a_program_with_modules_is_the_same_in_another_process_and_folder(tmp_path: Path) -> None:
