@@ -11,10 +11,13 @@ from raycons.batches.keys import DIGEST_BYTES, Input, Marks, digests_of, split
 from raycons.batches.records import BatchRecords
 from raycons.batches.sameness import difference, same
 from raycons.batches.unitsets import PAGE
+from raycons.client.bytecode import marked
 from raycons.client.pickles import loads
 from raycons.legible import brief
 
 HELD_BYTES = 4 << 20  # of inputs that wait in memory for the next write
+
+_THIS_PYTHON = marked(b"")
 
 
 class _New(NamedTuple):
@@ -49,8 +52,14 @@ class Intake:
         *,
         is_keyed: bool,
         refuse: Callable[[str], Exception] | None = None,
+        has_other_python: bool = False,
     ) -> None:
-        """`refuse` makes an error of the first new input; None: new inputs are stored."""
+        """`refuse` makes an error of the first new input; None: new inputs are stored.
+
+        With `has_other_python`, stored inputs may hold bytecode that the workers cannot load.
+        """
+        self._has_other_python = has_other_python
+        self._renewed: dict[int, bytes] = {}  # packed inputs with this Python's bytecode, by unit
         self.units = array("Q")  # of the inputs so far
         self._records = records
         self._refuse = refuse
@@ -75,6 +84,10 @@ class Intake:
                 if self._refuse is not None:
                     raise self._refuse(await self._difference(each, place))
                 await self._add(each, place)
+            elif self._has_other_python:
+                await self._renew(unit, each.pickled)
+        await self._records.replace_inputs(self._renewed)
+        self._renewed = {}
 
     async def end(self) -> None:
         """All inputs were taken."""
@@ -108,6 +121,11 @@ class Intake:
         self._new.append(_New(place, new, packed))
         self._new_bytes += size_bytes
         self._held_bytes += len(new.pickled)
+
+    async def _renew(self, unit: int, pickled: bytes) -> None:
+        """Store an input again if another Python has pickled the classes in it."""
+        if _THIS_PYTHON in pickled and _THIS_PYTHON not in await self._pickled(unit):
+            self._renewed[unit] = await self._records.packed(pickled)
 
     async def _find_again(self) -> None:
         """Another program has added inputs, which may be the same."""

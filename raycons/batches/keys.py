@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import datetime
+import pickle
 import reprlib
+from collections import namedtuple
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from hashlib import blake2b
 from numbers import Integral
 from pathlib import PurePath
@@ -17,6 +20,8 @@ from raycons.client.pickles import Definitions, dumps, dumps_here
 from raycons.errors import BadArgument
 
 DIGEST_BYTES = 16
+
+_ROWS = "pandas.core.frame"  # the module of the classes that `itertuples` makes
 
 
 class Input(NamedTuple):
@@ -80,6 +85,7 @@ class Recognition:
 
     def input(self, value: Any) -> Input:
         """The next input; raises BadArgument if it cannot be stored, or has the key of another."""
+        self._define_row(type(value))
         try:
             pickled = dumps(value, self._definitions)
         except Exception as error:  # the user's classes may raise anything
@@ -91,6 +97,14 @@ class Recognition:
         self._count += 1
         return Input(key, _digest(content), pickled)
 
+    def _define_row(self, kind: type) -> None:
+        """Store the class of `DataFrame.itertuples` as the call that makes it.
+
+        By value it has kilobytes of bytecode, and other bytes in each run.
+        """
+        if kind.__module__ == _ROWS and hasattr(kind, "_fields") and kind not in self._definitions:
+            self._definitions[kind] = pickle.dumps(_RowClass(kind), protocol=5)
+
     def _digest_of_key(self, value: Any) -> bytes:
         if self._key is None:
             return b""
@@ -101,6 +115,17 @@ class Recognition:
             shown = reprlib.repr(key)
             raise BadArgument(f"inputs {before} and {self._count} have the same key, {shown}")
         return digest
+
+
+class _RowClass:
+    """Unpickles as a named tuple class with the fields of this one."""
+
+    def __init__(self, kind: Any) -> None:
+        self._kind = kind
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        make = partial(namedtuple, rename=True, module=_ROWS)
+        return make, (self._kind.__name__, self._kind._fields)
 
 
 def _plain(key: object) -> object:

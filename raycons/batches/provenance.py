@@ -18,7 +18,6 @@ such a release ignore the record: their conductor ends them when the function's 
 
 from __future__ import annotations
 
-import sys
 import zlib
 from collections.abc import Mapping
 from contextlib import suppress
@@ -33,10 +32,9 @@ from raycons.batches.execution import Store
 from raycons.batches.failures import remove_answers
 from raycons.batches.records import BatchRecords, PageState
 from raycons.batches.selection import Selection
+from raycons.client.bytecode import PYTHON
 
 IfChanged = Literal["keep", "redo", "raise"]
-
-PYTHON = "{}.{}".format(*sys.version_info)
 
 
 class CodeChanged(Exception):
@@ -76,6 +74,7 @@ class _Record(msgspec.Struct, frozen=True):
     earlier: bytes = b""  # a list of `_Earlier`, compressed and packed
     previous: Version | None = None  # marks a change: unlisted answers are of this version
     redo: bool = False  # the change removes the answers of other versions
+    pythons: frozenset[str] = frozenset({""})  # of all programs that have started it; "": unknown
 
 
 class _Earlier(msgspec.Struct, frozen=True):
@@ -112,7 +111,14 @@ class Stale(NamedTuple):
 
 async def store_first(draft: BatchRecords, description: Description) -> None:
     """Store the version of a new batch."""
-    await draft.put_first_code(msgspec.msgpack.encode(_Record(Version.of(description))))
+    record = _Record(Version.of(description), pythons=frozenset({PYTHON}))
+    await draft.put_first_code(msgspec.msgpack.encode(record))
+
+
+async def has_other_python(records: BatchRecords) -> bool:
+    """Whether another version of Python may have stored some of a batch's inputs."""
+    _, data = await records.code()
+    return data is None or msgspec.msgpack.decode(data, type=_Record).pythons != {PYTHON}
 
 
 class Provenance:
@@ -153,7 +159,7 @@ class Provenance:
         With `redo`, the selected answers of other versions run again.
         """
         state, wanted = self._state, Version.of(description)
-        record = replace(state.record, present=wanted)
+        record = replace(state.record, present=wanted, pythons=state.record.pythons | {PYTHON})
         if redo or not self._present.matches(wanted):
             record = replace(record, previous=self._present, redo=redo)
         if redo:
@@ -242,7 +248,7 @@ async def _finish(records: BatchRecords, state: _State, previous: Version) -> No
     earlier = await records.packed_separately(data) if listed else b""
     # The description again: its conductor, of any release, then looks for units without an answer.
     is_done = await records.put_code(
-        msgspec.msgpack.encode(_Record(present, earlier)),
+        msgspec.msgpack.encode(_Record(present, earlier, pythons=state.record.pythons)),
         state.revision,
         state.description if state.record.redo else None,
         state.described_at,

@@ -19,7 +19,7 @@ from __future__ import annotations
 import secrets
 import zlib
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -147,6 +147,17 @@ class BatchRecords:
             raise self._deleted()
         return done.succeeded
 
+    async def replace_inputs(self, inputs: Mapping[int, bytes]) -> None:
+        """Store other bytes of the same inputs, by unit; each was `packed`."""
+        kv, left = self._kv, dict(inputs)
+        while left:
+            entry = await self._inputs_entry(min(left))
+            stored = dict(enumerate(_inputs(entry), _unit(entry.key)))
+            value = _compact([left.get(unit, old) for unit, old in stored.items()])
+            txn = kv.txn().when(kv.key(entry.key).mod_revision == entry.mod_revision)
+            if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
+                left = {unit: new for unit, new in left.items() if unit not in stored}
+
     async def marks(self, first: int) -> AsyncIterator[bytes]:
         """The digests of the units from `first` on, which is the first of an `add_inputs`."""
         start, end = self._at("marks", first), self._data + b"marks0"
@@ -155,6 +166,10 @@ class BatchRecords:
 
     async def inputs_with(self, unit: int) -> tuple[int, list[bytes]]:
         """The inputs that were stored together with that of `unit`, and the first one's unit."""
+        entry = await self._inputs_entry(unit)
+        return _unit(entry.key), _inputs(entry)
+
+    async def _inputs_entry(self, unit: int) -> Entry[bytes]:
         found = await self._kv.range(
             start=self._at("in", 0),
             end=self._at("in", unit + 1),
@@ -164,7 +179,7 @@ class BatchRecords:
         )
         if not found:
             raise self._deleted()
-        return _unit(found[0].key), _inputs(found[0])
+        return found[0]
 
     async def inputs(self, first: int, end: int) -> list[bytes]:
         """The inputs of the units from `first` to before `end`, still packed."""

@@ -31,7 +31,14 @@ from raycons.batches.catalogue import Batches
 from raycons.batches.description import Deleted, Description
 from raycons.batches.intake import HELD_BYTES, Intake, stored_inputs
 from raycons.batches.keys import Input, Recognition
-from raycons.batches.provenance import IfChanged, Provenance, Stale, Version, store_first
+from raycons.batches.provenance import (
+    IfChanged,
+    Provenance,
+    Stale,
+    Version,
+    has_other_python,
+    store_first,
+)
 from raycons.batches.records import BatchRecords, Pace, with_inlined
 from raycons.batches.selection import Selection, encode
 from raycons.batches.unitsets import PAGE
@@ -142,7 +149,10 @@ class Starting:
             raise self._refused(f"{has} keys; start it as before, with or without key=")
         self._found = BatchRecords(self._client, id)
         refuse = None if is_keyed else self._changed
-        self._intake = Intake(self._found, is_keyed=is_keyed, refuse=refuse)
+        is_mixed = await has_other_python(self._found)
+        self._intake = Intake(
+            self._found, is_keyed=is_keyed, refuse=refuse, has_other_python=is_mixed
+        )
         await self._intake.begin()
         with suppress(Deleted):
             await self._found.description()  # otherwise some units may have been missing

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import pandas
 import pytest
 
+from raycons.batches import provenance
 from raycons.batches.description import Description
+from raycons.batches.keys import Recognition
 from raycons.batches.records import DATA
 from raycons.batches.starting import Starting
+from raycons.client import bytecode
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
+from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from tests.batches.house import house, results, run_all, stored, take
@@ -93,6 +98,38 @@ def test_the_rows_of_a_table_are_found_again_by_their_content() -> None:
             BadArgument, match=r"input 1 differs at \.text, which was 'b' and is 'c'"
         ):
             started(client, [*table.itertuples()])
+
+
+def test_a_row_has_the_same_few_bytes_in_each_run() -> None:
+    table = pandas.DataFrame({"id": [1], "no name": ["a"]})
+    first, second = (Recognition(None).input(next(table.itertuples())) for _ in range(2))
+    assert first == second
+    assert len(first.pickled) < 500
+    assert repr(loads(first.pickled)) == "Pandas(Index=0, id=1, _2='a')"
+
+
+def test_rows_whose_class_was_stored_by_value_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    table = pandas.DataFrame({"id": [1, 2]})
+    with house() as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(Recognition, "_define_row", lambda *_: None)
+            first = started(client, [*table.itertuples()])
+        assert started(client, [*table.itertuples()]) == first
+
+
+def test_inputs_get_the_bytecode_of_a_new_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    page = type("Page", (int,), {"__module__": "__main__", "__mul__": lambda page, n: -page})
+    inputs = [page(n) for n in range(200)]
+    with house() as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(sys.modules["__main__"], "Page", page, raising=False)
+            with monkeypatch.context() as earlier:
+                for module in (bytecode, provenance):
+                    earlier.setattr(module, "PYTHON", "3.0")
+                id, total = started(client, inputs)
+            assert started(client, inputs) == (id, total)
+        run_all(client, id, total)  # a worker lacks the class, and loads its definition
+        assert results(client, id) == [-n for n in range(200)]
 
 
 def test_two_programs_that_start_the_same_batch_share_it() -> None:
