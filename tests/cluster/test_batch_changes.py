@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import numpy
@@ -14,6 +15,7 @@ import ray
 
 import raycons
 from raycons.cluster.blocking import Cluster
+from tests.cluster.test_batches import eventually
 
 
 @pytest.fixture(scope="module")
@@ -42,12 +44,27 @@ def test_results_of_other_code_are_kept_refused_or_redone(cluster: Cluster) -> N
     assert run(3, if_changed="raise") == ([8, 27], [])
 
 
+def test_a_unit_that_runs_during_a_change_gets_the_new_function(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def label(code: str, number: int) -> str:
+        (tmp_path / code).touch()
+        eventually((tmp_path / "go").exists)
+        return code
+
+    cluster.map("running", partial(label, "old"), [1])
+    eventually((tmp_path / "old").exists)
+    batch = cluster.map("running", partial(label, "new"), [1])
+    (tmp_path / "go").touch()
+    assert list(batch) == ["new"]
+
+
 def test_new_references_and_handles_are_no_change(cluster: Cluster) -> None:
     def run() -> list[int]:
-        weights, kv = ray.put([5]), cluster.kv()
+        weights = ray.put([5])
 
         def weighted(number: int) -> int:
-            return int(ray.get(weights)[0] * kv.get("factor", number))
+            return int(ray.get(weights)[0] * number) if cluster.name else 0
 
         return list(cluster.map("references", weighted, [2], if_changed="raise"))
 
