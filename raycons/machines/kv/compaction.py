@@ -175,7 +175,7 @@ class Compaction:
         """Whether dead records are left."""
         return self._progress.swept < self._versions.compacted
 
-    def due(self, time_us: int = 0) -> Compact | Sweep | None:
+    def due(self, time_us: int) -> Compact | Sweep | None:
         """The command that the leader should propose now, if any."""
         too_large = self._too_large(time_us)
         if too_large:  # before the sweeps, so that the bound holds while they lag

@@ -68,7 +68,7 @@ class Versions(Present):
         "undo",
     )
 
-    def __init__(self, state: State, recent_bytes: int, bucket_bytes: int = 8 << 20) -> None:
+    def __init__(self, state: State, recent_bytes: int, bucket_bytes: int) -> None:
         super().__init__(state)
         self._get_all = state.get_all
         self._put = state.put
