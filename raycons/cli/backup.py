@@ -70,14 +70,16 @@ def restore(
 ) -> None:
     """Create a cluster with everything that is in the backup FILE.
 
-    A name that exists is refused. If no Ray runs on this host, this starts one, which runs until
-    `raycons down`.
+    A name that exists is refused. Under another name than the old one, batches and schedules are
+    paused. etcd gateways are not restored. If no Ray runs on this host, this starts one, which runs
+    until `raycons down`.
     """
     import raycons
     from raycons.cluster.backup_file import header_of
 
     prepare()
-    name = name or header_of(file).cluster
+    original = header_of(file).cluster
+    name = name or original
     with ray_for(name), _bar("restored") as progress:
         restored = raycons.restore(
             file,
@@ -91,6 +93,11 @@ def restore(
         )
     with restored as cluster:
         status = cluster.status()
+    if name != original:
+        stderr.print(
+            f"This is a copy of {original!r}: its batches and schedules, if any, are paused.",
+            markup=False,
+        )
     emit(status, form, lambda: status_table(status))
 
 

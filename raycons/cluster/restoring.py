@@ -17,6 +17,7 @@ from raycons.cluster.seed import BackupSource, Seed
 from raycons.cluster.settings import restored
 from raycons.cluster.shipping import environment, lacks_raycons
 from raycons.errors import ClusterError
+from raycons.machines.restored import SKIPPED_INDEXES
 from raycons.member.layout import LogBase
 
 LOOK_S = 0.1  # between two reports of a restore's progress
@@ -45,13 +46,14 @@ async def restore_backup(
     finally:
         reader.close()
     settings = restored(decode_settings(header.settings.encode()), chosen)
-    base = LogBase(header.index, header.term, header.time_us)
+    base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
+    name = name or header.cluster
 
     async def load() -> AsyncCluster:
-        source = await asyncio.to_thread(_source_beside, file)
+        source = await asyncio.to_thread(_source_beside, file, name)
         beginning = asyncio.ensure_future(
             lifecycle.restore_cluster(
-                name or header.cluster,
+                name,
                 settings,
                 Seed(source, base),
                 timeout_s=timeout_s,
@@ -90,7 +92,7 @@ async def _watched(
     return beginning.result()
 
 
-def _source_beside(file: Path) -> Any:
+def _source_beside(file: Path, name: str) -> Any:
     """An actor on this node that reads the file, until this process ends or drops it."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -98,5 +100,5 @@ def _source_beside(file: Path) -> Any:
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(num_cpus=0)(BackupSource)
     return actor.options(scheduling_strategy=here, runtime_env=environment() or {}).remote(
-        os.path.abspath(file)
+        os.path.abspath(file), name
     )

@@ -31,10 +31,12 @@ class Seed(NamedTuple):
 class BackupSource:
     """A Ray actor beside the file of a backup. It reads the state in order, once."""
 
-    def __init__(self, file: str) -> None:
+    def __init__(self, file: str, name: str) -> None:
+        """`name` is that of the new cluster."""
         from raycons.cluster.backup_file import BackupReader
 
         self._reader = BackupReader(Path(file))
+        self._name = name
         self._pieces = self._reader.pieces()
         self._left = self._reader.count()
 
@@ -43,6 +45,7 @@ class BackupSource:
 
         It has several pieces of the file: the members sync their disks after each one.
         """
+        from raycons.cluster.pausing import paused
         from raycons.machines.restored import restored
         from raycons.member.state_view import decode_piece, encode_piece
 
@@ -54,6 +57,9 @@ class BackupSource:
             self._left -= 1
             records = decode_piece(piece)
             pairs += [(0, *pair) for pair in restored((key, value) for _, key, value in records)]
+        original = self._reader.header.cluster
+        if self._name != original:
+            pairs = [(table, key, paused(key, value, original)) for table, key, value in pairs]
         return encode_piece(pairs), self._left > 0
 
     def position(self) -> int:

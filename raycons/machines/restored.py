@@ -1,7 +1,7 @@
 """Turns the state in a backup into the first state of another cluster.
 
 The backup contains the current state without its history. The new cluster continues the old one's
-log indexes and clock, so that no lease, claim or item gets an id that was used before.
+clock, and skips revisions and log indexes, because the old one may have served after the backup.
 """
 
 from __future__ import annotations
@@ -13,9 +13,12 @@ from raycons.machines.kv.keys import REVISIONS, SWEEP
 from raycons.machines.kv.quotas.table import CLOCK, without_leader
 from raycons.machines.sessions.records import is_of_session
 
-# The old cluster may have served after the backup was made. Programs and other systems may remember
-# revisions and fencing tokens from that time, and the new ones must be higher.
+# Programs and other systems may remember revisions and fencing tokens from after the backup, and
+# the new ones must be higher.
 SKIPPED_REVISIONS = 1_000_000_000
+# Sessions, leases, claims and items are numbered by the index of their entry, and no id from after
+# the backup may name another one. Idle groups write entries, too, and these take no revision.
+SKIPPED_INDEXES = 10_000_000_000
 
 Pair = tuple[bytes, bytes]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +12,7 @@ import ray
 
 import raycons
 from raycons.cluster.blocking import Cluster
-from raycons.cluster.revival import running_programs
+from raycons.cluster.revival import PAUSED, ROOT, running_programs
 from raycons.errors import QueueEmpty, Unsupported
 from raycons.machines.restored import SKIPPED_REVISIONS
 from tests.cluster.test_interrupted_starts import found_until
@@ -87,11 +88,6 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
     assert entry is not None and entry.mod_revision == last
     assert there.put("next", b"") > kv.put("next", b"") + SKIPPED_REVISIONS // 2
     assert copy.once("step", lambda: 43) == 42
-    eventually(
-        lambda: "budget" in running_programs(copies.name),
-        within_s=30,
-        what="the restored cluster starts its own durable actors",
-    )
     budget = Budget.options(name="budget", cluster=copies.name).remote()
     assert ray.get(budget.spend.remote(1)) == 96
     found = []
@@ -103,6 +99,48 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
         copy.queue("jobs").take(timeout=0)
     assert copy.queue("later").ticket(later.id).state() == "delayed"
     assert [each.when for each in copy.schedules()] == ["0 0 1 1 *"]
+    after_backup = max(cluster.queue("jobs").put(number).id for number in range(100))
+    assert copy.queue("jobs").put(3).id > after_backup
+
+
+@pytest.mark.timeout(180)
+def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
+    yard: Yard, copies: Yard, tmp_path: Path
+) -> None:
+    gate = tmp_path / "gate"
+
+    @raycons.durable(num_cpus=0)
+    class Idle:
+        def ping(self) -> None: ...
+
+    def work(number: int) -> int:
+        while not gate.exists():
+            time.sleep(0.05)
+        return -number
+
+    cluster = yard.start(replicas=1)
+    ray.get(Idle.options(name="idle", cluster=yard.name).remote().ping.remote())
+    cluster.queue("reports").every(3600, "report", name="hourly")
+    cluster.map("numbers", work, range(3), parallel=1)
+    cluster.backup(tmp_path / "prod.backup")
+    raycons.stop(yard.name, destroy=True, path=yard.root)
+    gate.touch()
+
+    copy = restored(copies, tmp_path / "prod.backup")
+    same = restored(yard, tmp_path / "prod.backup")
+    assert [*same.batch("numbers")] == [0, -1, -2]
+    assert [each.paused for each in same.schedules()] == [False]
+    eventually(lambda: "idle" in running_programs(yard.name), within_s=60, what="it is revived")
+
+    assert running_programs(copies.name) == {}
+    progress = copy.batch("numbers").progress()
+    assert progress.done == 0 and f"backup of cluster {yard.name!r}" in progress.trouble
+    assert [each.paused for each in copy.schedules()] == [True]
+    copy.queue("reports").resume("hourly")
+    assert [each.paused for each in copy.schedules()] == [False]
+    assert [*copy.map("numbers", work, range(3), parallel=1)] == [0, -1, -2]
+    ray.get(Idle.options(name="idle", cluster=copies.name).remote().ping.remote())
+    assert not any(each.value.endswith(PAUSED) for each in copy.kv().range(prefix=ROOT))
 
 
 def test_a_name_that_exists_is_refused(yard: Yard, tmp_path: Path) -> None:
