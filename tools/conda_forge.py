@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from pathlib import Path
 
 import rattler
 
 
-async def install(folder: str, packages: list[str]) -> None:
+async def install(folder: Path, packages: list[str]) -> None:
     """Install `packages` and what they need on this host. The programs are in `folder`/bin."""
     host = rattler.VirtualPackage.detect()
     records = await rattler.solve(["conda-forge"], packages, virtual_packages=host)
@@ -22,6 +23,7 @@ if __name__ == "__main__":
     folder, *packages = sys.argv[1:]
     print(f"Installing {', '.join(packages)} from conda-forge into {folder} ...", flush=True)
     try:
-        asyncio.run(install(folder, packages))
+        # The path is written into the programs, which run in other folders.
+        asyncio.run(install(Path(folder).resolve(), packages))
     except Exception as error:  # noqa: BLE001  rattler's errors have no common base
         sys.exit(f"cannot install {', '.join(packages)} from conda-forge: {error}")
