@@ -100,7 +100,7 @@ def test_metrics_reach_rays_endpoint(yard: Yard, recordings: Recordings) -> None
     assert value("raycons_batch_bytes_sum") > 1000 * value("raycons_batch_bytes_count") / 2
     assert value("raycons_elections_total") >= 1
     for id, counter in ((status.leader, "sent"), (newcomer, "installed")):
-        assert value(f"raycons_snapshots_{counter}\\w*", str(id)) == 1  # under whatever suffix
+        assert value(f"raycons_snapshots_{counter}_total", str(id)) == 1
         assert value("raycons_snapshot_bytes_total", str(id)) == sent[id]
     rejected = "raycons_transport_rejected_stranger"
     eventually(lambda: value(rejected, str(newcomer)) == 1, within_s=30, what="the stranger")
