@@ -6,12 +6,12 @@ took effect once, and at one moment between its begin and its end.
 
 from __future__ import annotations
 
-import contextlib
+import itertools
 import os
 import random
 import signal
 import threading
-import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,12 +19,12 @@ import pytest
 import ray
 
 import raycons
+from raycons.cluster.blocking import Cluster
 from raycons.programs import listing
 from raycons.verify import Recorder, check, read_history
-from tests.cluster.yard import Yard
+from tests.cluster.yard import Yard, eventually
 
-SECONDS = 8.0
-BETWEEN_KILLS_S = 1.5
+CALLS_BETWEEN_KILLS = 200
 
 
 def dictionary() -> Any:
@@ -75,11 +75,11 @@ class Handle:
         )
 
 
-def work(store: Any, number: int, until: float) -> None:
+def work(store: Any, number: int, calls: list[int], ending: threading.Event) -> None:
     draw = random.Random(number)
     seen: str | None = None
-    for step in range(10_000):
-        if time.monotonic() > until:
+    for step in itertools.count():
+        if ending.is_set():
             return
         value = f"{number}.{step} "
         match draw.randrange(4):
@@ -91,6 +91,16 @@ def work(store: Any, number: int, until: float) -> None:
                 store.append("log", value)
             case 3:
                 store.compare_and_swap("x", expect=seen, value=value)
+        calls.append(number)
+
+
+def actor_pid(cluster: Cluster) -> int | None:
+    return next((each.pid for each in listing.actors(cluster)), None)
+
+
+def leader_pid(cluster: Cluster) -> int | None:
+    status = cluster.status()
+    return next((each.pid for each in status.replicas if each.id == status.leader), None)
 
 
 @pytest.mark.long
@@ -98,24 +108,29 @@ def test_calls_are_linearizable_and_count_once(yard: Yard, tmp_path: Path) -> No
     cluster = yard.start(replicas=3)
     actor = dictionary().options(name="dictionary", cluster=cluster.name).remote()
     ray.get(actor.get.remote("x"))
-    until = time.monotonic() + SECONDS
-    kills = 0
+    calls: list[int] = []
+    ending = threading.Event()
+
+    def goes_on() -> None:
+        wanted = len(calls) + CALLS_BETWEEN_KILLS
+        eventually(lambda: len(calls) >= wanted, within_s=120, what="calls are answered")
+
     with Recorder(tmp_path / "history.jsonl") as recorder:
         store = recorder.wrap(Handle(actor))
-        threads = [threading.Thread(target=work, args=(store, n, until)) for n in range(4)]
+        threads = [
+            threading.Thread(target=work, args=(store, number, calls, ending), daemon=True)
+            for number in range(4)
+        ]
         for thread in threads:
             thread.start()
-        while time.monotonic() < until:
-            time.sleep(BETWEEN_KILLS_S)
-            status = cluster.status()
-            leaders = [each.pid for each in status.replicas if each.id == status.leader]
-            actors = [each.pid for each in listing.actors(cluster)]
-            with contextlib.suppress(ProcessLookupError):
-                os.kill((leaders if kills % 2 and leaders else actors)[0], signal.SIGKILL)
-                kills += 1
+        try:
+            for victim in (actor_pid, leader_pid) * 2 + (actor_pid,):
+                goes_on()
+                pid = eventually(partial(victim, cluster), within_s=60, what="a process to kill")
+                os.kill(pid, signal.SIGKILL)
+            goes_on()
+        finally:
+            ending.set()
         for thread in threads:
             thread.join()
-    history = read_history(tmp_path / "history.jsonl")
-    assert kills >= 3
-    assert len(history) > 100
-    assert check(history).answer == "linearizable"
+    assert check(read_history(tmp_path / "history.jsonl")).answer == "linearizable"
