@@ -113,9 +113,12 @@ def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: San
             assert stopped.stdout is not None
             assert stopped.stdout.readline() == b"begun\n"
             stopped.terminate()
+            with pytest.raises(subprocess.TimeoutExpired):  # the command goes on
+                stopped.wait(1)
+            stopped.terminate()
             assert stopped.wait(TIMEOUT_S) == 128 + signal.SIGTERM
         (returned,) = console.json("queue", "jobs")
-        assert (returned["state"], returned["error"][:9]) == ("free", "signal 15")
+        assert (returned["state"], returned["deliveries"], returned["error"]) == ("free", 0, "")
     finally:
         console.close()
 
