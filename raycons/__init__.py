@@ -40,6 +40,7 @@ from raycons.errors import (
 from raycons.version import __version__
 
 if TYPE_CHECKING:
+    from raycons import aio as aio
     from raycons import trace
     from raycons.client.foreign import Unreadable
     from raycons.client.settings import ClientSettings
@@ -121,11 +122,12 @@ _LATE = {
     **dict.fromkeys(("DurableActor", "durable"), "raycons.programs.actors"),
     "restart_actor": "raycons.programs.listing",
 }
+_LATE_MODULES = ("aio", "charts", "trace", "verify")
 
 
 def __getattr__(name: str) -> Any:
-    if name == "trace":
-        return importlib.import_module("raycons.trace")
+    if name in _LATE_MODULES:
+        return importlib.import_module(f"raycons.{name}")
     if name in _LATE:
         return getattr(importlib.import_module(_LATE[name]), name)
     raise AttributeError(f"module 'raycons' has no attribute {name!r}")
