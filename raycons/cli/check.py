@@ -82,7 +82,7 @@ def command(
     HISTORY has one JSON object a line (docs/histories.md); "-": stdin.
 
     Exit code 0: linearizable; 1: not, with the smallest part that shows it; 2: undecided within the
-    timeout; 3: a line is invalid, and is named, or the model raised an exception.
+    timeout; 3: there is no operation, a line is invalid, or the model raised an exception.
     """
     if picture is not None:
         check_name(picture)
@@ -92,6 +92,10 @@ def command(
     try:
         source = STDIN if history == Path("-") else history
         operations = read_history(source, model.operations, model.objection)
+        if not operations:
+            raise BadHistory(
+                "it has no operations, so nothing was checked; its export may have failed"
+            )
         verdict = check(operations, model, timeout=timeout)
     except BadHistory as error:
         click.echo(printable(f"raycons: {history}: {error}"), err=True)

@@ -243,3 +243,14 @@ def test_a_picture_without_a_directory_is_refused_at_once(
     seed = ["--seed", "1"] if command[0] == "simulate" else []
     assert main.run([*command, str(tmp_path / "none" / "a.svg"), *seed]) == 2
     assert "there is no such directory; create it first" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("content", [b"", b"\n\n", b"[]"])
+def test_a_history_without_operations_is_bad_input(
+    file: Path, capsys: pytest.CaptureFixture[str], content: bytes
+) -> None:
+    file.write_bytes(content)
+    assert main.run(["check", str(file), "--format", "json"]) == 3
+    output, errors = capsys.readouterr()
+    assert not output
+    assert "no operations" in errors
