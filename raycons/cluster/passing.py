@@ -79,19 +79,17 @@ class ArrivedCluster(AsyncCluster):
 
     async def close(self) -> None:
         """Release the handle; the cluster continues."""
-        self._leave()
-
-    def __del__(self) -> None:
-        # A task cannot be expected to close its arguments, so there is no warning.
-        if not self._closed:
-            self._leave()
-
-    def _leave(self) -> None:
         self._closed = True
         if self._used is not None:
             self._passport = self.passport()  # a closed handle can still be passed on
             used, self._used = self._used, None
             used.leave()
+
+    def __del__(self) -> None:
+        # A task cannot be expected to close its arguments, so there is no warning. The end of
+        # the process closes everything, and the modules that `leave` needs may be gone by then.
+        if not self._closed and self._used is not None and not self._is_ending():
+            self._used.leave()
 
 
 class ArrivedKv(AsyncKv[V]):
