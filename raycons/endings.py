@@ -8,14 +8,17 @@ handlers come first, then this work, and then Ray's end.
 from __future__ import annotations
 
 import atexit
+import ctypes
 import signal
 import sys
 import threading
 from collections.abc import Callable
-from types import FrameType
+from types import FrameType, TracebackType
+from typing import Any
 
 _work: list[Callable[[], None]] = []
 _waits = False  # for the end of the program
+_is_hooked = False
 
 
 def before_ray_ends(work: Callable[[], None]) -> None:
@@ -53,6 +56,46 @@ def has_sigterm_handler() -> bool:
     handler = signal.getsignal(signal.SIGTERM)
     is_rays = getattr(handler, "__module__", "") == "ray._private.worker"
     return not is_rays and handler not in (signal.SIG_DFL, exit_on_sigterm)
+
+
+def keep_excepthook_from_waiting() -> None:
+    """Let an uncaught exception end this program, also if Ray's head is down; Ray is imported.
+
+    Ray's `sys.excepthook` reports the exception of a driver to the head before it prints it, and
+    waits for the head as long as every other call: for days, in a program that raycons connected.
+    """
+    global _is_hooked
+    if _is_hooked:
+        return
+    _is_hooked = True
+    worker: Any = sys.modules["ray._private.worker"].global_worker
+    former = sys.excepthook
+
+    def hook(kind: type[BaseException], error: BaseException, at: TracebackType | None) -> None:
+        # Ray's hook cannot be taken out, because that of another library may call it.
+        mode, worker.mode = worker.mode, None
+        try:
+            former(kind, error, at)
+        finally:
+            worker.mode = mode
+
+    sys.excepthook = hook
+
+
+def skip_ray_shutdown() -> None:
+    """Let this process end without what Ray does at its end; Ray is imported.
+
+    Ray works three times then: in its handler for the end of Python, in the destructors of its
+    Python objects, and in those of its C++ library. So the handler is removed, the objects get a
+    reference that stays, and `_exit` ends the process, with its exit code, before the library's
+    destructors.
+    """
+    worker, state = sys.modules["ray._private.worker"], sys.modules["ray._private.state"]
+    atexit.unregister(worker.shutdown)
+    for kept in (worker.global_worker, state.state):
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(kept))
+    libc = ctypes.CDLL(None)
+    libc.on_exit(libc._exit, None)
 
 
 def _wait_for_the_end() -> None:

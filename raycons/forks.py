@@ -6,11 +6,10 @@ need Ray raise an exception instead. `raycons` always imports this module, to no
 
 from __future__ import annotations
 
-import atexit
-import ctypes
 import os
 import sys
 
+from raycons.endings import skip_ray_shutdown
 from raycons.errors import InsideForkedProcess
 
 _without_ray = False
@@ -42,23 +41,7 @@ def _look() -> None:
     ray = sys.modules.get("ray")
     if ray is not None and ray.is_initialized():
         _without_ray = True
-        _leave_ray_to_parent()
-
-
-def _leave_ray_to_parent() -> None:
-    """Let this process end like any other.
-
-    At its end, Ray would wait forever for threads that a fork does not copy, or crash without them:
-    first in its handler for the end of Python, then in the destructors of its Python objects, and
-    last in those of its C++ library. So the handler is removed, the objects get a reference that
-    stays, and `_exit` ends the process, with its exit code, before the library's destructors.
-    """
-    worker, state = sys.modules["ray._private.worker"], sys.modules["ray._private.state"]
-    atexit.unregister(worker.shutdown)
-    for kept in (worker.global_worker, state.state):
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(kept))
-    libc = ctypes.CDLL(None)
-    libc.on_exit(libc._exit, None)
+        skip_ray_shutdown()  # it would wait forever for threads that a fork does not copy
 
 
 os.register_at_fork(after_in_child=_look)

@@ -143,7 +143,13 @@ def leave_ray() -> None:
     if "ray" in sys.modules:
         import ray
 
-        ray.shutdown()
+        from raycons.cluster.rays import is_head_lost
+        from raycons.endings import skip_ray_shutdown
+
+        if is_head_lost():
+            skip_ray_shutdown()
+        else:
+            ray.shutdown()
 
 
 def run(arguments: list[str] | None = None) -> int:

@@ -41,6 +41,12 @@ def address_to_join(cluster: str = "", path: str | None = None) -> str | None:
     return _any_here(running) if chosen else _started_here(running)
 
 
+def is_lasting(address: str) -> bool:
+    """Whether the Ray at an address to join outlives programs; one that the user names does."""
+    is_named = os.environ.get("RAY_ADDRESS", "").strip() not in ("", "auto")
+    return is_named or address in _lasting()
+
+
 def is_head_away() -> bool:
     """Whether nothing listens at the head of the Ray that this process has joined.
 
@@ -73,22 +79,24 @@ def is_node_gone() -> bool:
 
 def _started_here(preferred: str) -> str | None:
     """The preferred Ray if there is one, or else one that was started to last and still runs."""
+    return _first_head(preferred, *_lasting())
+
+
+def _lasting() -> tuple[str | None, str | None]:
+    """The addresses of the Rays that `raycons up` and `ray start` have started here."""
     from ray._private.services import find_bootstrap_address
 
     record = recorded()
-    lasting = (record.address if record else None, find_bootstrap_address(None))
-    return _first_head(preferred, *lasting)
+    return record.address if record else None, find_bootstrap_address(None)
 
 
 def _any_here(preferred: str) -> str:
     """The first Ray on this host that accepts this process."""
-    from ray._private.services import find_bootstrap_address, find_gcs_addresses
+    from ray._private.services import find_gcs_addresses
 
-    record = recorded()
-    lasting = (record.address if record else None, find_bootstrap_address(None))
     refusals: list[str] = []
     found_here = find_gcs_addresses()  # type: ignore[no-untyped-call]
-    for address in dict.fromkeys((preferred, *lasting, *found_here)):
+    for address in dict.fromkeys((preferred, *_lasting(), *found_here)):
         try:
             if (found := _first_head(address)) is not None:
                 return found

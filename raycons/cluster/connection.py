@@ -12,8 +12,9 @@ import msgspec
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient, MakeTransport
 from raycons.cluster.addresses import is_head_away
-from raycons.cluster.fleet import Charter, charter_of
+from raycons.cluster.fleet import PAUSE_S, Charter, charter_of
 from raycons.cluster.naming import running_members
+from raycons.cluster.private_ray import in_private_ray, refuse_ended_ray
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
 from raycons.config import MemberSettings
 from raycons.endings import is_ending
@@ -53,8 +54,10 @@ async def find(charter: Charter, rest_s: float = ANSWER_S) -> dict[PeerId, Found
     """The members of the cluster that answer now; for `rest_s` see `find_members`.
 
     Raises ClusterLost if the name belongs to another cluster by now, or if a cluster in memory has
-    no member left; Unavailable if no member answers.
+    no member left; Unreachable if it has ended with another program's Ray; Unavailable if no member
+    answers.
     """
+    refuse_ended_ray()
     silent = refusal(ConnectionError("its head does not answer"))
     if await ask(is_head_away):
         raise silent
@@ -76,6 +79,19 @@ async def find(charter: Charter, rest_s: float = ANSWER_S) -> dict[PeerId, Found
     if not ours:
         raise Unavailable(await _why_nobody_answers(charter.name, ids))
     return ours
+
+
+async def wait_for_member(charter: Charter, id: PeerId) -> Found | None:
+    """The member, as soon as it answers; None if it has no actor. Raises the same as `find`."""
+    while not await ask(is_head_away) and id in await ask(running_members, charter.name):
+        found = (await find_members(charter.name, "", [id])).get(id)
+        if found is None:
+            await asyncio.sleep(PAUSE_S)
+        elif found.introduction.uuid == charter.uuid:
+            return found
+        else:
+            break
+    return (await find(charter)).get(id)
 
 
 async def _why_nobody_answers(name: str, ids: Sequence[PeerId]) -> str:
@@ -173,7 +189,7 @@ class Reach:
 
     def _note_ray(self) -> None:
         self._joined = connection()  # the Ray in which the members were
-        self._ended_by_leaving = started_here()  # with that Ray
+        self._is_private = started_here() or in_private_ray()  # nobody starts that Ray again
 
     def transport(self, handler: ClientHandler) -> LateClientTransport:
         """The client's transport."""
@@ -199,13 +215,13 @@ class Reach:
         return addresses(serving(found))
 
     async def _is_in_vain(self) -> bool:
-        """Whether this process has ended the Ray of the members, and the next one has none.
+        """Whether this process has left the private Ray of the members, and the next has none.
 
-        In a Ray that goes on without this process, they may come back, with the same addresses.
+        In a lasting Ray they may come back, with the same addresses.
         """
         import ray
 
-        if not self._ended_by_leaving:
+        if not self._is_private:
             return False
         if not ray.is_initialized():
             return True

@@ -85,7 +85,16 @@ def is_alive(head: str) -> bool:
     return takes_connections(host.strip("[]"), int(port) if port.isdecimal() else 0, HEAD_S)
 
 
-def ask(host: str, port: int, token: str | None = None) -> Answer:
+def answers(head: str, within_s: float) -> bool:
+    """Whether a head answers in time; one that is paused only accepts the connection."""
+    host, _, port = head.rpartition(":")
+    try:
+        return ask(host.strip("[]"), int(port), within_s=within_s) is not Answer.OTHER
+    except OSError:
+        return False
+
+
+def ask(host: str, port: int, token: str | None = None, within_s: float = ANSWER_S) -> Answer:
     """Find out what listens at a port, and whether it accepts `token`; None: whether it needs none.
 
     Raises OSError if nothing accepts the connection.
@@ -94,17 +103,17 @@ def ask(host: str, port: int, token: str | None = None) -> Answer:
     with socket.create_connection((host, port), REACH_S) as connection:
         try:
             if context is None:
-                return _read(connection, _request(host, port, token, _HTTP))
+                return _read(connection, _request(host, port, token, _HTTP), within_s)
             context.set_alpn_protocols(["h2"])
             with context.wrap_socket(connection) as sealed:
-                return _read(sealed, _request(host, port, token, _HTTPS))
+                return _read(sealed, _request(host, port, token, _HTTPS), within_s)
         except OSError:  # the connection was accepted, and then closed
             return Answer.OTHER
 
 
-def _read(connection: socket.socket, request: bytes) -> Answer:
+def _read(connection: socket.socket, request: bytes, within_s: float) -> Answer:
     connection.sendall(request)
-    deadline = time.monotonic() + ANSWER_S
+    deadline = time.monotonic() + within_s
     answer = b""
     while (left := deadline - time.monotonic()) > 0:
         connection.settimeout(left)

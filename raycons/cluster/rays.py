@@ -15,12 +15,16 @@ from concurrent.futures import Future
 from functools import cache
 from typing import Any
 
-from raycons.cluster.addresses import address_to_join, is_node_gone
+from raycons.cluster.addresses import address_to_join, is_lasting, is_node_gone
+from raycons.cluster.heads import answers, joined_head
 from raycons.cluster.naming import running_clusters, running_members
+from raycons.cluster.private_ray import note_private_ray
 from raycons.cluster.sigterm import native_handler_restored, sigterm_kept_from_init
 from raycons.cluster.tokens import REMEDY, private_token, read_settings_again, unwritable
+from raycons.endings import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
-from raycons.member.lookup import connection
+from raycons.forks import without_ray
+from raycons.member.lookup import connection, started_here
 
 log = logging.getLogger(__name__)
 
@@ -35,6 +39,8 @@ ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_event_stats": "0"}
 # down for a minute. But the program may have other work, and its handles serve again as soon as the
 # cluster does. So it has eleven days.
 OF_DRIVERS = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
+
+EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
 _output: dict[str, Any] = {}  # arguments of `ray.init`
 
@@ -114,6 +120,28 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
             start_local_ray()
             _started, _uses = connection(), 0
         _uses += 1
+        _prepare_exit()
+
+
+def _prepare_exit() -> None:
+    """Let this program end, with its traceback and its exit code, also while the head is down."""
+    keep_excepthook_from_waiting()
+    before_ray_ends(_exit_without_silent_head)
+
+
+def _exit_without_silent_head() -> None:
+    if is_head_lost():
+        skip_ray_shutdown()
+
+
+def is_head_lost() -> bool:
+    """Whether this program has joined a Ray whose head does not answer.
+
+    `ray.shutdown` would wait for that head for a minute or longer, only to report that it leaves.
+    """
+    if without_ray() or in_worker() or started_here() or not connection():
+        return False
+    return not answers(joined_head(), EXIT_S)
 
 
 def end_unused_ray() -> None:
@@ -210,6 +238,7 @@ def join_ray(name: str, path: str | None = None) -> None:
                 f"cluster {name!r} cannot be found: no Ray runs here; set RAY_ADDRESS, or call "
                 "ray.init(address=...), or raycons.start(...)"
             )
+        _prepare_exit()
 
 
 def _join(name: str, path: str | None) -> bool:
@@ -232,6 +261,8 @@ def _join(name: str, path: str | None) -> bool:
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
         raise explained(error) from error
     _joined = connection()
+    if not is_lasting(address):
+        note_private_ray()
     _hush_death_notices()
     return True
 
