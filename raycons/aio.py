@@ -23,7 +23,6 @@ from raycons.client.codecs import codec_named
 from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
 from raycons.cluster.arguments import (
-    check_client,
     check_start,
     chosen_to_restore,
     root_of,
@@ -38,7 +37,7 @@ from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
 from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
 from raycons.cluster.restoring import restore_backup
-from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind
+from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.databases.interface import TIMEOUT_S, check_psycopg, pauses
@@ -108,8 +107,8 @@ async def start(
         member=member,
     )
     wish = wish_for_etcd(etcd, settings)
-    check_start(timeout, client)
-    check_machines(machines)
+    timeout, client = check_start(timeout, client)
+    machines = check_machines(machines)
     check_name(name)
     loop = asyncio.get_running_loop()
     await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
@@ -133,8 +132,8 @@ async def restore(
     refuse_fork("raycons.aio.restore")
     refuse_worker("raycons.aio.restore")
     chosen = chosen_to_restore(name, replicas, storage, path)
-    check_start(timeout, None)
-    check_machines(machines)
+    timeout, _ = check_start(timeout, None)
+    machines = check_machines(machines)
     await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
@@ -148,7 +147,7 @@ async def connect(
     """Connect to the running cluster `name`; see `raycons.connect`."""
     refuse_fork("raycons.aio.connect")
     check_name(name)
-    check_client(client)
+    timeout, client = check_start(timeout, client)
     await asyncio.get_running_loop().run_in_executor(None, join_ray, name)
     return await connect_cluster(name, client, timeout_s=timeout)
 
@@ -164,7 +163,7 @@ async def stop(
     refuse_fork("raycons.aio.stop")
     refuse_worker("raycons.aio.stop")
     check_name(name)
-    root = root_of(path)
+    root, timeout = root_of(path), check_seconds("timeout", timeout)
     if await asyncio.to_thread(lifecycle.stop_without_ray, name, destroy=destroy, path=root):
         return
     await lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout)
@@ -200,7 +199,7 @@ async def synod(
         loss=loss,
         delay=delay,
     )
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     used = codec_named(codec)
     await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
     return await start_synod(settings, used, timeout)

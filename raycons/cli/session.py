@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 DEFAULT_NAME = "default"
+CONNECT_S = 60.0  # for a member to answer, in commands without `timeout_option`
 SEARCH_S = 10.0  # for the data of a cluster that does not run
+_TIMEOUT = f"{__name__}.timeout"  # a key in the context of a command
 
 name_option = click.option(
     "--name", default=DEFAULT_NAME, show_default=True, help="The cluster's name."
@@ -30,9 +32,15 @@ running_option = click.option(
 
 
 def timeout_option(default_s: float) -> Callable[[F], F]:
-    """The option for how long a command may wait."""
+    """The option for how long a command may wait; also for its connection, see `connected`."""
+
+    def remember(context: click.Context, option: click.Parameter, seconds: float) -> float:
+        context.meta[_TIMEOUT] = seconds
+        return seconds
+
     return click.option(
         "--timeout",
+        callback=remember,
         type=float,
         default=default_s,
         show_default=True,
@@ -83,8 +91,10 @@ def connected(name: str | None) -> Iterator[Cluster]:
     import raycons
 
     prepare()
+    context = click.get_current_context(silent=True)
+    timeout = CONNECT_S if context is None else context.meta.get(_TIMEOUT, CONNECT_S)
     try:
-        cluster = raycons.connect(DEFAULT_NAME if name is None else name)
+        cluster = raycons.connect(DEFAULT_NAME if name is None else name, timeout=timeout)
     except ClusterNotFound as error:
         others = _running() if name is None else []
         if not others:
@@ -92,7 +102,7 @@ def connected(name: str | None) -> Iterator[Cluster]:
         if len(others) > 1:
             names = ", ".join(map(repr, others))
             raise ClusterNotFound(f"several clusters run: {names}; choose with --name") from None
-        cluster = raycons.connect(others[0])
+        cluster = raycons.connect(others[0], timeout=timeout)
     try:
         yield cluster
     finally:

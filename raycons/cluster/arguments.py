@@ -25,6 +25,7 @@ from raycons.consensus.quorum import QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
 from raycons.etcd.settings import FILES, EtcdSettings, check_etcd_settings
+from raycons.numeric import whole_number
 from raycons.store.host import expanded
 
 # Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
@@ -63,7 +64,7 @@ def settings_of_start(
         "transport": transport,
         "reads": reads,
         "path": root_of(path),
-        "port_range": _pair(port_range),
+        "port_range": port_range,
         "fault_injection": fault_injection,
         "repair_grace_s": repair_grace,
         "raft": raft,
@@ -95,10 +96,6 @@ def _pace(transport: object) -> RaftSettings:
     return _ACTOR_PACE if transport == "actor" else RaftSettings()
 
 
-def _pair(ports: Any) -> Any:
-    return tuple(ports) if isinstance(ports, list) else ports
-
-
 def root_of(path: str | os.PathLike[str] | None) -> str | None:
     """The absolute path of the data root `path`; None: the default root. Raises BadArgument."""
     if path is None:
@@ -113,8 +110,10 @@ def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
     """What the argument `etcd` of `start` means, with absolute paths. Raises BadArgument."""
     if etcd is None or etcd is False:
         return etcd
-    if isinstance(etcd, int):
-        etcd = EtcdSettings() if etcd is True else EtcdSettings(port=int(etcd))
+    if etcd is True:
+        etcd = EtcdSettings()
+    elif (port := whole_number(etcd)) is not None:
+        etcd = EtcdSettings(port=port)
     if not isinstance(etcd, EtcdSettings):
         raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
     if settings.protocol not in WITH_A_LOG:
@@ -132,16 +131,12 @@ def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:
     return msgspec.structs.replace(etcd, **files)
 
 
-def check_start(timeout: float, client: ClientSettings | None) -> None:
-    """Raise BadArgument for invalid arguments that only `start` itself uses."""
-    check_seconds("timeout", timeout)
-    check_client(client)
-
-
-def check_client(client: ClientSettings | None) -> None:
-    """Raise BadArgument for invalid settings of a handle."""
-    if client is not None:
-        check_numbers("client", client, ClientSettings)
+def check_start(
+    timeout: float, client: ClientSettings | None
+) -> tuple[float, ClientSettings | None]:
+    """Return the arguments of a new handle, with plain numbers. Raises BadArgument."""
+    seconds = check_seconds("timeout", timeout)
+    return seconds, None if client is None else check_numbers("client", client, ClientSettings)
 
 
 def chosen_to_restore(
@@ -158,5 +153,5 @@ def chosen_to_restore(
         check_name(name)
     arguments: dict[str, Any] = {"replicas": replicas, "storage": storage, "path": root_of(path)}
     chosen = {name: value for name, value in arguments.items() if value is not None}
-    check_settings(ClusterSettings(**chosen))
-    return chosen
+    checked = check_settings(ClusterSettings(**chosen))
+    return {name: getattr(checked, name) for name in chosen}

@@ -22,7 +22,6 @@ from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster import lifecycle
 from raycons.cluster.arguments import (
-    check_client,
     check_start,
     chosen_to_restore,
     root_of,
@@ -41,14 +40,14 @@ from raycons.cluster.naming import check_name
 from raycons.cluster.passport import remaker
 from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
 from raycons.cluster.restoring import restore_backup
-from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind
-from raycons.cluster.status import ClusterStatus
+from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
-from raycons.transport.contract import PeerId
+from raycons.transport.contract import PeerId  # noqa: F401 - see `forward`
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -96,42 +95,14 @@ class Cluster(Coordination, Limiters):
         self._cluster.check_open()
         return Kv(self._client, codec if strict else Tolerant(codec))
 
-    def status(self, *, timeout: float = 10.0) -> ClusterStatus:
-        """The state of every replica at this moment, and what it means for the whole cluster.
-
-        Raises Unavailable if no member answers within `timeout` seconds.
-        """
-        return background().run(self._cluster.status(timeout=timeout))
-
-    def digest(self, member: PeerId, *, timeout: float = 60.0) -> tuple[int, str]:
-        """The applied index of a member, and the digest of its logical state at that index;
-        slow.
-        """
-        return background().run(self._cluster.digest(member, timeout=timeout))
-
-    def transfer_leader(self, to: PeerId = 0, *, timeout: float = 10.0) -> PeerId:
-        """Hand leadership to member `to` (0: the most caught-up one); returns the new leader.
-
-        Raises NoSuchMember; Unavailable if the member does not catch up in time.
-        """
-        return background().run(self._cluster.transfer_leader(to, timeout=timeout))
-
+    status = forward(AsyncCluster.status)
+    digest = forward(AsyncCluster.digest)
+    transfer_leader = forward(AsyncCluster.transfer_leader)
     members = forward(AsyncCluster.members)
     backup = forward(AsyncCluster.backup)
     add_member = forward(AsyncCluster.add_member)
     remove_member = forward(AsyncCluster.remove_member)
-
-    def fault(
-        self, member: PeerId, *, isolate: bool, clients: bool = True, timeout: float = 10.0
-    ) -> None:
-        """Cut a member off from everybody, or heal it; requires fault_injection=True.
-
-        With `clients=False`, only the other members cannot reach it, but clients can, as on its
-        side of a network partition.
-        """
-        background().run(
-            self._cluster.fault(member, isolate=isolate, clients=clients, timeout=timeout)
-        )
+    fault = forward(AsyncCluster.fault)
 
     def close(self) -> None:
         """Release the handle; the cluster continues. Operations in progress end with an error."""
@@ -234,7 +205,7 @@ def start(
         client: limits and timing of this handle.
         machines: how many hosts Ray must have before a new cluster is created. If there are fewer
             than `replicas`, some members share a host, and move when others join Ray.
-        timeout: seconds until the cluster must have a leader.
+        timeout: seconds until the cluster must have a leader, from when this process has a Ray.
 
     Raises:
         BadArgument: an argument is invalid.
@@ -264,8 +235,8 @@ def start(
         member=member,
     )
     wish = wish_for_etcd(etcd, settings)
-    check_start(timeout, client)
-    check_machines(machines)
+    timeout, client = check_start(timeout, client)
+    machines = check_machines(machines)
     check_name(name)
     join_or_start_ray(name, settings.path)
     opening = lifecycle.start_cluster(
@@ -287,8 +258,10 @@ def restore(
 ) -> Cluster:
     """Create a cluster with everything that is in a backup.
 
-    Revisions and fencing tokens continue above those of the old cluster. Its locks end, and the
-    items that its workers had taken return to their queues.
+    Revisions, fencing tokens and ids continue above those of the old cluster. Its locks end, and
+    the items that its workers had taken return to their queues. Under another name, batches and
+    schedules are paused, and durable actors start at their first use. etcd gateways are not
+    restored.
 
     Args:
         file: what `Cluster.backup` or `raycons backup` wrote, also with an earlier version.
@@ -308,8 +281,8 @@ def restore(
     refuse_fork("raycons.restore")
     refuse_worker("raycons.restore")
     chosen = chosen_to_restore(name, replicas, storage, path)
-    check_start(timeout, None)
-    check_machines(machines)
+    timeout, _ = check_start(timeout, None)
+    machines = check_machines(machines)
     join_or_start_ray()
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
@@ -320,12 +293,12 @@ def restore(
 def connect(name: str, *, client: ClientSettings | None = None, timeout: float = 60.0) -> Cluster:
     """Connect to the running cluster `name`, from any driver, task or actor.
 
-    Raises ClusterNotFound, which lists the known names; Unavailable if no member answers within
-    `timeout` seconds.
+    Raises ClusterNotFound at once, with the known names; Unavailable if no member answers within
+    `timeout` seconds, from when this process has joined Ray.
     """
     refuse_fork("raycons.connect")
     check_name(name)
-    check_client(client)
+    timeout, client = check_start(timeout, client)
     join_ray(name)
     return Cluster(background().run(connect_cluster(name, client, timeout_s=timeout)))
 
@@ -355,7 +328,7 @@ def stop(
     refuse_fork("raycons.stop")
     refuse_worker("raycons.stop")
     check_name(name)
-    root = root_of(path)
+    root, timeout = root_of(path), check_seconds("timeout", timeout)
     if lifecycle.stop_without_ray(name, destroy=destroy, path=root):
         return
     background().run(lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
@@ -365,7 +338,8 @@ def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:
     """The clusters that run in the present Ray, or whose data is on its hosts.
 
     Without a running Ray, those whose data is on this host. Each summary has the name, the
-    state, the number of replicas, their size on disk, the place, and when the state began.
+    state, the number of replicas, their size on disk, the place, and when the state began. Hosts
+    that do not answer are left out. Raises Unavailable after `timeout` seconds.
     """
     refuse_fork("raycons.clusters")
     return background().run(list_in_time(timeout, with_ray=is_joined()))

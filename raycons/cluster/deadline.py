@@ -24,7 +24,7 @@ async def within(
     `what` says what did not happen in time, and what to do about it. Raises BadArgument for an
     invalid timeout.
     """
-    check_seconds("timeout", timeout_s)
+    timeout_s = check_seconds("timeout", timeout_s)
     try:
         async with asyncio.timeout(timeout_s + margin_s) as limit:
             yield

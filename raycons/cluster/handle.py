@@ -21,7 +21,7 @@ from raycons.client.kv import AsyncKv
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.addresses import is_head_away
-from raycons.cluster.connection import find, has_supervisor, open_client
+from raycons.cluster.connection import find, has_supervisor, open_client, wait_for_member
 from raycons.cluster.coordination import AsyncCoordination
 from raycons.cluster.deadline import MARGIN_S, within
 from raycons.cluster.fleet import Charter, Fleet
@@ -47,6 +47,7 @@ from raycons.member.lookup import actor_named, ask
 from raycons.member.naming import supervisor_name
 from raycons.member.protocol import Transfer
 from raycons.member.rediscovery import REST_S, Found
+from raycons.numeric import whole_number
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
@@ -67,6 +68,13 @@ _open: weakref.WeakSet[AsyncCluster] = weakref.WeakSet()
 def open_handles(name: str) -> list[AsyncCluster]:
     """The open handles of this process for cluster `name`."""
     return [handle for handle in list(_open) if handle.name == name]
+
+
+def _member_id(value: object) -> PeerId:
+    id = whole_number(value)
+    if id is None:
+        raise BadArgument(f"member {value!r}: expected the id of a member, as members() lists them")
+    return id
 
 
 class AsyncCluster(AsyncCoordination, AsyncLimiters):
@@ -168,10 +176,13 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     async def status(self, *, timeout: float = 10.0) -> ClusterStatus:
         """The current state of every replica and of the whole cluster.
 
-        Raises Closed after `stop`, Unavailable if the cluster was stopped elsewhere or no member
-        answers within `timeout` seconds, ClusterLost if the cluster is gone for good.
+        It does not wait for silent members: after some seconds, it shows them as unreachable.
+
+        Raises Closed after `stop`; ClusterLost if the cluster is gone for good; Unavailable if it
+        was stopped elsewhere, if no member can be found, or after `timeout` seconds.
         """
         self._enter("status")
+        timeout = check_seconds("timeout", timeout)
         silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
         async with within(timeout, silent):
             share_s = SHARE * timeout
@@ -228,6 +239,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         Unavailable if the member does not answer within `timeout` seconds.
         """
         self._enter("digest")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
         async with within(timeout, f"member {member} of cluster {self.name!r} did not answer"):
             peer = await self._check_member(member, timeout)
             if not peer.duty.applies:
@@ -242,10 +254,10 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """Hand leadership to member `to` (0: the most caught-up one); returns the new leader.
 
         Raises NoSuchMember; BadArgument for a member that cannot lead, with separate roles;
-        Unavailable if the member does not catch up in time.
+        Unavailable if the member does not catch up within `timeout` seconds.
         """
         self._enter("transfer_leader")
-        check_seconds("timeout", timeout)
+        to, timeout = _member_id(to), check_seconds("timeout", timeout)
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
         duty = (await self._check_member(to, timeout)).duty if to else Duty.PROPOSER
@@ -275,7 +287,9 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     async def add_member(self, *, timeout: float = 60.0) -> PeerId:
         """Add a voter on the host with the fewest members; returns its id once it votes.
 
-        Raises OutcomeUnknown if the supervisor was lost meanwhile: `members` shows the result.
+        Raises Unavailable if the change cannot begin within `timeout` seconds. Raises
+        OutcomeUnknown if it has not ended by then, or if the supervisor was lost meanwhile:
+        `members` shows the result.
         """
         self._enter("add_member")
         id: PeerId = await self._ask_supervisor("add_member", timeout=timeout)
@@ -284,13 +298,16 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     async def remove_member(self, id: PeerId, *, timeout: float = 60.0) -> None:
         """Remove a member from the cluster; its data stays on its host's disk.
 
-        Raises NoSuchMember; LastVoter for the only voter; OutcomeUnknown as `add_member` does.
+        Raises NoSuchMember; LastVoter for the only voter; the same as `add_member`.
         """
         self._enter("remove_member")
-        await self._ask_supervisor("remove_member", id, timeout=timeout)
+        await self._ask_supervisor("remove_member", _member_id(id), timeout=timeout)
 
     async def members(self, *, timeout: float | None = None) -> tuple[PeerId, ...]:
-        """The ids of the voters, and of members that are about to vote."""
+        """The ids of the voters, and of members that are about to vote.
+
+        Raises Unavailable if no leader answers within `timeout` seconds; None: as for keys.
+        """
         self._enter("members")
         return tuple(sorted((await self._configuration(timeout)).ids))
 
@@ -301,18 +318,23 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
         With `clients=False`, only the other members cannot reach it, but clients can, as on its
         side of a network partition. Raises BadArgument unless the cluster was started with
-        fault_injection=True.
+        fault_injection=True; Unavailable or OutcomeUnknown if the member does not answer within
+        `timeout` seconds.
         """
         import ray
 
         self._enter("fault")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
         silent = f"member {member} of cluster {self.name!r} did not answer; status() may say why"
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        async with within(timeout, silent):
+            found = await wait_for_member(self.charter, member)
+            if found is None:
+                await self._check_member(member, timeout)
+                raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")
         try:
-            async with within(timeout, silent, OutcomeUnknown):
-                found = (await find(self.charter)).get(member)
-                if found is None:
-                    await self._check_member(member, timeout)
-                    raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")
+            async with within(max(0.001, deadline - clock()), silent, OutcomeUnknown):
                 await found.handle.fault.remote(isolate, clients)
         except ray.exceptions.RayTaskError as error:
             raise unwrap(error) from None
@@ -333,6 +355,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """Call the supervisor, which applies `timeout` itself."""
         import ray
 
+        timeout = check_seconds("timeout", timeout)
         silent = f"the supervisor of {self.name!r} did not answer; see status()"
         try:
             async with within(timeout, silent, OutcomeUnknown, MARGIN_S):

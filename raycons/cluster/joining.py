@@ -5,14 +5,18 @@ It imports less than `lifecycle`, because a restarted durable actor waits for it
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+
 from raycons.client.settings import ClientSettings
 from raycons.cluster.deadline import within
-from raycons.cluster.fleet import charter_of, find_cluster
+from raycons.cluster.fleet import PAUSE_S, charter_of, find_cluster
 from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.naming import check_name, running_clusters
-from raycons.errors import ClusterNotFound, MembersMissing, Unavailable
+from raycons.errors import ClusterNotFound, MembersMissing
 from raycons.member.lookup import ask
-from raycons.member.rediscovery import REST_S
+from raycons.member.rediscovery import REST_S, Found
+from raycons.transport.contract import PeerId
 
 
 async def connect_cluster(
@@ -20,19 +24,28 @@ async def connect_cluster(
 ) -> AsyncCluster:
     """Connect to the running cluster `name`.
 
-    Raises ClusterNotFound, which lists the known names; Unavailable if no member answers.
+    Raises ClusterNotFound, which lists the known names; Unavailable if no member answers within
+    `timeout_s`.
     """
-    silent = f"neither Ray nor a member of cluster {name!r} answered; Ray's head may be down"
+    silent = (
+        f"no member of cluster {name!r} answered: they may be starting, paused or overloaded, or "
+        "Ray's head may be down"
+    )
     async with within(timeout_s, silent):
-        try:
-            found = await find_cluster(check_name(name), REST_S)
-        except MembersMissing as error:
-            raise Unavailable(str(error)) from None
+        found = await _wait_for_any_member(check_name(name))
         if not found:
             advice = f"raycons.start({name!r}) creates it, or resumes it from its stores"
             raise await not_found(name, advice)
         charter = charter_of(name, next(iter(found.values())).introduction)
         return await AsyncCluster.open(charter, client, found)
+
+
+async def _wait_for_any_member(name: str) -> dict[PeerId, Found]:
+    """The members that answer, as soon as one does; none if the cluster has no actors."""
+    while True:
+        with contextlib.suppress(MembersMissing):
+            return await find_cluster(name, REST_S)
+        await asyncio.sleep(PAUSE_S)
 
 
 async def not_found(name: str, advice: str) -> ClusterNotFound:

@@ -158,9 +158,11 @@ async def restore_cluster(
     """
     import ray
 
-    if machines > 1:
-        await wait_for_machines(name, settings, machines, timeout_s)
-    supervisor = await ask(_supervisor, check_name(name))
+    silent = f"cluster {name!r} was not restored: Ray does not answer"
+    async with within(timeout_s, silent, ClusterError, MARGIN_S):
+        if machines > 1:
+            await wait_for_machines(name, settings, machines, timeout_s)
+        supervisor = await ask(_supervisor, check_name(name))
     try:
         charter = await _await(supervisor.restore.remote(settings, timeout_s, seed))
     except ray.exceptions.RayTaskError as error:

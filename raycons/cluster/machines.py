@@ -22,6 +22,7 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import configuration_of, shared_machines
 from raycons.errors import BadArgument, MembersMissing, RayconsError
 from raycons.member.lookup import ask
+from raycons.numeric import whole_number
 
 LOOK_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
@@ -32,10 +33,12 @@ FORGETFUL = (
 )
 
 
-def check_machines(machines: object) -> None:
-    """Raise BadArgument for an invalid number of machines."""
-    if not isinstance(machines, int) or isinstance(machines, bool) or machines < 1:
+def check_machines(machines: object) -> int:
+    """Return a valid number of machines as an `int`. Raises BadArgument."""
+    number = whole_number(machines)
+    if number is None or number < 1:
         raise BadArgument(f"machines={machines!r}: expected a whole number above 0")
+    return number
 
 
 async def wait_for_machines(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
 import msgspec
 
@@ -14,7 +14,10 @@ from raycons.consensus.configuration import duties
 from raycons.consensus.shapes import Majorities, Shape
 from raycons.errors import BadArgument
 from raycons.machines.kv.settings import KeyValueSettings
+from raycons.numeric import real_number, whole_number
 from raycons.transport.settings import TransportSettings
+
+S = TypeVar("S", bound=msgspec.Struct)
 
 Storage = Literal["disk", "memory"]
 TransportKind = Literal["tcp", "actor"]
@@ -99,13 +102,13 @@ def _one_of(name: str, value: object, allowed: tuple[str, ...]) -> None:
 
 
 def check_settings(settings: ClusterSettings) -> ClusterSettings:
-    """Return valid settings; warn about an even number of replicas.
+    """Return valid settings, with plain numbers; warn about an even number of replicas.
 
     Raises BadArgument, with the name of the argument.
     """
-    replicas: object = settings.replicas
-    if not isinstance(replicas, int) or isinstance(replicas, bool):
-        raise BadArgument(f"replicas={replicas!r}: expected a whole number")
+    replicas = whole_number(settings.replicas)
+    if replicas is None:
+        raise BadArgument(f"replicas={settings.replicas!r}: expected a whole number")
     if not 1 <= replicas <= MAX_REPLICAS:
         raise BadArgument(
             f"replicas={replicas}: a cluster has 1 to {MAX_REPLICAS} replicas; 3 survive the loss "
@@ -118,7 +121,7 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
             f"{replicas + 1} is better",
             stacklevel=4,
         )
-    _check_roles(settings)
+    roles = _check_roles(settings)
     _one_of("storage", settings.storage, ("disk", "memory"))
     _one_of("protocol", settings.protocol, PROTOCOLS)
     if settings.protocol == "raft" and settings.quorums != Majorities():
@@ -133,29 +136,35 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
         raise BadArgument(
             'reads="lease" is for a protocol with a leader; leave it out with protocol="caspaxos"'
         )
-    ports: Any = settings.port_range
-    if ports is not None:
-        pair = isinstance(ports, tuple | list) and len(ports) == 2
-        fits = pair and all(isinstance(port, int) for port in ports)
-        if not fits or not 1 <= ports[0] <= ports[1] <= 65535:
-            raise BadArgument(
-                f"port_range={ports!r}: expected (first, last), both between 1 and 65535"
-            )
     if not isinstance(settings.fault_injection, bool):
         raise BadArgument(f"fault_injection={settings.fault_injection!r}: expected True or False")
-    check_seconds("repair_grace", settings.repair_grace_s)
-    _check_raft(settings.raft)
-    _check_member(settings.member)
-    _check_messages(settings.raft, settings.member)
-    return settings
+    checked = msgspec.structs.replace(
+        settings,
+        replicas=replicas,
+        roles=roles,
+        port_range=_check_ports(settings.port_range),
+        repair_grace_s=check_seconds("repair_grace", settings.repair_grace_s),
+        raft=_check_raft(settings.raft),
+        member=_check_member(settings.member),
+    )
+    _check_messages(checked.raft, checked.member)
+    return checked
 
 
-def _check_roles(settings: ClusterSettings) -> None:
-    roles: object = settings.roles
-    if roles is None:
-        return
-    check_numbers("roles", roles, Roles)
-    assert isinstance(roles, Roles)
+def _check_ports(ports: object) -> tuple[int, int] | None:
+    if ports is None:
+        return None
+    if isinstance(ports, tuple | list) and len(ports) == 2:
+        first, last = map(whole_number, ports)
+        if first and last and 1 <= first <= last <= 65535:
+            return first, last
+    raise BadArgument(f"port_range={ports!r}: expected (first, last), both between 1 and 65535")
+
+
+def _check_roles(settings: ClusterSettings) -> Roles | None:
+    if settings.roles is None:
+        return None
+    roles = check_numbers("roles", settings.roles, Roles)
     if settings.protocol != "multipaxos":
         raise BadArgument(
             f"roles={roles} with protocol={settings.protocol!r}: only the roles of MultiPaxos can "
@@ -182,36 +191,43 @@ def _check_roles(settings: ClusterSettings) -> None:
             f"{roles.acceptors - 1} would, and every write needs one more acceptance",
             stacklevel=5,
         )
+    return roles
 
 
 def check_seconds(name: str, value: object) -> float:
-    """Return a valid time. Raises BadArgument, with its name."""
-    fits = isinstance(value, int | float) and not isinstance(value, bool)
-    if not fits or not 0 < value < math.inf:  # type: ignore[operator]
+    """Return a valid time as a `float`. Raises BadArgument, with its name."""
+    seconds = real_number(value)
+    if seconds is None or not 0 < seconds < math.inf:
         raise BadArgument(f"{name}={value!r}: expected seconds above 0")
-    return value  # type: ignore[return-value]
+    return seconds
 
 
-def check_numbers(name: str, settings: object, kind: type[msgspec.Struct]) -> None:
-    """Raise BadArgument unless `settings` is a `kind` with valid times, sizes and counts."""
+def check_numbers(name: str, settings: object, kind: type[S]) -> S:
+    """Return `settings` with its times as `float`, and its sizes and counts as `int`.
+
+    Raises BadArgument unless it is a `kind` in which all of them are valid.
+    """
     if not isinstance(settings, kind):
         raise BadArgument(
             f"{name}={settings!r}: expected {kind.__name__}(...), which raycons offers"
         )
+    numbers = {}
     for field in msgspec.structs.fields(kind):
         value = getattr(settings, field.name)
         whole = field.type is int
-        fits = isinstance(value, int if whole else int | float) and not isinstance(value, bool)
+        number = whole_number(value) if whole else real_number(value)
         from_zero = field.name in _FROM_ZERO or field.default == 0
-        if not fits or not (0 <= value < math.inf) or (value == 0 and not from_zero):
+        if number is None or not (0 <= number < math.inf) or (number == 0 and not from_zero):
             raise BadArgument(
                 f"{name}.{field.name}={value!r}: expected a {'whole ' if whole else ''}number "
                 + ("of 0 or more" if from_zero else "above 0")
             )
+        numbers[field.name] = number
+    return msgspec.structs.replace(settings, **numbers)
 
 
-def _check_raft(raft: RaftSettings) -> None:
-    check_numbers("raft", raft, RaftSettings)
+def _check_raft(raft: RaftSettings) -> RaftSettings:
+    raft = check_numbers("raft", raft, RaftSettings)
     if raft.election_timeout_s <= raft.heartbeat_interval_s:
         raise BadArgument(
             f"raft.election_timeout_s={raft.election_timeout_s}: expected more than "
@@ -221,10 +237,11 @@ def _check_raft(raft: RaftSettings) -> None:
     for name in ("head_start", "lease_margin"):
         if getattr(raft, name) >= 1:
             raise BadArgument(f"raft.{name}={getattr(raft, name)}: expected a share below 1")
+    return raft
 
 
-def _check_member(member: MemberSettings) -> None:
-    check_numbers("member", member, MemberSettings)
+def _check_member(member: MemberSettings) -> MemberSettings:
+    member = check_numbers("member", member, MemberSettings)
     if member.max_frame_bytes > MAX_FRAME_BYTES:
         raise BadArgument(
             f"member.max_frame_bytes={member.max_frame_bytes}: expected at most {MAX_FRAME_BYTES}"
@@ -238,6 +255,7 @@ def _check_member(member: MemberSettings) -> None:
             f"have {needed} bytes, more than max_frame_bytes={member.max_frame_bytes}; raise that "
             "limit, or allow only smaller values and keys"
         )
+    return member
 
 
 def _check_messages(raft: RaftSettings, member: MemberSettings) -> None:

@@ -17,6 +17,7 @@ from itertools import combinations
 from typing import Protocol
 
 from raycons.errors import BadArgument
+from raycons.numeric import whole_number
 
 ReplicaId = int
 AcceptorId = ReplicaId  # its name in Paxos
@@ -146,6 +147,7 @@ class Flexible(_Value):
         impossible.
         """
         self.acceptors = _known(acceptors)
+        prepare, accept = _whole("prepare", prepare), _whole("accept", accept)
         size, ids = len(self.acceptors), sorted(self.acceptors)
         what = f"prepare={prepare} and accept={accept} of {size} acceptors"
         if not (1 <= prepare <= size and 1 <= accept <= size):
@@ -192,7 +194,7 @@ class Grid(_Value):
 
     def __init__(self, rows: Iterable[Iterable[AcceptorId]]) -> None:
         """Raises BadArgument if the rows differ in length, or an acceptor occurs twice."""
-        tables = [list(row) for row in rows]
+        tables = [[_whole("an acceptor", id) for id in row] for row in rows]
         self.rows = [frozenset(row) for row in tables]
         self.acceptors = _known(id for row in tables for id in row)
         lengths = {len(row) for row in tables}
@@ -221,7 +223,9 @@ class Weighted(_Value):
 
     def __init__(self, weights: Mapping[AcceptorId, int]) -> None:
         """Raises BadArgument for a negative weight, or if all weights are 0."""
-        self.weights = dict(weights)
+        self.weights = weights = {
+            _whole("an acceptor", id): _whole("a weight", weight) for id, weight in weights.items()
+        }
         self.acceptors = _known(id for id, weight in weights.items() if weight)
         if min(weights.values()) < 0:
             raise BadArgument(f"weights {self.weights}: expected none below 0")
@@ -276,7 +280,14 @@ def disjoint(system: QuorumSystem) -> tuple[set[AcceptorId], set[AcceptorId]] | 
 
 
 def _known(acceptors: Iterable[AcceptorId]) -> frozenset[AcceptorId]:
-    known = frozenset(acceptors)
+    known = frozenset(_whole("an acceptor", id) for id in acceptors)
     if not known:
         raise BadArgument("a quorum system needs at least one acceptor")
     return known
+
+
+def _whole(what: str, value: object) -> int:
+    number = whole_number(value)
+    if number is None:
+        raise BadArgument(f"{what} is {value!r}: expected a whole number")
+    return number

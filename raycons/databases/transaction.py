@@ -70,7 +70,7 @@ class _Transaction:
     """What transactions of blocking code and of asyncio have in common."""
 
     def __init__(self, databases: Mapping[str, Any], timeout_s: float) -> None:
-        check_seconds("timeout", timeout_s)
+        timeout_s = check_seconds("timeout", timeout_s)
         if not databases:
             raise BadArgument("name at least one database: transaction(cluster, orders=...)")
         for name, given in databases.items():

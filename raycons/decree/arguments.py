@@ -20,6 +20,7 @@ from raycons.consensus.quorum import (
     disjoint,
 )
 from raycons.errors import BadArgument
+from raycons.numeric import real_number, whole_number
 
 MAX_ROLES = 64  # of each kind
 MAX_SEARCHED = 16  # the most acceptors for which all quorums can be checked
@@ -49,9 +50,9 @@ def settings_of_synod(
     delay: tuple[float, float],
 ) -> SynodSettings:
     """The settings from the arguments; raises BadArgument with the name of an invalid one."""
-    _check_count("acceptors", acceptors, 1)
-    _check_count("proposers", proposers, 1)
-    _check_count("learners", learners, 0)
+    acceptors = _count("acceptors", acceptors, 1)
+    proposers = _count("proposers", proposers, 1)
+    learners = _count("learners", learners, 0)
     if quorums is None:
         if acceptors % 2 == 0:
             warnings.warn(
@@ -112,24 +113,23 @@ def check_timeout(timeout: float) -> float:
     return check_seconds("timeout", timeout)
 
 
-def _check_count(name: str, value: object, least: int) -> None:
-    fits = isinstance(value, int) and not isinstance(value, bool)
-    if not fits or not least <= value <= MAX_ROLES:  # type: ignore[operator]
+def _count(name: str, value: object, least: int) -> int:
+    count = whole_number(value)
+    if count is None or not least <= count <= MAX_ROLES:
         raise BadArgument(f"{name}={value!r}: expected a whole number from {least} to {MAX_ROLES}")
+    return count
 
 
-def _is_number(value: object) -> bool:
-    return isinstance(value, int | float) and not isinstance(value, bool)
-
-
-def _share(loss: Any) -> float:
-    if not _is_number(loss) or not 0 <= loss < 1:
+def _share(loss: object) -> float:
+    share = real_number(loss)
+    if share is None or not 0 <= share < 1:
         raise BadArgument(f"loss={loss!r}: expected a share of all messages, from 0 to below 1")
-    return float(loss)
+    return share
 
 
-def _delay(delay: Any) -> tuple[float, float]:
-    fits = isinstance(delay, tuple | list) and len(delay) == 2 and all(map(_is_number, delay))
-    if not fits or not 0 <= delay[0] <= delay[1] < math.inf:
-        raise BadArgument(f"delay={delay!r}: expected (least, most), both in seconds from 0 on")
-    return float(delay[0]), float(delay[1])
+def _delay(delay: object) -> tuple[float, float]:
+    if isinstance(delay, tuple | list) and len(delay) == 2:
+        least, most = map(real_number, delay)
+        if least is not None and most is not None and 0 <= least <= most < math.inf:
+            return least, most
+    raise BadArgument(f"delay={delay!r}: expected (least, most), both in seconds from 0 on")

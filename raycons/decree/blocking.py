@@ -181,7 +181,7 @@ def synod(
         loss=loss,
         delay=delay,
     )
-    check_timeout(timeout)
+    timeout = check_timeout(timeout)
     used = codec_named(codec)
     join_or_start_ray()
     return Synod(background().run(start_synod(settings, used, timeout)))

@@ -25,6 +25,7 @@ from raycons.decree.spec import AcceptorStatus, Nonces, SynodSpec, acceptor_name
 from raycons.errors import BadArgument, Closed, OutcomeUnknown, Unavailable
 from raycons.forks import refuse_fork
 from raycons.member.clock import time_of_day
+from raycons.member.lookup import ask
 
 V = TypeVar("V")
 T = TypeVar("T")
@@ -74,7 +75,7 @@ class AsyncHandle(NotPicklable):
 
         async with within(timeout, f"Ray did not confirm that it killed {self!r}: try again"):
             self._synod.kills.append((self.name, time_of_day()))
-            await asyncio.to_thread(ray.kill, self._actor, no_restart=no_restart)
+            await ask(ray.kill, self._actor, no_restart=no_restart)
 
     def _named(self) -> str:
         return NAMED
@@ -96,7 +97,7 @@ class AsyncAcceptor(AsyncHandle):
         import ray
 
         self._synod.check_open()
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         try:
             asked = self._actor.status.remote(self._synod.nonces[self.id])
             status: AcceptorStatus = await _within(asked, timeout)
@@ -129,7 +130,7 @@ class AsyncProposer(AsyncHandle, Generic[V]):
         import ray
 
         self._check_there()
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         data = self._codec.encode(value)
         if len(data) > MAX_VALUE_BYTES:
             raise BadArgument(f"the value has {len(data)} bytes, at most {MAX_VALUE_BYTES} fit")
@@ -162,7 +163,8 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         import ray
 
         self._check_there()
-        asked = self._actor.learn.remote(self._synod.nonces, check_timeout(timeout))
+        timeout = check_timeout(timeout)
+        asked = self._actor.learn.remote(self._synod.nonces, timeout)
         try:
             chosen: bytes = await _within(asked, timeout + MARGIN_S)
         except ray.exceptions.RayTaskError as error:
@@ -282,7 +284,7 @@ async def end_actors(actors: list[Any]) -> None:
         for actor in actors:
             ray.kill(actor, no_restart=True)
 
-    await asyncio.to_thread(end)
+    await ask(end)
 
 
 async def _within(reference: Awaitable[T], seconds: float) -> T:

@@ -20,6 +20,7 @@ from raycons.decree.handle import AsyncSynod, end_actors
 from raycons.decree.hosts import remove_everywhere
 from raycons.decree.spec import SynodSpec, acceptor_name
 from raycons.errors import ClusterError
+from raycons.member.lookup import ask
 
 CLEAR_S = 10.0  # additional time to clean up after a failed start
 
@@ -62,7 +63,7 @@ async def _in_thread(make: Callable[..., T], *arguments: Any) -> T:
 
     After a cancellation, wait for the thread, so that the caller can end all actors it started.
     """
-    made = asyncio.ensure_future(asyncio.to_thread(make, *arguments))
+    made = asyncio.ensure_future(ask(make, *arguments))
     try:
         return await asyncio.shield(made)
     except asyncio.CancelledError:

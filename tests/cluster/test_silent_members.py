@@ -34,8 +34,8 @@ def test_silence_is_not_absence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fleet, "running_members", lambda name: [1, 3])
     with pytest.raises(errors.MembersMissing, match=r"'prod' answers, though replicas \[1, 3\]"):
         asyncio.run(fleet.adopt("prod"))
-    with pytest.raises(errors.Unavailable, match="try again"):
-        asyncio.run(connect_cluster("prod"))
+    with pytest.raises(errors.Unavailable, match="starting, paused or overloaded"):
+        asyncio.run(connect_cluster("prod", timeout_s=0.2))
     monkeypatch.setattr(fleet, "running_members", lambda name: [])
     assert asyncio.run(fleet.adopt("prod")) is None
 
