@@ -44,7 +44,7 @@ BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
     "a loan lasts too long": (29, Stock._lent, "loan_s * SLOWEST", "loan_s * 1.2"),
     "returned permits stay in stock": (14, Stock._draw, "self._allowed = self._used + kept", ""),
     "use during a draw is forgotten": (1, Stock._lent, "asked.used + drawn", "self._used + drawn"),
-    "an old answer counts": (27, Stock.answered, "asked is not self._unanswered", "False"),
+    "an old answer counts": (30, Stock.answered, "asked is not self._unanswered", "False"),
     "use is dated back too far": (3, Stock._draw, "* SLOWEST - RETURN_S", "* 1.1"),
     "a late draw counts": (3, Quota.is_outdated, "asked.number <= taker.number", "False"),
     "loans do not count": (1, Quota._counted, "(*window.history, *loans)", "window.history"),
