@@ -16,6 +16,7 @@ from raycons.batches.description import Description
 from raycons.batches.execution import Answer, change_of
 from raycons.batches.failures import retry_failures
 from raycons.batches.provenance import CodeChanged, Fence, IfChanged, Stale, Version, finish_change
+from raycons.batches.reading import InOrder
 from raycons.batches.records import DATA, BatchRecords
 from raycons.batches.selection import Selection
 from raycons.batches.starting import Starting
@@ -23,6 +24,8 @@ from raycons.batches.unitsets import PAGE
 from raycons.client.blocking import BlockingClient
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
+from raycons.cluster.batch_bar import Bar
+from raycons.cluster.batch_results import Results
 from raycons.errors import BadArgument
 from tests.batches.house import Killed, house, make, results, run_all, stored, take
 
@@ -245,3 +248,21 @@ def test_another_python_compares_the_text_and_the_data() -> None:
     assert not stored.matches(Version("edited", "others", "data", "3.12"))
     assert not stored.matches(Version("text", "others", "other data", "3.12"))
     assert stored.matches(Version("text with a comment", "instructions", "data", "3.11"))
+
+
+def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: Program) -> None:
+    async def begin(records: BatchRecords) -> Results[str]:
+        _, description = await records.description()
+        progress: Any = None
+        found = Results[str](
+            InOrder(records, description), records, "raise", Bar("", None), progress
+        )
+        assert await anext(found) == "a"
+        return found
+
+    program.start("a", [1, "long"])
+    program.run(2)
+    found = program.call(begin)
+    program.start("b", [1, "long"], "redo")
+    program.run(2)
+    assert program.client.run(lambda _: found.__anext__()) == "b" * 2000
