@@ -118,7 +118,8 @@ def test_items_are_put_listed_worked_off_and_retried_from_the_shell(sandbox: San
             stopped.terminate()
             assert stopped.wait(TIMEOUT_S) == 128 + signal.SIGTERM
         (returned,) = console.json("queue", "jobs")
-        assert (returned["state"], returned["deliveries"], returned["error"]) == ("free", 0, "")
+        assert (returned["state"], returned["deliveries"]) == ("free", 0)
+        assert returned["error"] == "exit code 3: no 2"  # still that of its last failure
     finally:
         console.close()
 
