@@ -94,7 +94,7 @@ def running(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     names: list[str] = []
 
     class Cluster:
-        def __init__(self, name: str) -> None:
+        def __init__(self, name: str, *, timeout: float) -> None:
             if name not in names:
                 raise ClusterNotFound(f"no cluster {name!r} runs")
             self.name = name
