@@ -36,12 +36,14 @@ from raycons.client.names import check_quoted
 from raycons.client.pickles import by_value
 from raycons.cluster.deadline import within
 from raycons.cluster.naming import check_name, running_members
+from raycons.cluster.private_ray import refuse_ended_ray
 from raycons.cluster.rays import has_ended, is_ray_pickling, join_ray
 from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.errors import BadArgument
 from raycons.forks import refuse_fork
 from raycons.legible import brief
 from raycons.member.lookup import ask, connection
+from raycons.numeric import whole_number
 from raycons.programs.classes import check_class, check_option, methods, options_of_methods
 from raycons.programs.finding import find_host, running_host
 from raycons.programs.host import CONCURRENCY, Asked, Host, encode_asked
@@ -385,6 +387,7 @@ class Method:
     def remote(self, *arguments: Any, **named: Any) -> Any:
         """Call the method; returns an ObjectRef."""
         refuse_fork(f"{self._name}.remote()")
+        refuse_ended_ray()
         actor = self._actor
         call = actor._find_call()
         if self._options:
@@ -431,7 +434,8 @@ def durable(kind: Any = None, /, *, version: int = 0, **options: Any) -> Any:
 def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableClass[Any]:
     """Check the class, and wrap it."""
     check_class(kind)
-    if type(version) is not int or version < 0:
+    number = whole_number(version)
+    if number is None or number < 0:
         raise BadArgument(f"version is {version!r}; give a whole number, higher with each change")
     learn(kind)  # its name now belongs to the decorated class
-    return DurableClass(kind, version, {}).options(**options)
+    return DurableClass(kind, number, {}).options(**options)
