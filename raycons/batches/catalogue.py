@@ -115,8 +115,9 @@ class Batches:
 
     async def _sweep(self, id: bytes) -> bool:
         # Data is written only while one of these exists, and no identity is used twice.
-        owners = [self._kv.key(owner + id).version == 0 for owner in (MADE, DRAFTS)]
-        return (await self._kv.txn().when(*owners).then(self._delete_data(id)).commit()).succeeded
+        owners = tuple((self._kv.key(owner + id).version == 0).compare for owner in (MADE, DRAFTS))
+        txn = Txn(owners, (self._delete_data(id).operation,), ())
+        return await commit_uncounted(self._client, txn)
 
     def _delete_data(self, id: bytes) -> Step:
         return self._kv.op.delete_range(prefix=DATA + id + b"/")

@@ -131,13 +131,13 @@ async def start_coordinator(client: AsyncClient, cluster: str) -> None:
     await start_program(client, PROGRAM, partial(run_coordinator, cluster), "the first map")
 
 
-async def ensure_coordinator(client: AsyncClient) -> None:
+async def ensure_coordinator(client: AsyncClient, cluster: str) -> None:
     """Start the coordinator if possible, for a call that works without Ray, too."""
     ray = sys.modules.get("ray")
-    if ray is not None and ray.is_initialized() and client.cluster:
+    if ray is not None and ray.is_initialized():
         with suppress(RayconsError, TimeoutError):
             async with asyncio.timeout(ENSURE_S):
-                await start_coordinator(client, client.cluster)
+                await start_coordinator(client, cluster)
 
 
 def run_coordinator(cluster: str) -> None:

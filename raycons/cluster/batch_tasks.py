@@ -44,6 +44,7 @@ T = TypeVar("T")
 LOOK_S = 5.0  # between two looks at the resources of the Ray cluster
 FIRST_LOOK_S = 2.0  # how long to wait for the first one
 START_S = 8.0  # after which it is trouble that Ray has started no worker
+UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
 
 _bringing = asyncio.Lock()
 _lock = threading.Lock()
@@ -187,7 +188,7 @@ class RayHands:
             self._tasks.discard(task)
             self._starts.ended(task, time.monotonic())
         if is_retry:
-            raise WorkerDied("its process has crashed or was killed, or its host is gone")
+            raise WorkerDied(UNEXPLAINED)
         return result
 
     async def _carry_out_in_instance(
@@ -201,7 +202,7 @@ class RayHands:
             report: Report = await _answer(actor.carry_out.remote(*arguments))
         except WorkerDied as death:
             instances.drop(actor)
-            if _concurrency(self._options.of(description)) > 1:
+            if description.parallel * _concurrency(self._options.of(description)) > 1:
                 raise SharedDeath(*death.args) from death
             raise
         except RayError:
@@ -324,13 +325,14 @@ async def _answer(ref: Any) -> Any:
         if lacks_raycons(error):
             await _bring_raycons()
             raise CannotRun("some workers lacked raycons, and get it now") from None
+        if isinstance(error, exceptions.ActorUnavailableError):  # Ray restarts it, and says no more
+            raise WorkerDied(UNEXPLAINED) from error
         deaths = (
             exceptions.WorkerCrashedError,
             exceptions.OutOfMemoryError,
             exceptions.NodeDiedError,
             exceptions.LocalRayletDiedError,
             exceptions.ActorDiedError,
-            exceptions.ActorUnavailableError,  # Ray restarts it
         )
         if isinstance(error, deaths):
             reason = str(error).strip().partition("\n")[0] or type(error).__name__

@@ -84,11 +84,12 @@ class AsyncBatch(NotPicklable, Generic[R]):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self, client: AsyncClient, id: str, description: Description, reader: Reader
+        self, client: AsyncClient, cluster: str, id: str, description: Description, reader: Reader
     ) -> None:
         self.name = description.name
         self.total = description.total
         self._client = client
+        self._cluster = cluster
         self._records = BatchRecords(client, id)
         self._description = description
         self._reader = reader
@@ -134,7 +135,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
         count = await limited(self._retry, timeout, OutcomeUnknown)
-        await ensure_coordinator(self._client)
+        await ensure_coordinator(self._client, self._cluster)
         return count
 
     async def cancel(self, *, timeout: float | None = None) -> None:
@@ -280,7 +281,7 @@ async def start_batch(
     return found
 
 
-async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
+async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, Description]:
     """The identity and the description of a batch; raises BadArgument if there is none."""
     found = await Batches(client).find(name)
     if found is None:
@@ -290,7 +291,7 @@ async def find_batch(client: AsyncClient, name: str) -> tuple[str, Description]:
     description = await records.whole_description()
     if not description.is_stopped:
         if not (await progress_of(records, await records.selection(description))).finished:
-            await ensure_coordinator(client)
+            await ensure_coordinator(client, cluster)
     return id, description
 
 

@@ -39,12 +39,17 @@ class Batch(NotPicklable, Generic[R]):
     """
 
     def __init__(
-        self, client: BlockingClient, id: str, description: Description, reader: Reader
+        self,
+        client: BlockingClient,
+        cluster: str,
+        id: str,
+        description: Description,
+        reader: Reader,
     ) -> None:
         self.name = description.name
         self.total = description.total
         self._client = client
-        self._parts = id, description, reader
+        self._parts = cluster, id, description, reader
         self._batch: AsyncBatch[R] | None = None
 
     def __repr__(self) -> str:

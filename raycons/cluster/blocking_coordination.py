@@ -167,7 +167,7 @@ class Coordination:
         check_inputs(inputs)
         wanted, code = wanted_batch(name, function, parallel, attempts, delay)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
-        return Batch(self._client, *found, reader)
+        return Batch(self._client, self._cluster.name, *found, reader)
 
     def batch(
         self,
@@ -183,8 +183,8 @@ class Coordination:
 
         self._cluster.check_open()
         reader = Reader(ordered, errors, bar, timeout).checked()
-        found = self._client.run(lambda client: find_batch(client, name))
-        return Batch(self._client, *found, reader)
+        found = self._client.run(lambda client: find_batch(client, self._cluster.name, name))
+        return Batch(self._client, self._cluster.name, *found, reader)
 
     def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
         from raycons.cluster.batches import Reader, all_batches
@@ -192,7 +192,7 @@ class Coordination:
 
         self._cluster.check_open()
         found = self._client.run(lambda client: all_batches(client, timeout))
-        return [Batch(self._client, *each, Reader()) for each in found]
+        return [Batch(self._client, self._cluster.name, *each, Reader()) for each in found]
 
     def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
         return claimants(

@@ -259,7 +259,7 @@ class AsyncCoordination:
         found = await start_batch(
             self.client, self.charter.name, wanted, code, inputs, key, if_changed
         )
-        batch: AsyncBatch[Any] = AsyncBatch(self.client, *found, reader)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
         batch.holder = self
         return batch
 
@@ -280,9 +280,8 @@ class AsyncCoordination:
 
         self.check_open()
         reader = Reader(ordered, errors, bar, timeout).checked()
-        batch: AsyncBatch[Any] = AsyncBatch(
-            self.client, *await find_batch(self.client, name), reader
-        )
+        found = await find_batch(self.client, self.charter.name, name)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
         batch.holder = self
         return batch
 
@@ -292,7 +291,7 @@ class AsyncCoordination:
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, *found, Reader())
+            AsyncBatch(self.client, self.charter.name, *found, Reader())
             for found in await all_batches(self.client, timeout)
         ]
         for batch in batches:

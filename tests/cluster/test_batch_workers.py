@@ -210,7 +210,9 @@ def test_a_batch_that_is_asked_for_gets_a_coordinator(cluster: Cluster, tmp_path
         end_program("workers", PROGRAM)
         eventually(lambda: PROGRAM not in running_programs("workers"))
 
-    batch = cluster.map("orphan", Path.read_text, [tmp_path / "late"], errors="return")
+    batch = cluster.map(
+        "orphan", Path.read_text, [tmp_path / "late"], errors="return", timeout=DEADLINE_S
+    )
     assert isinstance(next(iter(batch)), FileNotFoundError)
     end_coordinator()
     (tmp_path / "late").write_text("here")

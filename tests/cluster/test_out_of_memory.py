@@ -47,7 +47,8 @@ threading.Thread(target=keep_reporting, daemon=True).start()
 
 import ray, raycons
 
-ray.init(address="local", num_cpus=2, include_dashboard=False, object_store_memory=80 << 20)
+sizes = dict(object_store_memory=80 << 20, _memory=500 << 20)
+ray.init(address="local", num_cpus=2, include_dashboard=False, **sizes)
 cluster = raycons.start("prod", replicas=3, timeout=120)
 members = [replica.pid for replica in cluster.status().replicas]
 
@@ -85,6 +86,7 @@ def test_a_unit_or_task_that_fills_the_memory_fails_alone(sandbox: Sandbox) -> N
     assert done.returncode == 0, done.stderr[-4000:]
     found = json.loads(next(line for line in done.stdout.splitlines() if line.startswith("{")))
     assert found.pop("members") == [True, True, True]
+    assert "perhaps" not in found["function"][2]  # Ray gives the reason only for tasks
     for results in found.values():
         failure = results.pop(2)
         assert failure.startswith("UnitFailed")
