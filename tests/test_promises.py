@@ -236,3 +236,41 @@ def test_the_demo_proves_its_run(sandbox: Sandbox) -> None:
     [report] = run(sandbox, DEMO)
     assert [proof for proof in report["proofs"] if not proof["holds"]] == []
     assert (report["code"], report["verdict"]) == (0, True)
+
+
+DOCUMENTS = sorted((Path(__file__).parents[1] / "docs").glob("*.md"))[:6]
+EMBED = f"""
+import json, os, time
+from collections import Counter
+from pathlib import Path
+import ray, raycons
+
+folder = Path(os.environ["SANDBOX"])
+ray.init(address="local", num_cpus=2, num_gpus=1, include_dashboard=False, log_to_driver=False)
+cluster = raycons.start("prod", replicas=1)
+letters = ray.put("etaoin")  # as a model would be
+
+@ray.remote(num_gpus=1)
+def embed(path):
+    with open(folder / "runs", "a") as runs:
+        print(Path(path).name, file=runs)
+    while path == {str(DOCUMENTS[3])!r} and not (folder / "hurry").exists():
+        time.sleep(0.1)
+    counts = Counter(Path(path).read_text(encoding="utf-8"))
+    return len(ray.get_gpu_ids()), [counts[letter] for letter in ray.get(letters)]
+
+paths = {[*map(str, DOCUMENTS)]!r}
+for result in cluster.map("embed", embed, paths, parallel=1, if_changed="raise"):
+    print(json.dumps(result))
+"""
+
+
+def test_a_map_of_a_gpu_task_over_documents_goes_on_in_a_new_ray(sandbox: Sandbox) -> None:
+    with started(sandbox, EMBED) as first:
+        first.wait_for(3)
+        kill_session(first.process.pid)
+    (sandbox.root / "hurry").touch()
+    (sandbox.root / "runs").unlink()
+    texts = [path.read_text(encoding="utf-8") for path in DOCUMENTS]
+    assert run(sandbox, EMBED) == [[1, [*map(text.count, "etaoin")]] for text in texts]
+    assert (sandbox.root / "runs").read_text().split() == [path.name for path in DOCUMENTS[3:]]
