@@ -16,6 +16,7 @@ from raycons.client.patience import served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hanging import actor
 from raycons.cluster.nesting import Run, Runs, inside, runs
+from raycons.cluster.private_ray import refuse_ended_ray
 from raycons.cluster.steps import (
     LOST,
     Answer,
@@ -92,6 +93,7 @@ class Once(NotPicklable):
     def remote(self, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         """Run the step in a Ray task; returns an ObjectRef."""
         refuse_fork("once.remote()")
+        refuse_ended_ray()
         check_step(name, self._client.settings)
         outer = (*self._outer, *runs())
         task = _task(run_nested if outer else run_in_task).options(**self._options)

@@ -37,6 +37,7 @@ for wait in (
     cluster.queue("a").take,
     cluster.queue("a").ticket(1).result,
     cluster.limiter("a", 1).take,
+    lambda: cluster.once.remote("a", int),
 ):
     try:
         wait()
@@ -77,7 +78,7 @@ def test_the_second_of_two_programs_fails_when_the_first_has_ended(
             kill_with_its_ray(first)
         first.communicate("\n", timeout=60)
         output, errors = second.communicate("\n", timeout=60)
-    assert output.split() == ["Unreachable"] * 4 + ["reported"]
+    assert output.split() == ["Unreachable"] * 5 + ["reported"]
     assert second.returncode == 1
     assert "Traceback" in errors
     assert "has ended with the program that started it" in errors
