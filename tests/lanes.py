@@ -27,7 +27,6 @@ LANES = {
             "tests/cluster/test_lost_programs.py",
             "tests/cluster/test_nodes.py",
             "tests/cluster/test_out_of_memory.py",
-            "tests/cluster/test_out_of_memory.py",
             "tests/cluster/test_two_programs.py",
             "tests/databases/test_new_ray.py",
             "tests/decree/test_nodes.py",
