@@ -150,9 +150,9 @@ def operation_adds(operation: Any, freeing: bool = False) -> bool:
     if type(operation) is Together:
         parts = (operation.operation, *operation.then, *operation.otherwise)
         return any(map(operation_adds, parts))
-    if type(operation) is Finish:  # workers must be able to empty a queue
+    if isinstance(operation, Finish):  # workers must be able to empty a queue
         return any(len(result or b"") > RECORD_BYTES for result in operation.results)
-    if type(operation) in (Enqueue, SetSchedule, Tick):
+    if isinstance(operation, Enqueue | SetSchedule | Tick):
         return True
     return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)
 

@@ -10,7 +10,15 @@ from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import Claimed, End, Standing, Take
 from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues import table
-from raycons.machines.kv.queues.messages import Ending, Finish, SettleSome, Stage
+from raycons.machines.kv.queues.messages import (
+    Ending,
+    Finish,
+    Reject,
+    ReplaceSchedule,
+    SetSchedule,
+    SettleSome,
+    Stage,
+)
 from raycons.member.room import operation_adds
 
 from .test_leases import SECOND_US
@@ -69,3 +77,9 @@ def test_a_claim_is_not_resumed_under_the_lease_that_this_would_end() -> None:
 def test_full_disks_accept_small_results_also_for_many_items() -> None:
     assert not operation_adds(Finish(1, tuple(range(32)), Ending.DONE, (b"r" * 200,) * 32))
     assert operation_adds(Finish(1, (1, 2), Ending.DONE, (None, b"r" * 5000)))
+    assert not operation_adds(Reject(1, (1,), Ending.FAILED, (), "why"))
+
+
+@pytest.mark.parametrize("kind", [SetSchedule, ReplaceSchedule])
+def test_full_disks_refuse_a_schedule(kind: type[SetSchedule]) -> None:
+    assert operation_adds(kind(JOBS, b"nightly", b"rule", 0, b"value"))
