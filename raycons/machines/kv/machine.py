@@ -173,6 +173,7 @@ class KeyValueMachine:
         versions = self._versions
         versions.bonds.outlast_changes = command.version >= 3
         versions.command_format = command.version
+        versions.command_term = command.term
         before = versions.revision
         # A fast path for the most frequent command, which has up to hundreds of puts.
         if self._are_good_puts(operations):

@@ -59,6 +59,7 @@ class Versions(Present):
         "_stored",
         "annals",
         "command_format",
+        "command_term",
         "compacted",
         "deletes_at_once",
         "history_size",
@@ -78,6 +79,7 @@ class Versions(Present):
         self.undo = UndoLog(state, self.history_size)
         self.annals = Annals(state)
         self.command_format = 0  # of the command that is being applied; 0 before the first
+        self.command_term = 0
         self.recent = Recent(0, recent_bytes)
         self._recent_bytes = recent_bytes
         # The most records that the current operation changes at once; 0: any number.
