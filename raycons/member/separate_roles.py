@@ -141,6 +141,7 @@ class ReplicaService(Service):
     def leadership_lost(self, leader: ReplicaId) -> None:
         """See Service: this includes the requests forwarded to the old leader."""
         super().leadership_lost(leader)
+        self.due_placed = 0  # the next leader may not know that command, and leave its slot empty
         # Reads wait for an index of the old leader, which may never be reached.
         self._requests.fail_confirmed_reads("the leader changed")
         before, self._forwarded = self._forwarded, {}
