@@ -64,4 +64,6 @@ class Monitor:
                 await asyncio.sleep(_OWN_S)
             return await self._client.inspect(member, timeout_s=timeout_s)
 
-        return await first_of(*map(ask, reachable), ask(0))  # 0: also one that connects later
+        status = await first_of(*map(ask, reachable), ask(0))  # 0: also one that connects later
+        # With separate roles, a replica goes on naming a leader that has lost its quorum.
+        return {**status, "leader": 0} if self._store.leaderless.is_set() else status
