@@ -9,10 +9,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from concurrent.futures import wait
+from contextlib import suppress
 from typing import Any
 
 OWNER_S = 10.0  # an owner that is silent for longer may have gone with its host
-BUSY_S = 1.0  # a call of a dead actor fails sooner, if a call of this process has failed before
 
 
 def is_reference(value: Any) -> bool:
@@ -21,11 +21,16 @@ def is_reference(value: Any) -> bool:
     return ray is not None and isinstance(value, ray.ObjectRef | ray.actor.ActorHandle)
 
 
-def lost_reference(references: Sequence[Any]) -> str:
-    """What is lost of these references, in words; "": nothing."""
+def lost_reference(references: Sequence[Any], *, wait_s: float = 0.0) -> str:
+    """What is lost of these references, in words; "": nothing.
+
+    This process hears of an actor's end from its calls. With `wait_s` it makes one of its own,
+    which waits behind the actor's work.
+    """
     if not references:
         return ""
     import ray
+    from ray.core.generated import gcs_pb2
     from ray.experimental import get_object_locations
 
     objects = [each for each in references if isinstance(each, ray.ObjectRef)]
@@ -36,5 +41,13 @@ def lost_reference(references: Sequence[Any]) -> str:
         found = {}
     if any(each not in found for each in objects):
         return "an ObjectRef whose program has ended"
-    calls, _ = wait([each.__ray_ready__.remote().future() for each in actors], BUSY_S)
-    return "the handle of an actor that has ended" if any(c.exception() for c in calls) else ""
+    calls = []
+    for actor in actors if wait_s else ():
+        with suppress(ray.exceptions.PendingCallsLimitExceeded):  # so it lives
+            calls.append(actor.__ray_ready__.remote().future())
+    generated: Any = gcs_pb2
+    absent = generated.ActorTableData.DEAD, generated.ActorTableData.RESTARTING
+    has_failed = any(call.exception() for call in wait(calls, wait_s).done)
+    if has_failed or any(actor._get_local_state() in absent for actor in actors):
+        return "the handle of an actor that has ended"
+    return ""

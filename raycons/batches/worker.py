@@ -38,6 +38,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 NO_ROOM_S = 1.0  # before answers are sent again to members whose disks were full
+ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
 
 
 class CannotRun(Exception):
@@ -94,7 +95,8 @@ class Worker:
                     answer, is_final = self._answer(loaded, packed, definitions)
                     execution.answered(answer, time.monotonic(), is_final=is_final)
                 case Store() as change:
-                    _check(loaded.references)
+                    has_failures = change.coverage.failed != page.coverage.failed
+                    _check(loaded.references, ACTOR_S if has_failures else 0.0)
                     stored, page = self._wait(partial(self._store, loaded, run.page, page, change))
                     if stored:
                         execution.stored(change, time.monotonic())
@@ -102,7 +104,7 @@ class Worker:
                         execution.refused(page.coverage)
                 case Report() as report:
                     if report.raised:
-                        _check(loaded.references)
+                        _check(loaded.references, ACTOR_S)
                     return report
 
     def load(self) -> None:
@@ -120,8 +122,7 @@ class Worker:
         if os.environ.get(PROGRAM_VARIABLE, program) != program:
             raise CannotRun("the function has changed, and gets other workers")
         try:
-            references = load_references(data)
-            _check(references)  # first: another Ray may have other objects with the same ids
+            references = _references_of(data)  # first: another Ray reuses the ids of objects
             code = load_function(data)
             function = code() if makes_function(code) else code
             return _Loaded(function, fence, references, load_retry_on(data))
@@ -185,15 +186,31 @@ class Worker:
             data = self._wait(partial(self._records.long, packed))
         try:
             return loads(data)
-        except (ImportError, PythonMismatch) as error:
+        except PythonMismatch as error:
+            raise CannotRun(f"an input cannot be loaded: {error}: call map again") from error
+        except ImportError as error:
             raise CannotRun(f"an input cannot be loaded: {error}") from error
 
     def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
         return self._client.run(lambda _: with_room(call))
 
 
-def _check(references: list[Any]) -> None:
-    if lost := lost_reference(references):
+def _references_of(function: bytes) -> list[Any]:
+    """The references that a stored function holds; raises CannotRun if one is lost."""
+    try:
+        references = load_references(function)
+    except PythonMismatch:
+        raise
+    except Exception as error:  # Ray has no common class for the handles of an earlier Ray
+        raise CannotRun(
+            "the function holds a handle of a Ray that has ended: call map again"
+        ) from error
+    _check(references, ACTOR_S)
+    return references
+
+
+def _check(references: list[Any], wait_s: float = 0.0) -> None:
+    if lost := lost_reference(references, wait_s=wait_s):
         raise CannotRun(f"the function holds {lost}: call map again")
 
 

@@ -125,6 +125,9 @@ class Coordinator:
         """The actor's process."""
         return os.getpid()
 
+    async def stores_deaths(self) -> None:
+        """Marks the actor's handle: the coordinators of earlier releases lack this method."""
+
 
 async def start_coordinator(client: AsyncClient, cluster: str) -> None:
     """Start the cluster's coordinator unless it runs, and have the supervisor revive it."""
@@ -141,8 +144,17 @@ async def ensure_coordinator(client: AsyncClient, cluster: str) -> None:
 
 
 def run_coordinator(cluster: str) -> None:
-    """Start the coordinator's actor unless it runs. Raises an error if its host lacks raycons."""
-    actor = run_actor(PROGRAM, Coordinator, cluster, {OOM_RETRIES_VARIABLE: "0"})
+    """Start the coordinator's actor unless it runs, also in place of an earlier release's.
+
+    Raises an error if its host lacks raycons.
+    """
+    start = partial(run_actor, PROGRAM, Coordinator, cluster, {OOM_RETRIES_VARIABLE: "0"})
+    actor = start()
+    if not hasattr(actor, "stores_deaths"):  # it would ignore options that this release stores
+        import ray
+
+        ray.kill(actor)
+        actor = start()
     try:
         # In the supervisor, `ray.get` would print a warning on the user's screen, from any thread.
         actor.pid.remote().future().result(START_S)

@@ -17,7 +17,7 @@ import raycons
 from raycons.batches.records import DATA, DRAFTS
 from raycons.cluster.batch_coordinator import PROGRAM
 from raycons.cluster.blocking import Cluster
-from raycons.cluster.revival import end_program, running_programs
+from raycons.cluster.revival import end_program, run_actor, running_programs
 
 DEADLINE_S = 120.0
 
@@ -243,3 +243,26 @@ def test_the_inputs_of_a_killed_program_are_deleted(cluster: Cluster) -> None:
         ray.get(program.remote(cluster))
     eventually(lambda: not cluster.kv().range(prefix=DRAFTS))
     eventually(lambda: keys() == before)
+
+
+def test_an_actor_without_room_for_calls_holds_up_no_unit(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0, max_pending_calls=1)
+    class Busy:
+        def work(self) -> None:
+            time.sleep(DEADLINE_S)
+
+    busy: Any = Busy.remote()  # type: ignore[attr-defined]
+    busy.work.remote()
+    task: Any = ray.remote(max_retries=0)(lambda number: number if busy else 0)
+    assert list(cluster.map("busy", task, range(20), parallel=1, timeout=60)) == [*range(20)]
+    ray.kill(busy)
+
+
+def test_the_coordinator_of_an_earlier_release_is_replaced(cluster: Cluster) -> None:
+    class Earlier:
+        def __init__(self, cluster: str) -> None:
+            """It runs nothing."""
+
+    end_program("workers", PROGRAM)
+    run_actor(PROGRAM, Earlier, "workers")
+    assert list(cluster.map("replaced", abs, [-1], timeout=DEADLINE_S)) == [1]
