@@ -48,13 +48,13 @@ def wanted_batch(
     attempts, delay_s = _count("attempts", attempts), real_number(delay)
     if delay_s is None or not 0 <= delay_s < math.inf:
         raise BadArgument(f"delay is {delay!r}; give the seconds between two attempts")
-    remote = unwrap_remote(function)
+    remote = unwrap_remote(function).with_attempts(attempts)
     code, options, is_class = remote.code, remote.options, makes_function(remote.code)
     stored = _stored(remote)
     description = Description(
         name,
         total=0,
-        attempts=attempts if attempts > 1 else remote.attempts,
+        attempts=remote.attempts,
         max_deaths=remote.max_deaths,
         delay_s=delay_s,
         source=_source_of(code),

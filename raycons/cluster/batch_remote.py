@@ -55,6 +55,13 @@ class RemoteCode(NamedTuple):
     retry_on: tuple[type[BaseException], ...] = ()  # only these get more attempts; (): all
     max_deaths: int = 0  # see `Description`
 
+    def with_attempts(self, attempts: int) -> RemoteCode:
+        """With the argument of `map`, which takes precedence unless it is the default."""
+        if attempts == 1:
+            return self
+        max_deaths = self.max_deaths and max(self.max_deaths, attempts)
+        return self._replace(attempts=attempts, retry_on=(), max_deaths=max_deaths)
+
 
 def unwrap_remote(function: Any) -> RemoteCode:
     """Take apart a function, a class, a Ray task or a Ray actor class; raises BadArgument."""
@@ -98,6 +105,10 @@ def _code_and_options(function: Any) -> tuple[Any, dict[str, Any]]:
     if type(function).__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
         node = function.bind()
         code, options = node._body, node.get_options()
+        # Ray leaves this one out of them, and still applies that of the decorator.
+        for task in inspect.getclosurevars(function.remote).nonlocals.values():
+            if max_calls := getattr(task, "_max_calls", None):
+                options = options | {"max_calls": max_calls}
     elif hasattr(function, "__ray_metadata__"):
         code, options = function.__ray_metadata__.modified_class, function._default_options
     elif hasattr(function, "_default_options"):

@@ -88,3 +88,14 @@ def test_a_generator_is_refused() -> None:
     for given in (numbers, ray.remote(numbers)):
         with pytest.raises(BadArgument, match="cannot yield"):
             unwrap_remote(given)
+
+
+def test_max_calls_outlasts_other_options() -> None:
+    task: Any = ray.remote(num_gpus=1)(function)
+    options = unwrap_remote(task.options(num_cpus=2)).options
+    assert options == {"num_gpus": 1, "num_cpus": 2, "max_calls": 1}
+
+
+def test_the_attempts_of_map_take_precedence() -> None:
+    remote = unwrap_remote(ray.remote(max_retries=0, retry_exceptions=[OSError])(function))
+    assert remote.with_attempts(5)[2:] == (5, (), 5)
