@@ -37,6 +37,9 @@ RUNS_PER_PAGE = 32
 # A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
 # may have other reasons, such as a host that was taken away.
 LEAST_DEATHS = 3
+# For a unit that has to run alone, no others begin for so long. If some still run then, the batch
+# goes on, and the unit waits for its end.
+DRAIN_S = 30.0
 NEVER = 2**31  # attempts or deaths without a limit
 
 
@@ -102,6 +105,7 @@ class Planner:
         self._careful: dict[int, int] = {}  # units whose worker has died, by page
         self._alone: dict[int, int] = {}  # units that run only while no other one does, by page
         self._ready_alone: dict[int, int] = {}  # those of them that can run; not in `_ready`
+        self._drains_until = 0.0
         self._is_exclusive = False  # whether one of them runs
         self._tries: dict[int, dict[int, int]] = {}  # by page, and by place in the page
         self.replan(missing, attempts=attempts, delay_s=delay_s)
@@ -168,8 +172,10 @@ class Planner:
         if self._given_up:
             page, unit, reason = self._given_up.pop()
             return self._begin(page, unit, careful=True, given_up=reason)
-        if self._ready_alone and not (self._ready or self._running):
+        if self._ready_alone and not self._running:
             return self._begin_alone(min(self._ready_alone))
+        if self._ready_alone and now < self._drains_until:
+            return None
         if len(self._running) < self.runs_per_slot * self.slots:
             for page, ready in self._ready.items():
                 if self._runs_of[page] < RUNS_PER_PAGE:
@@ -216,6 +222,7 @@ class Planner:
             return
         if remaining <= 1 and not is_certain:
             self._alone[run.page] = self._alone.get(run.page, 0) | suspect
+            self._drains_until = now + self._delay_s + DRAIN_S
         self._delay(run.page, suspect, now)
 
     def _begin_alone(self, page: int) -> Run:

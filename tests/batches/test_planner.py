@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from raycons.batches.planner import (
+    DRAIN_S,
     RUN_S,
     RUNS_PER_PAGE,
     RUNS_PER_SLOT,
@@ -153,16 +156,18 @@ def test_a_unit_that_dies_beside_one_that_fills_the_memory_is_not_blamed() -> No
     assert planner.is_done
 
 
-def test_a_unit_that_has_to_run_alone_holds_up_no_others() -> None:
+@pytest.mark.parametrize("neighbour_s", [1.0, 2 * DRAIN_S])
+def test_a_unit_runs_alone_soon_unless_a_neighbour_takes_long(neighbour_s: float) -> None:
     planner = Planner(units(3), slots=1)
     planner.max_deaths = 1
     first, second = handed_out(planner)
     planner.died(first, 0, "out of memory", 0.0, is_shared=True)
-    (third,) = handed_out(planner)
-    finish(planner, second, 1.0)
-    assert handed_out(planner) == []
-    finish(planner, third, 1.0)
-    assert [(run.units, run.given_up) for run in handed_out(planner)] == [(first.units, "")]
+    others = handed_out(planner, neighbour_s)
+    assert len(others) == (neighbour_s > DRAIN_S)
+    for run in (second, *others):
+        finish(planner, run, 1.0)
+    (alone,) = handed_out(planner, neighbour_s)
+    assert (alone.units, alone.given_up) == (first.units, "")
 
 
 def test_without_retries_the_first_death_fails_the_unit_that_ran() -> None:
