@@ -19,7 +19,8 @@ def is_instance(value: object, module: str, *names: str) -> bool:
     """Whether the value has one of these classes of a library, which may not be installed."""
     library = sys.modules.get(module)
     return library is not None and any(
-        isinstance(value, getattr(library, name, ())) for name in names
+        issubclass(type(value), getattr(library, name, ()))
+        for name in names  # loads no proxy
     )
 
 
@@ -69,6 +70,8 @@ def reduced(value: Any) -> list[Any]:
     parts = reduce(value) if reduce else value.__reduce_ex__(4)
     if isinstance(parts, str):
         return [parts]
+    if type(value).__reduce__ in (set.__reduce__, frozenset.__reduce__):  # of a subclass
+        return [parts[0], {*value}, *parts[2:]]  # instead of a list in any order
     # Lists and dictionaries that inherit from the built-in ones return iterators of their content.
     return [list(part) if isinstance(part, Iterator) else part for part in parts]
 

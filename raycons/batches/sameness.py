@@ -133,7 +133,9 @@ def _children(one: Any, other: Any) -> _Children | None:
     if kind in (float, complex):
         return () if repr(one) == repr(other) else None  # nan != nan, and 0.0 == -0.0
     if isinstance(one, type | FunctionType):
-        return () if fingerprint(one) == fingerprint(other) else None
+        # A fingerprint lacks the module.
+        is_same = module_of(one) == module_of(other) and fingerprint(one) == fingerprint(other)
+        return () if is_same else None
     if kind in (list, tuple):
         return _elements(one, other)
     if kind is dict:

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from datetime import date
 from functools import cached_property
 from typing import Any
+from xml import dom
+from xml.dom import minidom
 
 import numpy
 import pandas
@@ -33,6 +35,10 @@ class Careless(Page):
 
     def __eq__(self, other: object) -> bool:
         return True
+
+
+class Tags(set[int]):
+    """Pickle has its members in a list."""
 
 
 class Document:
@@ -77,6 +83,8 @@ def test_equal_content_is_the_same(make: Any) -> None:
         (OrderedDict(a=1, b=2), OrderedDict(b=2, a=1)),
         ({Page(1)}, {Page(2)}),
         (Page(1), Page(2)),
+        (minidom.Node, dom.Node),
+        (Tags([1]), Tags([2])),
         (Page(1), Careless(1)),
         (Careless(1), Careless(2)),
         (numpy.zeros(2), numpy.zeros(3)),
@@ -130,6 +138,7 @@ GRID = numpy.arange(6.0).reshape(2, 3)
         (local_instance(1), local_instance(1)),
         ({row("a b", 1, 2)}, {row("a b", 1, 2)}),
         (adder(1), adder(1)),
+        (Tags([0, 8]), Tags([8, 0])),
         (frame(**COLUMNS), pandas.DataFrame(COLUMNS)),
         (frame(**COLUMNS)["a"], pandas.Series([1, 2], name="a")),
         (GRID, numpy.asfortranarray(GRID)),
