@@ -70,7 +70,8 @@ def reduced(value: Any) -> list[Any]:
     parts = reduce(value) if reduce else value.__reduce_ex__(4)
     if isinstance(parts, str):
         return [parts]
-    if type(value).__reduce__ in (set.__reduce__, frozenset.__reduce__):  # of a subclass
+    method: object = type(value).__reduce__
+    if method in (set.__reduce__, frozenset.__reduce__):  # of a subclass
         return [parts[0], {*value}, *parts[2:]]  # instead of a list in any order
     # Lists and dictionaries that inherit from the built-in ones return iterators of their content.
     return [list(part) if isinstance(part, Iterator) else part for part in parts]

@@ -7,6 +7,7 @@ classes. It leaves out what differs between two runs of an unchanged program:
 - files, lines, comments and docstrings, and the folder of the program in paths from `__file__`
 - the order of sets and dictionaries, and which equal values are one object
 - the identity of references and handles, and the state of random generators
+- the attributes of a variable that a function does not read, if it only reads plain attributes
 - what the code itself writes: counters, caches, and values that it loads at the first call
 
 Functions and classes of installed packages count by their names. Only the one that is called first
@@ -18,21 +19,27 @@ from __future__ import annotations
 import inspect
 import os
 import sys
+from array import array
 from collections import Counter, defaultdict
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping, MappingView
 from contextlib import suppress
 from enum import Enum
-from functools import cached_property, partial, partialmethod
+from functools import cache, cached_property, partial, partialmethod
 from hashlib import blake2b
 from pathlib import Path, PurePath
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
 from raycons.batches.contents import array_bytes, is_array, is_instance, library_parts, reduced
 from raycons.batches.instructions import Analysis, analysis
-from raycons.batches.module_source import Definition, definitions, is_own_module, text_of_import
+from raycons.batches.module_source import (
+    Definition,
+    definitions,
+    is_own_class,
+    is_own_module,
+    text_of_import,
+)
 from raycons.batches.written import METHODS, Written, cells_of, content_of, functions_of
-from raycons.client.classes import needs_definition
 from raycons.client.origins import MAIN, main_file, module_of
 
 DIGEST_BYTES = 16
@@ -45,9 +52,13 @@ _VOLATILE = {
     "random": ("Random",),
     "numpy.random": ("Generator", "RandomState"),
     "logging": ("Logger", "LoggerAdapter"),
+    "loguru._logger": ("Logger",),
+    "itertools": ("count", "cycle"),
     "ray": ("ObjectRef",),
     "ray.actor": ("ActorHandle",),
 }
+_ADDRESS = "_stop_words_id"  # an attribute of scikit-learn's vectorizers
+_NAMESPACES = {"argparse": "Namespace", "types": "SimpleNamespace"}
 
 
 class _Unordered(NamedTuple):
@@ -107,6 +118,10 @@ class _Hasher:
         self._written = written
         self._definitions: dict[str, dict[str, Definition]] = {}  # by module
         self._folder = _relative_folder()
+        # A function may hold a million objects of one class.
+        self._is_own: Callable[[type], bool] = cache(is_own_class)
+        self._cached_properties: Callable[[type], set[str]] = cache(_cached_properties)
+        self._ordinary: set[type] = set()  # whose instances count as pickle takes them apart
 
     def digest(self, root: Any) -> bytes:
         known: dict[object, tuple[Any, bytes]] = {}  # keeps the values alive, and so their ids
@@ -168,7 +183,11 @@ class _Hasher:
             return self._definition_parts(*value)
         if self._written.has(value):
             return ["written"]
+        if kind in self._ordinary:
+            return self._reduced(value)
         if kind in (list, tuple):
+            if value and type(value[0]) is float and {*map(type, value)} == {float}:
+                return [kind.__name__, "floats", array("d", value).tobytes()]  # much faster
             return [kind.__name__, *value]
         if kind in (set, frozenset):
             return ["set", _Unordered(value)]
@@ -183,7 +202,7 @@ class _Hasher:
         if issubclass(kind, METHODS):
             return [kind, *functions_of(value), *self._arguments(value)]
         if kind is MethodType:
-            if _is_own(type(value.__self__)):
+            if self._is_own(type(value.__self__)):
                 self._written.add_method(value.__self__, value.__name__)
             return [value.__func__, value.__self__]
         if kind is BuiltinFunctionType:
@@ -192,7 +211,7 @@ class _Hasher:
 
     def _items(self, items: Mapping[Any, Any]) -> list[Any]:
         # In a cycle, digests depend on where the walk enters. So its order is fixed, if it can be.
-        if all(type(key) is str for key in items):
+        if {*map(type, items)} in ({str}, {int}):
             return [part for key in sorted(items) for part in (key, items[key])]
         return [_Unordered(items.items())]
 
@@ -204,6 +223,11 @@ class _Hasher:
         kind = type(value)
         if isinstance(value, partial):
             return ["partial", value.func, *self._arguments(value)]
+        # Pickle refuses these, or has their content in the order of one run.
+        if kind is MappingProxyType or is_instance(value, "rpds", "HashTrieMap"):
+            return ["dict", *self._items(value)]
+        if isinstance(value, MappingView) or is_instance(value, "rpds", "HashTrieSet"):
+            return ["set", _Unordered(value)]
         if isinstance(value, PurePath):
             return ["path", str(value)]
         if isinstance(value, Enum):
@@ -212,6 +236,8 @@ class _Hasher:
             return [value._function]
         if is_instance(value, "ray.actor", "ActorClass"):
             return [value.__ray_metadata__.modified_class.__ray_actor_class__]
+        if is_instance(value, "numba.core.dispatcher", "Dispatcher"):  # has a random id
+            return [value.py_func]
         if any(is_instance(value, module, *names) for module, names in _VOLATILE.items()):
             return [kind.__name__]
         if _package(kind) in ("raycons", "ray"):  # a handle, with the addresses of this run
@@ -219,8 +245,10 @@ class _Hasher:
             return [kind.__name__, name if isinstance(name, str) else ""]
         if (content := library_parts(value)) is not None:
             return [kind, *(part for _, part in content)]
-        if _is_own(kind) and callable(value):
+        if self._is_own(kind) and callable(value):
             self._written.add_method(value, "__call__")
+        elif _package(kind) != "torch":  # another tensor may have `library_parts`
+            self._ordinary.add(kind)
         return self._reduced(value)
 
     def _reduced(self, value: Any) -> Iterable[Any]:
@@ -238,10 +266,11 @@ class _Hasher:
         return [kind, make, arguments, state or None, elements, items]
 
     def _attributes(self, value: Any, attributes: Mapping[Any, Any]) -> dict[Any, Any]:
+        caches = self._cached_properties(type(value))
         return {
             name: each
             for name, each in self._written.without(value, attributes).items()
-            if not isinstance(inspect.getattr_static(type(value), str(name), None), cached_property)
+            if name not in caches and name != _ADDRESS
         }
 
     def _function(self, function: FunctionType) -> Iterable[Any]:
@@ -275,15 +304,37 @@ class _Hasher:
                 variables[name] = function.__globals__[name]
         attributes = self._written.without(function, vars(function))
         return [
-            self._code(found),
+            self._code(found, function.__globals__.get("__package__")),
             function.__defaults__,
             function.__kwdefaults__,
-            {name: self._used(value, found.attributes) for name, value in variables.items()},
+            {name: self._read(name, value, found) for name, value in variables.items()},
             {name: value for name, value in attributes.items() if not name.startswith("__")},
         ]
 
-    def _code(self, found: Analysis) -> Any:
-        return found.instructions, *filter(None, map(text_of_import, sorted(found.imports)))
+    def _code(self, found: Analysis, package: str | None) -> Any:
+        texts = (text_of_import(name, package) for name in sorted(found.imports))
+        return found.instructions, *filter(None, texts)
+
+    def _read(self, name: str, value: Any, found: Analysis) -> Any:
+        """What the code reads of a variable: of `args` only `args.model`, and not `args.limit`."""
+        kind = type(value)
+        paths = [path for path in found.reads if path[0] == name]
+        if paths and all(len(path) > 1 for path in paths) and self._has_data(value):
+            names = {path[1] for path in paths if not self._written.has(value, path[1])}
+            attributes = getattr(value, "__dict__", {})
+            if names <= attributes.keys() and not any(
+                hasattr(inspect.getattr_static(kind, each, None), "__get__") for each in names
+            ):
+                return {each: attributes[each] for each in names}
+        return self._used(value, found.attributes)
+
+    def _has_data(self, value: Any) -> bool:
+        """Whether the attributes of this object are the program's, and not a package's."""
+        if issubclass(type(value), type):
+            return False
+        return self._is_own(type(value)) or any(
+            is_instance(value, *each) for each in _NAMESPACES.items()
+        )
 
     def _used(self, value: Any, attributes: frozenset[str]) -> Any:
         """The value; for a module of the program, its variables with these names."""
@@ -304,8 +355,14 @@ class _Hasher:
             case Definition([], _) if isinstance(value, _CODE):
                 return value
             case Definition([literal], uses) if not uses:
-                return literal
+                return value if self._is_registry(value) else literal
         return _variable(module, name, attributes)
+
+    def _is_registry(self, value: Any) -> bool:
+        """Whether this is a collection of functions or classes, as decorators fill them."""
+        if type(value) not in (dict, list) or not value or self._written.has(value):
+            return False
+        return all(isinstance(v, _CODE) for v in (value.values() if type(value) is dict else value))
 
     def _definition_parts(
         self, module: str, name: str, attributes: frozenset[str]
@@ -316,7 +373,8 @@ class _Hasher:
         if found is None:
             is_written = self._written.has(vars(sys.modules[module]), name)
             return [None if is_written else self._used(value, attributes)]
-        code = self._used(value, attributes) if isinstance(value, _CODE) else None
+        is_code = isinstance(value, _CODE) or self._is_registry(value)
+        code = self._used(value, attributes) if is_code else None
         uses = [_variable(*each, frozenset(found.attributes)) for each in sorted(found.uses)]
         return [code, found.statements, uses]
 
@@ -326,15 +384,15 @@ class _Hasher:
         return self._definitions[module].get(name)
 
     def _class(self, kind: type) -> Iterable[Any]:
-        if not _is_own(kind):
+        if not self._is_own(kind):
             return [_package(kind), kind.__name__, getattr(kind, "_fields", None)]
         members = {
             name: member
             for name, member in self._written.without(kind, vars(kind)).items()
             if _is_defined_by_user(name, member)
         }
-        if issubclass(kind, Enum):
-            members |= kind.__members__
+        if issubclass(kind, Enum):  # its members refer to it, and a set has them in any order
+            members |= {name: each.value for name, each in kind.__members__.items()}
         fields = vars(kind).get("__pydantic_fields__", {})
         described = {name: (each.default, each.description) for name, each in fields.items()}
         annotations: dict[str, Any] = {}
@@ -346,7 +404,7 @@ class _Hasher:
 class _DataHasher(_Hasher):
     """Leaves out what Python and its library represent in their own ways."""
 
-    def _code(self, found: Analysis) -> Any:
+    def _code(self, found: Analysis, package: str | None) -> Any:
         return None
 
     def _global(self, module: str, name: str, attributes: frozenset[str]) -> Any:
@@ -359,10 +417,10 @@ class _DataHasher(_Hasher):
         return []
 
     def _class(self, kind: type) -> Iterable[Any]:
-        return [kind.__name__] if _is_own(kind) else []
+        return [kind.__name__] if self._is_own(kind) else []
 
     def _reduced(self, value: Any) -> Iterable[Any]:
-        has_data = _is_own(type(value)) or is_instance(value, "argparse", "Namespace")
+        has_data = self._has_data(value)
         return [self._attributes(value, getattr(value, "__dict__", {}))] if has_data else []
 
 
@@ -382,11 +440,9 @@ def _is_defined_by_user(name: str, member: Any) -> bool:
     return isinstance(member, METHODS) or not is_special
 
 
-def _is_own(kind: type) -> bool:
-    module = module_of(kind)
-    if module not in sys.modules:
-        return needs_definition(kind)
-    return module == MAIN or is_own_module(sys.modules[module])
+def _cached_properties(kind: type) -> set[str]:
+    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    return {name for name, each in members.items() if isinstance(each, cached_property)}
 
 
 def _package(kind: type) -> str:

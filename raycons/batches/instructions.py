@@ -35,7 +35,8 @@ class Analysis(NamedTuple):
     instructions: tuple[Any, ...]
     globals: frozenset[str]  # that it reads or assigns
     attributes: frozenset[str]  # of any object
-    imports: frozenset[str]  # absolute names of what may be modules
+    imports: frozenset[str]  # names of what may be modules; relative ones begin with a dot
+    reads: frozenset[Path]  # each with all the attributes that follow the variable
     writes: tuple[Write, ...]
 
 
@@ -58,6 +59,7 @@ def analysis(code: CodeType) -> Analysis:
         names("LOAD_GLOBAL", "LOAD_NAME", "STORE_GLOBAL").union(*(each.globals for each in inner)),
         names(*_ATTRIBUTE_LOADS).union(*(each.attributes for each in inner)),
         frozenset(_imports(steps)).union(*(each.imports for each in inner)),
+        frozenset(_reads(code, steps)).union(*(each.reads for each in inner)),
         (*_writes(steps), *(write for each in inner for write in each.writes)),
     )
 
@@ -86,12 +88,32 @@ def _instructions(code: CodeType, steps: Sequence[dis.Instruction]) -> tuple[Any
 
 def _imports(steps: Sequence[dis.Instruction]) -> Iterator[str]:
     module = ""
-    for step in steps:
+    for at, step in enumerate(steps):
         if step.opname == "IMPORT_NAME":
-            module = step.argval
+            module = "." * steps[at - 2].argval + step.argval
             yield module
         elif step.opname == "IMPORT_FROM":
-            yield f"{module}.{step.argval}"
+            yield f"{module.removesuffix('.')}.{step.argval}"
+
+
+def _reads(code: CodeType, steps: Sequence[dis.Instruction]) -> Iterator[Path]:
+    cells = (*code.co_cellvars, *code.co_freevars)
+    for at, step in enumerate(steps):
+        if step.opname.startswith(_VARIABLE_LOADS):
+            path, _ = _path(steps, at)
+            # From Python 3.13 on, LOAD_FAST also passes a cell to an inner function.
+            if "FAST" not in step.opname or path[0] not in cells:
+                yield path
+
+
+def _path(steps: Sequence[dis.Instruction], at: int) -> tuple[Path, int]:
+    """The variable that a step loads with its attributes, and the number of the step after them."""
+    loaded = steps[at].argval
+    path: Path = (loaded[-1] if isinstance(loaded, tuple) else loaded,)  # some load two variables
+    end = at + 1
+    while steps[end].opname in _ATTRIBUTE_LOADS:
+        path, end = (*path, steps[end].argval), end + 1
+    return path, end
 
 
 def _writes(steps: Sequence[dis.Instruction]) -> Iterator[Write]:
@@ -103,11 +125,7 @@ def _writes(steps: Sequence[dis.Instruction]) -> Iterator[Write]:
             assignments.append(((step.argval,), line))
         if not step.opname.startswith(_VARIABLE_LOADS):
             continue
-        # Some instructions load two variables.
-        path: Path = (step.argval[-1] if isinstance(step.argval, tuple) else step.argval,)
-        end = at + 1
-        while steps[end].opname in _ATTRIBUTE_LOADS:
-            path, end = (*path, steps[end].argval), end + 1
+        path, end = _path(steps, at)
         reads += [(path[:length], line) for length in range(1, len(path) + 1)]
         if len(path) > 1 and path[-1] in _MUTATORS:
             yield Write(path[:-1], is_assignment=False)

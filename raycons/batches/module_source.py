@@ -21,7 +21,8 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from raycons.batches.functions import is_own
-from raycons.client.origins import MAIN
+from raycons.client.classes import needs_definition
+from raycons.client.origins import MAIN, module_of
 
 
 class Definition(NamedTuple):
@@ -40,6 +41,14 @@ def is_own_module(module: object) -> bool:
     name, file = variables.get("__name__", ""), variables.get("__file__")
     places = [file] if file else [*variables.get("__path__", ())]
     return name == MAIN or (bool(places) and all(_is_own_place(name, each) for each in places))
+
+
+def is_own_class(kind: type) -> bool:
+    """Whether the program defines this class, and no installed package."""
+    module = module_of(kind)
+    if module not in sys.modules:
+        return needs_definition(kind)
+    return module == MAIN or is_own_module(sys.modules[module])
 
 
 @lru_cache(maxsize=4096)
@@ -90,8 +99,10 @@ def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Def
     return dict(found)
 
 
-def text_of_import(name: str) -> str:
-    """The code of the own module that `import name` would load; "" for any other."""
+def text_of_import(name: str, package: str | None) -> str:
+    """The code of the own module that `import name` would load in `package`; "" for any other."""
+    with suppress(ImportError):
+        name = resolve_name(name, package)
     spec, folders, parts = None, None, name.split(".")
     if parts[0] in sys.builtin_module_names:
         return ""

@@ -15,7 +15,8 @@ from numbers import Number
 from types import CellType, FunctionType
 from typing import Any
 
-from raycons.batches.instructions import Write, analysis
+from raycons.batches.instructions import Path, Write, analysis
+from raycons.batches.module_source import is_own_class
 
 METHODS = (FunctionType, staticmethod, classmethod, property, cached_property, partialmethod)
 
@@ -28,6 +29,7 @@ class Written:
     def __init__(self) -> None:
         # By the id of their holder, which stays alive so that no other object gets it.
         self._written: dict[tuple[int, object], object] = {}
+        self._methods: dict[tuple[int, str], object] = {}  # that were added, likewise
 
     def __bool__(self) -> bool:
         return bool(self._written)
@@ -49,19 +51,39 @@ class Written:
                 self._add(write, cells[name], _ALL, content_of(cells[name]))
             elif name in found.globals:
                 self._add(write, function.__globals__, name, function.__globals__.get(name))
+        for path in found.reads:
+            if path[0] in cells:
+                self._add_call(content_of(cells[path[0]]), path[1:])
+            elif path[0] in found.globals:
+                self._add_call(function.__globals__.get(path[0]), path[1:])
 
     def add_method(self, owner: Any, name: str) -> None:
         """Note what a call of this method writes in its object, also through other methods."""
+        if (id(owner), name) in self._methods:
+            return
+        self._methods[id(owner), name] = owner
         names = [name]
         for each in names:  # the loop appends to it
             member = inspect.getattr_static(owner, each, None)
+            first = _class_of(owner) if isinstance(member, classmethod) else owner
             for function in functions_of(member):
                 code = getattr(inspect.unwrap(function), "__code__", function.__code__)
                 found = analysis(code)
                 names += sorted(found.attributes - {*names})
                 for write in found.writes:
                     if len(write.path) > 1 and write.path[:1] == code.co_varnames[:1]:
-                        self._add(write, None, None, owner)
+                        self._add(write, None, None, first)
+                for path in found.reads:
+                    if len(path) > 2 and path[:1] == code.co_varnames[:1]:
+                        self._add_call(first, path[1:])
+
+    def _add_call(self, value: Any, attributes: Path) -> None:
+        """Note what `value.a.b` writes, if it leads to a method of the program."""
+        for name in attributes:
+            member = inspect.getattr_static(value, name, None)
+            if issubclass(type(member), METHODS) and is_own_class(_class_of(value)):
+                self.add_method(value, name)
+            value = member
 
     def _add(self, write: Write, holder: Any, key: object, value: Any) -> None:
         for attribute in write.path[1:]:
@@ -73,6 +95,10 @@ class Written:
         elif isinstance(value, dict | list | set | deque):
             has_key = isinstance(value, dict) and write.key is not None
             self._written[id(value), write.key if has_key else _ALL] = value
+
+
+def _class_of(value: Any) -> type:
+    return value if issubclass(type(value), type) else type(value)
 
 
 def functions_of(member: Any) -> list[FunctionType]:

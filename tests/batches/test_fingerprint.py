@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 import textwrap
+from datetime import date
 from functools import partial
 from pathlib import Path
 from types import ModuleType
@@ -56,6 +57,16 @@ CHANGES = {
     "moved model": "M = 'aX'\ndef f(n):\n global M\n M = M.upper()",
     "item beside a written one": "P = {'model': X}\ndef f(n):\n P['q'] = n\n return P",
     "stored value": "K = [X]\ndef f(n):\n out = {}\n out[n] = K\n return out",
+    "value of an enum": "import enum\nE = enum.Enum('E', {'A': 0, 'B': X}); f = lambda: E(0)",
+    "read-only mapping": "import types; K = types.MappingProxyType({'a': X}); f = lambda: K",
+    "view of keys": "K = {X: 0}.keys(); f = lambda: K",
+    "view of values": "K = {0: X}.values(); f = lambda: K",
+    "subclass of set": "class S(set): pass\nK = S([X]); f = lambda: K",
+    "floats": "K = [0.5, X.5]; f = lambda: K",
+    "object as a whole": "class C: pass\nc = C(); c.a = 0; c.k = X; f = lambda: (c.a, [c])",
+    "object in a lambda": "class C: pass\nc = C(); c.a = 0; c.k = X; f = lambda: (c.a, lambda: c)",
+    "object with a method": "class C:\n def m(s): s.k\nc = C(); c.k = X; f = lambda: c.m()",
+    "beside a counter": "class C:\n def m(s): s.n += 1\nc = C(); c.k = X; f = lambda: c.m()",
     "model of pydantic": "import pydantic\nclass f(pydantic.BaseModel):\n k: int = X",
 }
 NO_CHANGES = {
@@ -91,6 +102,50 @@ NO_CHANGES = {
         f = C()
         if X == 2: f(0)
     """,
+    "client with a counter": """
+        class Usage:
+            def __init__(self): self.calls = 0
+            def count(self): self.calls += 1
+        class Client:
+            def __init__(self): self.usage, self.cache = Usage(), {}
+            def ask(self, n): self.cache[n] = self.usage.count()
+        client = Client()
+        def f(n): return client.ask(n)
+        if X == 2: f(0)
+    """,
+    "lazy attribute of a class": """
+        class Model:
+            loaded = None
+            @classmethod
+            def get(cls):
+                if cls.loaded is None:
+                    cls.loaded = [7]
+        def f(n): return Model.get()
+        if X == 2: f(0)
+    """,
+    "lazy attribute of a namespace": """
+        import types
+        state = types.SimpleNamespace(k=1)
+        def load(): state.model = [7]
+        def f(n): return load() or state.model
+        if X == 2: f(0)
+    """,
+    "unread argument": "import argparse; A = argparse.Namespace(k=0, limit=X); f = lambda: A.k",
+    "unread field": "class C: pass\nc = C(); c.k = 0; c.limit = X; f = (lambda c: lambda: c.k)(c)",
+    "order of a set of enums": """
+        import enum
+        class E(enum.IntEnum):
+            A, B = 0, 8
+        K = set([E.A, E.B][::3 - 2 * X]); f = lambda: K
+    """,
+    "order of a subclass of set": "class S(set): pass\nK = S([0, 8][::3 - 2 * X]); f = lambda: K",
+    "proxy that cannot load": """
+        import numpy
+        class Proxy:
+            __class__ = property(lambda self: 1 / 0)
+        f = functools.partial(print, Proxy())
+    """,
+    "counter of itertools": "import itertools; K = itertools.count(X); f = lambda: next(K)",
     "random generator": "from random import random, Random; R = Random(); f = lambda: (R, random)",
     "lock": "import threading; L = threading.Lock(); f = lambda: L",
     "class that was pickled": "import copy\nclass f: pass\nif X == 2: copy.copy(f())",
@@ -127,21 +182,51 @@ def test_a_value_that_cannot_be_taken_apart_counts_by_its_class() -> None:
     assert fingerprint(partial(print, sys.stdin)) != fingerprint(partial(print, (n for n in ())))
 
 
+def test_the_state_of_a_run_in_objects_of_packages_does_not_count(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def made(module: str, name: str, **attributes: Any) -> Any:
+        if module not in sys.modules or not hasattr(sys.modules[module], name):
+            monkeypatch.setitem(sys.modules, module, ModuleType(module))
+            setattr(sys.modules[module], name, type(name, (), {"__module__": module}))
+        value = getattr(sys.modules[module], name)()
+        vars(value).update(attributes)
+        return value
+
+    def of_run(run: int, function: Any = abs, words: str = "a") -> str:
+        logger = made("loguru._logger", "Logger", _core=run)
+        compiled = made("numba.core.dispatcher", "Dispatcher", py_func=function, uuid=run)
+        vectorizer = made("sklearn.text", "Vectorizer", words=words, _stop_words_id=run)
+        return fingerprint([logger, compiled, vectorizer])
+
+    assert of_run(1) == of_run(2)
+    assert len({of_run(1), of_run(1, function=len), of_run(1, words="b")}) == 3
+
+
+def test_the_class_of_many_objects_is_examined_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    examined: list[Any] = []
+    monkeypatch.setattr("raycons.batches.fingerprint.library_parts", examined.append)
+    fingerprint([date.fromordinal(day) for day in range(1, 100)])
+    assert len(examined) == 1
+
+
 PROGRAM = """
 import dataclasses, json, pathlib
-import helpers
+import jsonschema
+import helpers, tools.jobs
 from helpers import clean
 from raycons.batches.fingerprint import fingerprint
 
 DATA = pathlib.Path(__file__).parent / "data"
 WORDS = {"a", "b", "c", "d", "e"}
+VALID = jsonschema.Draft7Validator({"type": "string"})
 
 @dataclasses.dataclass(frozen=True)
 class Options:
     tags: frozenset = frozenset("xyz")
 
 def own(page, options=Options()):
-    return page in {"p", "q", "r"} or page in WORDS or DATA / page
+    return page in {"p", "q", "r"} or page in WORDS or DATA / page or VALID.is_valid(page)
 
 def late(page):
     import lazy
@@ -149,6 +234,7 @@ def late(page):
 
 functions = {
     "own": own, "late": late, "imported": clean, "attribute": lambda page: helpers.label(page),
+    "registered": helpers.handle, "relative": tools.jobs.late,
 }
 print(json.dumps({name: fingerprint(each) for name, each in functions.items()}))
 """
@@ -167,14 +253,33 @@ def clean(text):
 def label(text):
     return PREFIX + text
 
+HANDLERS = {}
+
+def register(function):
+    HANDLERS[function.__name__] = function
+
+@register
+def html(text):
+    return "<p>"
+
+def handle(text):
+    return HANDLERS["html"](text)
+
 def unused():
     return "unused"
 """
-FILES = {"job": PROGRAM, "helpers": HELPERS, "settings": "PREFIX = 'a' + '/'", "lazy": "K = 10"}
+FILES = {
+    "job": PROGRAM,
+    "helpers": HELPERS,
+    "settings": "PREFIX = 'a' + '/'",
+    "lazy": "K = 10",
+    "tools/jobs": "def late(page):\n from . import limits\n return limits.K",
+    "tools/limits": "K = 10",
+}
 
 
 def fingerprints(folder: Path, seed: int, edits: dict[str, str]) -> dict[str, str]:
-    folder.mkdir()
+    (folder / "tools").mkdir(parents=True)
     for name, text in FILES.items():
         for old, new in edits.items():
             text = text.replace(old, new)
@@ -205,5 +310,5 @@ def test_a_program_with_modules_is_the_same_in_another_process_and_folder(tmp_pa
     first = fingerprints(tmp_path / "a", 1, {})
     assert fingerprints(tmp_path / "b", 2, {'"unused"': '"edited"'}) == first
     edits = {'"data"': '"other"', '" +"': '" *"', "'a' +": "'b' +", "K = 10": "K = 11"}
-    edited = fingerprints(tmp_path / "c", 1, edits)
+    edited = fingerprints(tmp_path / "c", 1, edits | {"<p>": "<b>"})
     assert [name for name in first if first[name] == edited[name]] == []
