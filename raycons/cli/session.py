@@ -20,6 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 DEFAULT_NAME = "default"
 CONNECT_S = 60.0  # for a member to answer, in commands without `timeout_option`
+MIN_CONNECT_S = 10.0  # with a shorter `--timeout`: connecting takes longer than a request
 SEARCH_S = 10.0  # for the data of a cluster that does not run
 _TIMEOUT = f"{__name__}.timeout"  # a key in the context of a command
 
@@ -35,7 +36,7 @@ def timeout_option(default_s: float) -> Callable[[F], F]:
     """The option for how long a command may wait; also for its connection, see `connected`."""
 
     def remember(context: click.Context, option: click.Parameter, seconds: float) -> float:
-        context.meta[_TIMEOUT] = seconds
+        context.meta[_TIMEOUT] = max(MIN_CONNECT_S, seconds)
         return seconds
 
     return click.option(

@@ -282,6 +282,6 @@ def test_the_timeout_of_a_command_is_also_for_its_connection(
 
     monkeypatch.setattr(raycons, "connect", connect)
     monkeypatch.setattr(session, "prepare", lambda: None)
-    for arguments in ([], ["--timeout", "100"]):
+    for arguments in ([], ["--timeout", "100"], ["--timeout", "0.2"]):
         command.main(arguments, standalone_mode=False)
-    assert timeouts == [10, 100]
+    assert timeouts == [10, 100, 10]
