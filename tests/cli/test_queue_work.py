@@ -15,7 +15,7 @@ import pytest
 
 from raycons.cli import children, locks, queue
 from raycons.cli.output import Terminal
-from raycons.cli.queue_work import RESULT_BYTES, as_bytes, work_off
+from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, work_off
 from raycons.client.claimants import Claimant
 from raycons.errors import BadArgument
 from tests.client.test_workers import Program, _without_a_handler, program  # noqa: F401
@@ -35,6 +35,16 @@ def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Prog
     assert program.left() == [("free", 0)] * 3
     assert run(program, "true") == 0
     assert program.left() == [("aside", 1)]
+
+
+def test_items_that_were_set_aside_say_nothing_about_the_codec(program: Program) -> None:
+    raw = program.queue("bytes", attempts=1)
+    raw.put_all([b"no pickle"] * MAX_SAMPLED)
+    raw.take_many(MAX_SAMPLED).give_back()
+    raw.put(b"no pickle")
+    ticket = program.queue().put(1)
+    assert run(program, "true") == 0
+    assert ticket.state() == "done"
 
 
 def test_sigterm_lets_the_command_finish_its_item(program: Program) -> None:

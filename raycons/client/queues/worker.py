@@ -23,6 +23,7 @@ from raycons.client.queues.builder import QueueBuilder, checked_timeout, error_t
 from raycons.client.queues.items import AsyncItem, Taker
 from raycons.client.queues.sigterm import Aborted, Sigterm
 from raycons.client.shell import AsyncClient
+from raycons.machines.kv.queues.messages import Stage
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -160,7 +161,10 @@ class Worker(Generic[V]):
                 await item.decline(timeout=ANSWER_S)
 
     async def _has_wrong_codec(self, client: AsyncClient, id: int) -> bool:
-        """Whether the queue has other items than `id`, and this worker can decode none."""
+        """Whether the queue has other items than `id`, and this worker can decode none.
+
+        Items that were set aside do not count: the unreadable ones gather there.
+        """
         if self._has_decoded:
             return False
         unreadable = 0
@@ -168,7 +172,7 @@ class Worker(Generic[V]):
         with suppress(errors.NotApplied, errors.Unsupported):
             async with aclosing(items):
                 async for item in items:
-                    if item.place == id:
+                    if item.place == id or item.stage is Stage.ASIDE:
                         continue
                     with suppress(Exception):
                         self._builder.codec.decode(item.value)
