@@ -131,6 +131,13 @@ def test_a_worker_with_the_wrong_codec_leaves_all_items(program: Program) -> Non
     assert program.left() == [("free", 0)] * 2
 
 
+def test_items_that_were_set_aside_say_nothing_about_the_codec(program: Program) -> None:
+    for aside in (1, 2):
+        program.queue("bytes").put(b"no pickle")
+        assert program.queue(attempts=1).work(str, timeout=0) == 0
+        assert program.left() == [("aside", 1)] * aside
+
+
 # --- SIGTERM --------------------------------------------------------------------------------------
 
 
@@ -160,6 +167,31 @@ def test_a_second_sigterm_returns_the_item_without_an_attempt(program: Program) 
     assert program.left() == [("free", 0)]
 
 
+def test_a_second_sigterm_interrupts_an_event_loop_in_the_function(program: Program) -> None:
+    async def main() -> None:
+        asyncio.get_running_loop().call_soon(terminate, 2)
+        await turns()
+
+    program.queue().put(1)
+    assert program.queue(attempts=1).work(lambda _: asyncio.run(main())) == 0
+    assert program.left() == [("free", 0)]
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, RuntimeError])
+def test_a_library_may_turn_the_second_sigterm_into_its_own_error(
+    program: Program, kind: type[BaseException]
+) -> None:
+    def function(value: int) -> None:
+        try:
+            terminate(2)
+        except BaseException:  # noqa: BLE001 - as native code does
+            raise kind from None
+
+    program.queue().put(1)
+    assert program.queue(attempts=1).work(function) == 0
+    assert program.left() == [("free", 0)]
+
+
 def test_ctrl_c_returns_the_item_without_an_attempt(program: Program) -> None:
     queue = program.queue(attempts=1)
     queue.put(1)
@@ -186,6 +218,24 @@ def test_the_programs_handler_is_called_at_once_and_exits_after_the_item(program
     assert (events, program.left()) == (["handler", "finished"], [])
     assert signal.getsignal(signal.SIGTERM) is handler
     assert program.queue().work(str, timeout=0) == 0
+
+
+def test_a_handler_that_the_function_sets_may_call_the_one_before_it(program: Program) -> None:
+    calls = []
+
+    def set_up_a_library(value: int) -> None:
+        former: Any = signal.getsignal(signal.SIGTERM)
+        signal.signal(signal.SIGTERM, lambda *given: (calls.append("library"), former(*given)))
+
+    queue = program.queue(attempts=1)
+    queue.put(1)
+    queue.work(set_up_a_library, timeout=0)
+    with pytest.raises(SystemExit):
+        terminate()
+    ticket = queue.put(2)
+    with pytest.raises(SystemExit):
+        queue.work(terminating())
+    assert (calls, ticket.result(timeout=0)) == (["library"] * 2, "finished")
 
 
 def test_a_process_that_the_function_forks_has_the_former_handler(

@@ -35,6 +35,22 @@ finally:
     print("finally")
 """
 
+WORKER = """
+import signal, sys, threading
+import ray, raycons
+
+def wait_for_ray(value):
+    never = ray.remote(resources={"missing": 1})(lambda: 0).remote()
+    signal.raise_signal(signal.SIGTERM)
+    threading.Timer(0.5, print, ["ready"], {"flush": True}).start()
+    ray.get(never)
+
+ray.init(log_to_driver=False)
+queue = raycons.connect(sys.argv[1]).queue("waits", attempts=1)
+queue.put(1)
+print(queue.work(wait_for_ray), *[f"{each.state} {each.deliveries}" for each in queue.items()])
+"""
+
 
 @pytest.fixture(scope="module")
 def name(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
@@ -91,6 +107,13 @@ def test_a_program_that_connects_keeps_its_handler_and_dumps_nothing(
 ) -> None:
     monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
     assert terminated(ready("-c", PROGRAM.format("\n".join(lines)), name)) == (code, output)
+
+
+def test_a_second_sigterm_interrupts_an_item_that_waits_for_ray(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAY_ADDRESS", ray.get_runtime_context().gcs_address)
+    assert terminated(ready("-c", WORKER, name)) == (0, ["0", "free", "0"])
 
 
 def test_a_command_dumps_nothing(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
