@@ -484,6 +484,19 @@ async def test_a_schedule_starts_by_the_clock_of_the_proposer_even_if_that_comes
 
 
 @in_an_office
+async def test_a_schedule_that_is_set_just_before_a_stop_keeps_its_missed_ticks(
+    office: Office, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_us = (60 * 10**6 + 30) * SECOND_US
+    monkeypatch.setattr(handle, "wall_us", lambda: now_us)
+    queue = office.queue()
+    await queue.every(60, "report", missed="all")
+    office.elect(office.leader)  # replicated time has stood still
+    await propose(office, now_us + 180 * SECOND_US)
+    assert await drained(queue) == ["report"] * 3
+
+
+@in_an_office
 async def test_a_schedule_without_a_name_warns_when_it_replaces_another_value_or_zone(
     office: Office,
 ) -> None:

@@ -46,9 +46,12 @@ class QueueOracle(CoordinationOracle):
         # By queue and name: the id, and the schedule, whose `since_us` is its last tick.
         self._schedules: dict[tuple[bytes, bytes], tuple[int, SetSchedule]] = {}
         self._earliest_us: dict[tuple[bytes, bytes], int] = {}  # of those with a provisional start
+        self._set_in_term: dict[tuple[bytes, bytes], int] = {}
+        self._term = 0
 
     def applied(self, command: Command, answer: bytes) -> None:
         """See Oracle, which passes over housekeeping, and so over an `Advance` beside it."""
+        self._term = command.term
         super().applied(command, answer)
         if self.index != command.index and Advance() in self._decode_operations(command.data):
             self._carry_out(Advance())
@@ -202,6 +205,7 @@ class QueueOracle(CoordinationOracle):
         if old is None or old.rule != asked.rule:
             if isinstance(asked, ReplaceSchedule):
                 last_us = self._earliest_us.setdefault(key, last_us)
+                self._set_in_term[key] = self._term
             else:
                 self._earliest_us.pop(key, None)
             last_us = max(last_us, asked.since_us)
@@ -217,7 +221,10 @@ class QueueOracle(CoordinationOracle):
             return Ticked(0, 0, self._time_us)
         id, schedule = self._schedules[key]
         if id == asked.id and key in self._earliest_us:
-            schedule = replace(schedule, since_us=max(self._earliest_us.pop(key), asked.since_us))
+            since_us = max(self._earliest_us.pop(key), asked.since_us)
+            if self._term != self._set_in_term[key]:
+                since_us = min(since_us, schedule.since_us)
+            schedule = replace(schedule, since_us=since_us)
             self._schedules[key] = id, schedule
         return Ticked(id, schedule.since_us, self._time_us)
 

@@ -70,12 +70,14 @@ class QueueOperations:
             case Together():
                 return self._together(operation, id, time_us)
             case SetSchedule():
-                return self._timetable.set(operation, id, time_us)
+                return self._timetable.set(operation, id, time_us, self._versions.command_term)
             case ResumeSchedule():
-                resumed = self._timetable.resume(operation, id, time_us)
+                resumed = self._timetable.resume(
+                    operation, id, time_us, self._versions.command_term
+                )
                 return Ended(self._versions.revision, resumed)
             case StartSchedule():
-                return self._timetable.start(operation, time_us)
+                return self._timetable.start(operation, time_us, self._versions.command_term)
             case Unschedule():
                 return Ended(self._versions.revision, self._timetable.delete(operation))
             case Tick():

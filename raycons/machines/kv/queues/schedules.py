@@ -8,7 +8,9 @@ compute them (`client.queues.ticking`), and any number may propose the same. Thi
 rule: a tick enters only if it is later than the schedule's last one, so none enters twice.
 
 A schedule starts by the clock of the program that sets it. That start is provisional: a proposer
-replaces it by its own clock's, but never by a time before a tick that has entered.
+replaces it by its own clock's, but never by a time before a tick that has entered. The proposer
+counts back by replicated time, which leaves out the time without a leader. So in a later term the
+start only moves back: otherwise the ticks of a stopped cluster would be lost.
 """
 
 from __future__ import annotations
@@ -56,6 +58,7 @@ class _Provisional(msgspec.Struct, array_like=True):
 
     set_us: int  # the replicated time of the start
     earliest_us: int  # the last tick before it
+    term: int
 
 
 class _Schedule(msgspec.Struct, array_like=True):
@@ -73,10 +76,10 @@ class _Schedule(msgspec.Struct, array_like=True):
         """Its record, which is that of format 4 unless its start is provisional."""
         return msgspec.msgpack.encode(self if self.provisional else astuple(self)[:-1])
 
-    def restart(self, since_us: int, time_us: int) -> None:
+    def restart(self, since_us: int, time_us: int, term: int) -> None:
         """Skip the ticks up to a provisional time."""
         earliest_us = self.provisional.earliest_us if self.provisional else self.last_us
-        self.provisional = _Provisional(time_us, earliest_us)
+        self.provisional = _Provisional(time_us, earliest_us, term)
         self.last_us = max(earliest_us, since_us)
 
     def listed(self) -> Scheduled:
@@ -114,7 +117,7 @@ class Timetable:
         found = (_decode(row) for _, row in self._state.scan(_CURRENT, _SCHEDULE, _AFTER_SCHEDULES))
         self._schedules = {(each.queue, each.name): each for each in found}
 
-    def set(self, asked: SetSchedule, id: int, time_us: int) -> Ticked | Failed:
+    def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> Ticked | Failed:
         """Add or replace a schedule."""
         refused = self._supply.refused(Enqueue(asked.queue, (asked.value,), (), asked.terms))
         if refused is not None:
@@ -132,7 +135,7 @@ class Timetable:
             new.last_us, new.provisional = old.last_us, old.provisional
         if old is None or old.rule != asked.rule:
             if isinstance(asked, ReplaceSchedule):
-                new.restart(asked.since_us, time_us)
+                new.restart(asked.since_us, time_us, term)
             else:
                 new.last_us = max(old.last_us, asked.since_us) if old else asked.since_us
                 new.provisional = None
@@ -147,24 +150,25 @@ class Timetable:
         self._changed = True
         return ticked
 
-    def resume(self, asked: ResumeSchedule, id: int, time_us: int) -> bool:
+    def resume(self, asked: ResumeSchedule, id: int, time_us: int, term: int) -> bool:
         """Let a schedule tick again; returns whether it was paused."""
         schedule = self._schedules.get((asked.queue, asked.name))
         if schedule is None or not schedule.rule.startswith(_PAUSED):
             return False
         schedule.id, schedule.rule = id, schedule.rule.removeprefix(_PAUSED)
-        schedule.restart(asked.since_us, time_us)
+        schedule.restart(asked.since_us, time_us, term)
         self._save(schedule)
         self._changed = True
         return True
 
-    def start(self, asked: StartSchedule, time_us: int) -> Ticked:
+    def start(self, asked: StartSchedule, time_us: int, term: int) -> Ticked:
         """Correct a provisional start."""
         schedule = self._schedules.get((asked.queue, asked.name))
         if schedule is None:
             return Ticked(0, 0, time_us)
         if schedule.provisional and schedule.id == asked.id:
-            schedule.last_us = max(schedule.provisional.earliest_us, asked.since_us)
+            if term == schedule.provisional.term or asked.since_us < schedule.last_us:
+                schedule.last_us = max(schedule.provisional.earliest_us, asked.since_us)
             schedule.provisional = None
             self._save(schedule)
         return Ticked(schedule.id, schedule.last_us, time_us)
