@@ -7,7 +7,9 @@ import pickle
 import signal
 import subprocess
 import sys
+from contextlib import nullcontext
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -18,6 +20,8 @@ from raycons.cli.output import Terminal
 from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, work_off
 from raycons.client.claimants import Claimant
 from raycons.errors import BadArgument
+from raycons.machines.contract import Table
+from raycons.machines.kv.queues import schedules
 from tests.client.test_workers import Program, _without_a_handler, program  # noqa: F401
 
 # ruff: noqa: F811 - fixtures
@@ -103,6 +107,21 @@ def test_bytes_and_sets_become_json(value: Any, expected: Any) -> None:
 def test_a_time_of_msgpack_becomes_json() -> None:
     data = msgspec.msgpack.encode([datetime(2026, 1, 2, tzinfo=UTC)])
     assert as_bytes(data, "msgpack") == b'["2026-01-02T00:00:00Z"]'
+
+
+def test_a_paused_schedule_is_resumed_once(
+    program: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program.queue().every(60, "report")
+    machine = program.office.key_value
+    for key, record in [*machine._state.scan(Table.CURRENT, b"", b"\xff")]:
+        machine._state.put(Table.CURRENT, key, schedules.paused(key, record))
+    machine._timetable.load()
+    cluster = SimpleNamespace(queue=lambda name, codec: program.queue(codec))
+    monkeypatch.setattr(queue, "connected", lambda name: nullcontext(cluster))
+    for code in (0, 1):
+        assert queue.command.main(["jobs", "--resume", "60"], standalone_mode=False) == code
+    assert [each.paused for each in program.queue().schedules()] == [False]
 
 
 def test_tables_show_names_in_one_line_and_schedules_as_paused() -> None:
