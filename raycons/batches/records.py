@@ -17,8 +17,6 @@ late for a batch that was deleted, and another one of the same name has another 
 from __future__ import annotations
 
 import secrets
-import zlib
-from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -27,15 +25,21 @@ import msgspec
 
 from raycons.batches.coverage import Coverage
 from raycons.batches.description import Deleted, Description, replaced
-from raycons.batches.execution import RECORD_BYTES, Answer, Record, Store
+from raycons.batches.encoding import (
+    decode_inputs,
+    decode_record,
+    encode_list,
+    encode_record,
+    unit_of,
+)
+from raycons.batches.execution import RECORD_BYTES, Record, Store
+from raycons.batches.news import News
 from raycons.batches.selection import Selection
 from raycons.batches.unitsets import PAGE
 from raycons.client.entries import Entries, Entry
 from raycons.client.kv import AsyncKv
-from raycons.client.pickles import has_definitions
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Condition, Step
-from raycons.client.watch import AsyncWatch
 from raycons.errors import Compacted, NoRoom
 
 ROOT = b"raycons/batches/"
@@ -139,7 +143,7 @@ class BatchRecords:
         kv, key = self._kv, self._at("in", first)
         txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).version == 0)
         txn.then(
-            kv.op.put(key, _compact(inputs)),
+            kv.op.put(key, encode_list(inputs)),
             kv.op.put(self._at("marks", first), digests),
         )
         done = await txn.otherwise(kv.op.get(self._owner)).commit()
@@ -152,8 +156,8 @@ class BatchRecords:
         kv, left = self._kv, dict(inputs)
         while left:
             entry = await self._inputs_entry(min(left))
-            stored = dict(enumerate(_inputs(entry), _unit(entry.key)))
-            value = _compact([left.get(unit, old) for unit, old in stored.items()])
+            stored = dict(enumerate(decode_inputs(entry), unit_of(entry.key)))
+            value = encode_list([left.get(unit, old) for unit, old in stored.items()])
             txn = kv.txn().when(kv.key(entry.key).mod_revision == entry.mod_revision)
             if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
                 left = {unit: new for unit, new in left.items() if unit not in stored}
@@ -167,7 +171,7 @@ class BatchRecords:
     async def inputs_with(self, unit: int) -> tuple[int, list[bytes]]:
         """The inputs that were stored together with that of `unit`, and the first one's unit."""
         entry = await self._inputs_entry(unit)
-        return _unit(entry.key), _inputs(entry)
+        return unit_of(entry.key), decode_inputs(entry)
 
     async def _inputs_entry(self, unit: int) -> Entry[bytes]:
         found = await self._kv.range(
@@ -191,9 +195,9 @@ class BatchRecords:
                 end=self._at("in", end),
                 page=RECORDS_AT_ONCE,
             ):
-                if _unit(entry.key) != first + len(found):
+                if unit_of(entry.key) != first + len(found):
                     break  # the batch was deleted meanwhile, and the history keeps none of its data
-                found += _inputs(entry)
+                found += decode_inputs(entry)
         if len(found) < end - first:
             raise self._deleted()
         return found[: end - first]
@@ -272,7 +276,7 @@ class BatchRecords:
     async def pages(self) -> dict[int, Coverage]:
         """The coverage of all pages with an answer."""
         found = await self._kv.range(prefix=self._data + b"pages/")
-        return {_unit(entry.key): _state(entry).coverage for entry in found}
+        return {unit_of(entry.key): _state(entry).coverage for entry in found}
 
     async def store(
         self,
@@ -291,7 +295,10 @@ class BatchRecords:
         txn.when(kv.key(key).mod_revision == before.revision)
         txn.then(kv.op.put(key, change.coverage.encode()), *steps)
         txn.then(
-            *(kv.op.put(self._at("out", each.first), _encoded(each)) for each in change.records)
+            *(
+                kv.op.put(self._at("out", each.first), encode_record(each))
+                for each in change.records
+            )
         )
         done = await txn.otherwise(kv.op.get(self._owner), kv.op.get(key)).commit()
         if done.succeeded:
@@ -306,9 +313,9 @@ class BatchRecords:
         """Some records that follow one another from the one that begins with unit `first`."""
         records: list[Record] = []
         for entry in await self._stored(first, self._data + b"out0"):
-            if _unit(entry.key) != first:
+            if unit_of(entry.key) != first:
                 break  # the next one is not there yet
-            records.append(_decoded(entry))
+            records.append(decode_record(entry))
             first += len(records[-1].answers)
         return records
 
@@ -321,7 +328,7 @@ class BatchRecords:
             descending=True,
             counted=False,
         )
-        record = _decoded(found[0]) if found else Record(0, [])
+        record = decode_record(found[0]) if found else Record(0, [])
         return record if unit < record.first + len(record.answers) else None
 
     async def answers_of(self, page: int) -> AsyncIterator[tuple[int, Record]]:
@@ -330,7 +337,7 @@ class BatchRecords:
         while True:
             found = await self._stored(first, self._at("out", (page + 1) * PAGE))
             for entry in found:
-                record = _decoded(entry)
+                record = decode_record(entry)
                 yield entry.mod_revision, record
                 first = record.first + len(record.answers)
             if len(found) < RECORDS_AT_ONCE:
@@ -374,7 +381,7 @@ class BatchRecords:
     async def deaths(self) -> dict[int, bytes]:
         """The stored deaths, by page."""
         found = await self._kv.range(prefix=self._data + b"deaths/")
-        return {_unit(entry.key): entry.value or b"" for entry in found}
+        return {unit_of(entry.key): entry.value or b"" for entry in found}
 
     async def put_pace(self, pace: Pace) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""
@@ -408,7 +415,7 @@ class BatchRecords:
 
     def news(self) -> News:
         """All records, in the order in which they were stored."""
-        return News(self._kv, self._data + b"out/")
+        return News(self._kv, self._data + b"out/", RECORDS_AT_ONCE, CHECK_S)
 
     # --- keys -------------------------------------------------------------------------------------
 
@@ -434,46 +441,6 @@ class BatchRecords:
         return Deleted(f"the batch with the identity {self.id} was deleted")
 
 
-class News:
-    """Follows the records of a batch. Each is returned at least once."""
-
-    def __init__(self, kv: AsyncKv[bytes], prefix: bytes) -> None:
-        self._kv = kv
-        self._prefix = prefix
-        self._unread: deque[Entry[bytes]] = deque()
-        self._after: bytes | None = prefix  # the last key of those that were there at first
-        self._revision = 0  # of the first look
-        self._watch: AsyncWatch[bytes] | None = None
-
-    async def next(self) -> Record | None:
-        """The next record; None: some seconds have passed without one."""
-        while True:
-            if self._unread:
-                return _decoded(self._unread.popleft())
-            if self._after is not None:
-                await self._read_present(self._after)
-                continue
-            if self._watch is None:
-                self._watch = self._kv.watch(self._prefix, after=self._revision, timeout=CHECK_S)
-            try:
-                if not self._watch.fetched and not await self._watch.fetch():
-                    return None
-                change = self._watch.take()
-            except Compacted:  # so look at all of them again
-                self._after, self._revision, self._watch = self._prefix, 0, None
-                continue
-            if change.value is not None:
-                return Record(_unit(change.key), _answers(change.value))
-
-    async def _read_present(self, after: bytes) -> None:
-        found = await self._kv.range(
-            start=after + b"\0", end=self._prefix[:-1] + b"0", limit=RECORDS_AT_ONCE, counted=False
-        )
-        self._revision = self._revision or found.revision
-        self._unread.extend(found)
-        self._after = found[-1].key if len(found) == RECORDS_AT_ONCE else None
-
-
 def with_inlined(value: bytes) -> bytes:
     """What stands for a value and contains it."""
     return b"=" + value
@@ -488,35 +455,3 @@ def _state(entry: Entry[bytes] | None) -> PageState:
     if entry is None:
         return PageState(0, Coverage())
     return PageState(entry.mod_revision, Coverage.decode(entry.value or b""))
-
-
-def _unit(key: bytes) -> int:
-    return int(key.rpartition(b"/")[2])
-
-
-def _compact(values: Sequence[object]) -> bytes:
-    """The stored form of a list, compressed if its values repeat the definitions of classes."""
-    data = msgspec.msgpack.encode(values)
-    return zlib.compress(data, 1) if len(values) > 1 and has_definitions(data) else data
-
-
-def _loose(stored: bytes) -> bytes:
-    """The inverse of `_compact`. No list in msgpack begins as compressed data does."""
-    return zlib.decompress(stored) if stored[:1] == b"x" else stored
-
-
-def _inputs(entry: Entry[bytes]) -> list[bytes]:
-    return msgspec.msgpack.decode(_loose(entry.value or b""), type=list[bytes])
-
-
-def _encoded(record: Record) -> bytes:
-    return _compact([(answer.data, answer.failed) for answer in record.answers])
-
-
-def _decoded(entry: Entry[bytes]) -> Record:
-    return Record(_unit(entry.key), _answers(entry.value or b""))
-
-
-def _answers(data: bytes) -> list[Answer]:
-    answers = msgspec.msgpack.decode(_loose(data), type=list[tuple[bytes, bool]])
-    return [Answer(*each) for each in answers]
