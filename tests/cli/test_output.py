@@ -202,7 +202,11 @@ def test_a_pipe_has_no_width(sandbox: Sandbox) -> None:
 
 
 def test_a_command_runs_without_a_standard_output(sandbox: Sandbox) -> None:
-    command = f"exec {sys.executable} -m raycons.cli check /dev/null >&-"
+    history = sandbox.root / "history.jsonl"
+    history.write_text(
+        '{"client": 0, "op": "put", "key": "x", "value": "1", "call": 1, "return": 2}'
+    )
+    command = f"exec {sys.executable} -m raycons.cli check {history} >&-"
     done = subprocess.run(
         ["bash", "-c", command], env=sandbox.environment, capture_output=True, check=False
     )
