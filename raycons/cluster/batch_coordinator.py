@@ -11,7 +11,7 @@ import logging
 import os
 import sys
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 
 import msgspec
 
@@ -125,8 +125,20 @@ class Coordinator:
         """The actor's process."""
         return os.getpid()
 
-    async def stores_deaths(self) -> None:
-        """Marks the actor's handle: the coordinators of earlier releases lack this method."""
+
+@cache
+def marked_coordinator() -> type:
+    """The class for Ray, with a method that the coordinators of earlier releases lack.
+
+    Ray pickles a local class as a whole. `Coordinator` cannot have the method: earlier releases
+    would fail to load it by name, and here the handles of their coordinators would inherit it.
+    """
+
+    class MarkedCoordinator(Coordinator):
+        async def stores_deaths(self) -> None:
+            """Marks the actor's handle."""
+
+    return MarkedCoordinator
 
 
 async def start_coordinator(client: AsyncClient, cluster: str) -> None:
@@ -148,7 +160,7 @@ def run_coordinator(cluster: str) -> None:
 
     Raises an error if its host lacks raycons.
     """
-    start = partial(run_actor, PROGRAM, Coordinator, cluster, {OOM_RETRIES_VARIABLE: "0"})
+    start = partial(run_actor, PROGRAM, marked_coordinator(), cluster, {OOM_RETRIES_VARIABLE: "0"})
     actor = start()
     if not hasattr(actor, "stores_deaths"):  # it would ignore options that this release stores
         import ray
