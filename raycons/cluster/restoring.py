@@ -48,9 +48,10 @@ async def restore_backup(
     settings = restored(decode_settings(header.settings.encode()), chosen)
     base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
     name = name or header.cluster
+    renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
 
     async def load() -> AsyncCluster:
-        source = await asyncio.to_thread(_source_beside, file, name)
+        source = await asyncio.to_thread(_source_beside, file, *renamed)
         beginning = asyncio.ensure_future(
             lifecycle.restore_cluster(
                 name,
@@ -92,7 +93,7 @@ async def _watched(
     return beginning.result()
 
 
-def _source_beside(file: Path, name: str) -> Any:
+def _source_beside(file: Path, *name: str) -> Any:
     """An actor on this node that reads the file, until this process ends or drops it."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -100,5 +101,5 @@ def _source_beside(file: Path, name: str) -> Any:
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(num_cpus=0)(BackupSource)
     return actor.options(scheduling_strategy=here, runtime_env=environment() or {}).remote(
-        os.path.abspath(file), name
+        os.path.abspath(file), *name
     )

@@ -31,8 +31,8 @@ class Seed(NamedTuple):
 class BackupSource:
     """A Ray actor beside the file of a backup. It reads the state in order, once."""
 
-    def __init__(self, file: str, name: str) -> None:
-        """`name` is that of the new cluster."""
+    def __init__(self, file: str, name: str = "") -> None:
+        """`name` is that of the new cluster, if the backup has another."""
         from raycons.cluster.backup_file import BackupReader
 
         self._reader = BackupReader(Path(file))
@@ -58,7 +58,7 @@ class BackupSource:
             records = decode_piece(piece)
             pairs += [(0, *pair) for pair in restored((key, value) for _, key, value in records)]
         original = self._reader.header.cluster
-        if self._name != original:
+        if self._name not in ("", original):
             pairs = [(table, key, paused(key, value, original)) for table, key, value in pairs]
         return encode_piece(pairs), self._left > 0
 
