@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import subprocess
 import sys
@@ -15,8 +16,8 @@ ROOT = Path(__file__).parent.parent
 RELEASES = ("514b2f56", "c3eabead")  # commits, with formats 2 and 4 of commands; the newest last
 
 
-def check_out(commit: str, folder: Path) -> Path:
-    """Put the package of `commit` into the new `folder`; skips the test without that commit."""
+def check_out(commit: str, folder: Path, part: str = "raycons") -> Path:
+    """Put this part of `commit` into the new `folder`; skips the test without that commit."""
     if shutil.which("git") is None or not (ROOT / ".git").exists():
         pytest.skip(f"upgrades from {commit} are NOT tested: that needs git, and a clone")
     find = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
@@ -25,10 +26,17 @@ def check_out(commit: str, folder: Path) -> Path:
             f"upgrades from {commit} are NOT tested: this clone lacks that commit; "
             "`git fetch --unshallow` gets it"
         )
-    archive = subprocess.check_output(["git", "archive", commit, "raycons"], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", commit, part], cwd=ROOT)
     folder.mkdir()
     subprocess.run(["tar", "-x"], input=archive, cwd=folder, check=True)
     return folder
+
+
+def run(release: Path, module: str, *arguments: str, input: bytes = b"") -> str:
+    """Run a module of these tests with the package of `release`; returns what it prints."""
+    command = [sys.executable, "-m", module, *arguments]
+    environment = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{ROOT}"}
+    return subprocess.check_output(command, cwd=release, env=environment, input=input).decode()
 
 
 def up_with(sandbox: Sandbox, release: Path) -> None:

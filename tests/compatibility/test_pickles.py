@@ -1,0 +1,70 @@
+"""This code and c3eabea load each other's pickles: hosts are upgraded one by one."""
+
+from __future__ import annotations
+
+import inspect
+import pickle
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import ray
+from ray import cloudpickle
+
+from raycons.cluster import batch_coordinator, batch_tasks
+from tests import releases
+from tests.compatibility import pickles
+
+RELEASED: dict[str, tuple[bytes, pickles.Leaves]] = pickle.loads(
+    Path(__file__).with_name("c3eabea.pickle").read_bytes()
+)
+
+
+@pytest.fixture(autouse=True)
+def without_ray() -> Iterator[None]:
+    with pickles.without_ray():
+        yield
+
+
+def test_the_pickles_of_the_release_load_with_their_values() -> None:
+    problems = [*pickles.problems(RELEASED)]
+    assert not problems, "\n".join(problems)
+
+
+@pytest.mark.parametrize("name", [name for name in RELEASED if name.startswith("call ")])
+def test_tasks_and_actors_accept_the_arguments_of_the_release(name: str) -> None:
+    function, count = pickle.loads(RELEASED[name][0])
+    inspect.signature(function).bind(*range(count))
+
+
+def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
+    release = releases.check_out("c3eabead", tmp_path / "release")
+    sent = pickle.dumps(present_pickles())
+    problems = releases.run(release, "tests.compatibility.pickles", input=sent)
+    assert not problems, problems
+
+
+def test_the_coordinator_of_the_release_does_not_inherit_the_mark() -> None:
+    released, *_ = pickle.loads(RELEASED["actor raycons.cluster.batch_coordinator:Coordinator"][0])
+    assert issubclass(batch_coordinator.marked_coordinator(), released)
+    assert not hasattr(released, "stores_deaths")
+
+
+def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
+    """The same things as the release has pickled, as this code pickles them."""
+    things = {name: pickle.loads(pickled) for name, (pickled, _) in RELEASED.items()}
+    things |= pickles.handles_of(things["cluster"], things["async cluster"])
+    made = {}
+    for name, thing in things.items():
+        if name.startswith("actor "):
+            made[name] = pickles.of_actor_class(name.removeprefix("actor raycons.")), {}
+        elif not name.startswith("call "):
+            made[name] = cloudpickle.dumps(thing), RELEASED[name][1]
+        elif "." not in thing[0].__qualname__:  # Ray's pickle of an actor's class has its methods
+            made[name] = cloudpickle.dumps(thing), {}
+    for function in (batch_tasks.carry_out, batch_tasks.load):
+        task = batch_tasks._remote_task(function, 0)._function
+        made[f"task around {function.__name__}"] = pickles.references(task), {}
+    coordinator = ray.remote(batch_coordinator.marked_coordinator())
+    made["marked coordinator"] = pickles.references(coordinator.__ray_metadata__.modified_class), {}
+    return made
