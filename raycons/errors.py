@@ -7,12 +7,18 @@ The error of an operation shows which of three things happened, because each nee
 - `Refused`: the store's rules do not allow it, and it had no effect; repeating it does not help.
 
 If the client tried an operation several times, the error covers all attempts.
+
+An error that is raised because a time ran out is also a `TimeoutError`, and so an `OSError`. That
+says nothing about the effect: a write may still take effect after `OutcomeUnknown`.
 """
 
 from __future__ import annotations
 
+import functools
 import queue
+from typing import Any, Self, cast
 
+from raycons.compatibility import LateConstructor, former_class
 from raycons.legible import shortened
 
 LONGEST_MESSAGE = 2000  # characters
@@ -25,6 +31,26 @@ class RayconsError(Exception):
         # Messages repeat arguments, which can have any length.
         short = (shortened(arg, LONGEST_MESSAGE) if isinstance(arg, str) else arg for arg in args)
         super().__init__(*short)
+
+    @classmethod
+    def timed_out(cls, *args: object) -> Self:
+        """@private An error of this class that is also a `TimeoutError`."""
+        kind: type = cls
+        return cast("Self", _with_timeout(kind)(*args))
+
+
+@functools.cache
+def _with_timeout(kind: type[RayconsError]) -> type[RayconsError]:
+    """A subclass of `kind` and of `TimeoutError`. It has the name of `kind`, for tracebacks."""
+    if TimeoutError in kind.__mro__:
+        return kind
+
+    def reduce(self: RayconsError) -> tuple[Any, ...]:
+        # Earlier releases have no `timed_out`, and read a plain error of this kind.
+        return LateConstructor(getattr, kind, "timed_out", kind), self.args, vars(self)
+
+    named = {"__module__": kind.__module__, "__doc__": kind.__doc__, "__reduce__": reduce}
+    return type(kind.__name__, (kind, TimeoutError), named)
 
 
 # --- the three outcomes of an operation -----------------------------------------------------------
@@ -98,12 +124,12 @@ class NotHeld(Refused, RuntimeError):
     """This program does not hold the lock that it released, or used for a write."""
 
 
-class QueueEmpty(NotApplied, queue.Empty):
+class QueueEmpty(NotApplied, queue.Empty, TimeoutError):
     """The queue had no free item within the timeout."""
 
 
 class ItemFailed(RayconsError):
-    """An item of a queue was set aside or discarded, or has expired; it has no result."""
+    """An item of a queue has failed or expired, or was discarded; it has no result."""
 
 
 class ResultGone(RayconsError):
@@ -160,11 +186,25 @@ class PythonMismatch(RayconsError):
 
 
 class BadArgument(RayconsError, ValueError):
-    """An argument is invalid; nothing was sent."""
+    """An argument or a value is invalid; the cluster did not store it."""
 
 
 class BadValueType(BadArgument, TypeError):
     """The handle's codec cannot encode a value; without a codec, values must be bytes."""
+
+
+class BatchCancelled(BadArgument):
+    """The batch was cancelled, so the next result will not come; `retry` goes on with it."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.batches.description:Cancelled"), self.args, vars(self)
+
+
+class BatchDeleted(BadArgument):
+    """The batch was deleted with its results."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.batches.description:Deleted"), self.args, vars(self)
 
 
 class BadHistory(BadArgument):

@@ -68,7 +68,7 @@ class Recovery:
             async with asyncio.timeout(timeout_s):
                 return Interruption(begin, await self._acknowledged)
         except TimeoutError:
-            raise ClusterError(
+            raise ClusterError.timed_out(
                 f"no write was acknowledged within {timeout_s:g} s after the fault"
             ) from None
         finally:

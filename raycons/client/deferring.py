@@ -85,6 +85,5 @@ async def _deleted(client: AsyncClient, erasure: int, deadline: float) -> int:
 
 
 def _uncounted(reason: object) -> OutcomeUnknown:
-    return OutcomeUnknown(
-        f"all keys in the range were deleted, but their number is unknown: {reason}"
-    )
+    make = OutcomeUnknown.timed_out if isinstance(reason, TimeoutError) else OutcomeUnknown
+    return make(f"all keys in the range were deleted, but their number is unknown: {reason}")

@@ -99,7 +99,7 @@ async def guard(
     await asyncio.wait([resuming], timeout=timeout)
     left_s = deadline - boottime()
     if not resuming.done() or left_s <= 0:
-        raise errors.Unavailable(
+        raise errors.Unavailable.timed_out(
             f"the cluster did not answer within {timeout:g} s whether the lock for holding= can be"
             " resumed; nothing was written"
         )
@@ -180,10 +180,12 @@ async def answered(answer: Awaitable[T], timeout: float | None, what: str) -> T:
     `what` is what the cluster has not confirmed.
     """
     try:
-        async with asyncio.timeout(timeout):
+        async with asyncio.timeout(timeout) as limit:
             return await answer
     except TimeoutError:
-        raise errors.OutcomeUnknown(
+        if not limit.expired():
+            raise
+        raise errors.OutcomeUnknown.timed_out(
             f"the cluster did not confirm within {timeout:g} s that {what}; this process goes on"
             " trying"
         ) from None
@@ -240,7 +242,9 @@ class AsyncLease(NotPicklable, OnOneLoop):
                 self._return(granted.result())
             if isinstance(error, asyncio.CancelledError):
                 raise
-            raise errors.Unavailable(f"no lease was granted within {timeout:g} s") from None
+            raise errors.Unavailable.timed_out(
+                f"no lease was granted within {timeout:g} s"
+            ) from None
         if not isinstance(result, Lease):
             raise outcome.raised(result)
         self.lost.clear()

@@ -38,7 +38,7 @@ GIVE_BACK_S = 0.5  # how long a client that closes tries to give its permits bac
 
 
 class Terms(NamedTuple):
-    """A quota, and the limits that a program names for it."""
+    """The name of a rate limit, and the rules that a program gives for it."""
 
     name: bytes
     rules: tuple[Rule, ...]
@@ -133,14 +133,17 @@ class Limits:
             return taken
         woken = asyncio.Event()
         call = Call(request.permits, boottime(), request.waits, woken.set)
+        limit = asyncio.timeout(None if request.wait_s == math.inf else request.wait_s)
         try:
             account = self._join(terms, call)
-            async with asyncio.timeout(None if request.wait_s == math.inf else request.wait_s):
+            async with limit:
                 while (taken := self._claim(account, call, request.receipt)) is None:
                     await woken.wait()
                     woken.clear()
             return taken
         except TimeoutError:
+            if not limit.expired():
+                raise
             return _timed_out(request)
         finally:
             if not self._loop.is_closed():  # otherwise the task is being collected
@@ -161,7 +164,7 @@ class Limits:
             await asyncio.sleep(pause_s)
             left_s, pause_s = deadline - boottime(), min(2 * pause_s, RETRY_S)
             if left_s <= 0:
-                raise errors.Unavailable(
+                raise errors.Unavailable.timed_out(
                     f"the cluster did not accept the correction within {timeout:g} s; nothing was"
                     " changed"
                 )
@@ -368,7 +371,7 @@ async def close_limits(client: AsyncClient, lost: errors.ClusterLost | None) -> 
 def _timed_out(request: Request) -> bool:
     if request.waits or request.timeout:
         return False
-    raise errors.Unavailable(
+    raise errors.Unavailable.timed_out(
         f"the cluster did not answer within {ANSWER_S:g} s whether permits are free; none were"
         " taken: a majority of the members may be down"
     ) from None

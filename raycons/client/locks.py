@@ -128,13 +128,15 @@ class AsyncLock(NotPicklable, OnOneLoop):
         wants = self._wanted if waits else msgspec.structs.replace(self._wanted, waits=False)
         self.asked = holder = self._presence.claim(wants, tell, lose)
         try:
-            async with asyncio.timeout(timeout if waits else timeout or ANSWER_S):
+            async with asyncio.timeout(timeout if waits else timeout or ANSWER_S) as limit:
                 token = await granted
         except TimeoutError:
+            if not limit.expired():
+                raise
             self._withdraw(holder)
             if waits or timeout:
                 return None
-            raise errors.Unavailable(
+            raise errors.Unavailable.timed_out(
                 f"the cluster did not answer within {ANSWER_S:g} s whether {self.name!r} is free;"
                 " it was not acquired: a majority of the members may be down"
             ) from None
@@ -284,7 +286,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
                     await asyncio.sleep(RETRY_S)  # a question has a timeout of its own
                     result = await self._ask_who()
         except TimeoutError:
-            raise errors.Unavailable(
+            raise errors.Unavailable.timed_out(
                 f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
                 " majority of the members may be down"
             ) from None

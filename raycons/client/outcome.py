@@ -49,24 +49,24 @@ def late(
         absence: why no member was found, if known.
     """
     if not reading and not has_no_effect(call):
-        return errors.OutcomeUnknown(
+        return errors.OutcomeUnknown.timed_out(
             "no answer within the timeout, after the operation was sent: it may have taken effect,"
             " or may still do so; read before you repeat it" + (f" ({absence})" if absence else "")
         )
     if refusal is not None and refusal.code == Code.OVERLOADED:
-        return errors.Overloaded(
+        return errors.Overloaded.timed_out(
             f"the leader was overloaded until the timeout ({refusal.message or 'queue full'});"
             " nothing was done; try again later, or with fewer operations in flight"
         )
     if not connected and absence:
-        return errors.Unavailable(f"{absence}; nothing was done")
+        return errors.Unavailable.timed_out(f"{absence}; nothing was done")
     if not connected:
-        return errors.Unavailable(
+        return errors.Unavailable.timed_out(
             "no member could be reached within the timeout; nothing was done;"
             " check that the cluster runs"
         )
     said = f"; last refusal: {_code_name(refusal.code)} {refusal.message}" if refusal else ""
-    return errors.Unavailable(
+    return errors.Unavailable.timed_out(
         f"no leader answered within the timeout (connected to members {connected}){said};"
         " nothing was done; a majority of the members may be down"
         + (f"; {absence}" if absence else "")
@@ -81,7 +81,7 @@ def behind(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavai
     """
     reasons = {**dict.fromkeys(connected, "no answer"), **shortfalls}
     each = "; ".join(f"member {id}: {text}" for id, text in sorted(reasons.items()))
-    return errors.Unavailable(f"no member's state was recent enough: {each}")
+    return errors.Unavailable.timed_out(f"no member's state was recent enough: {each}")
 
 
 def closed(call: Call | None, reading: bool) -> Exception:

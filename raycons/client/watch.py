@@ -133,9 +133,11 @@ class AsyncWatch(NotPicklable, Generic[V]):
             await self._fetch()
             return True
         try:
-            async with asyncio.timeout(self._timeout):
+            async with asyncio.timeout(self._timeout) as limit:
                 await self._fetch()
         except TimeoutError:
+            if not limit.expired():
+                raise
             return False
         return True
 

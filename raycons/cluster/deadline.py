@@ -31,4 +31,4 @@ async def within(
     except TimeoutError:
         if not limit.expired():
             raise
-        raise error(f"within {timeout_s:g} s {what}") from None
+        raise error.timed_out(f"within {timeout_s:g} s {what}") from None

@@ -287,7 +287,7 @@ class Fleet:
         except ray.exceptions.RayTaskError as error:
             raise ClusterError(f"{failure}: {error.cause}") from error
         except TimeoutError as error:
-            raise ClusterError(f"{failure} within {seconds:.0f} s") from error
+            raise ClusterError.timed_out(f"{failure} within {seconds:.0f} s") from error
         except ray.exceptions.RayError as error:
             raise ClusterError(f"{failure}: {error}") from error
 
@@ -333,7 +333,7 @@ async def names_freed(name: str) -> None:
     deadline = loop.time() + GONE_S
     while ids := await ask(running_members, name):
         if loop.time() >= deadline:
-            raise ClusterError(f"Ray has not ended the actors of replicas {ids}")
+            raise ClusterError.timed_out(f"Ray has not ended the actors of replicas {ids}")
         await asyncio.sleep(0.05)
 
 

@@ -112,5 +112,5 @@ async def end_gateways(cluster: str) -> None:
     await asyncio.gather(*map(end_gateway, names))
     while names and (names := await ask(running_gateways, cluster)):
         if clock() >= deadline:
-            raise ClusterError(f"Ray has not ended the actors {', '.join(names)}")
+            raise ClusterError.timed_out(f"Ray has not ended the actors {', '.join(names)}")
         await asyncio.sleep(0.05)

@@ -95,7 +95,9 @@ class Gateways:
         async with self._turn:
             while (group := await self._group()) is None:
                 if boottime() >= deadline:
-                    raise Unavailable(f"cluster {self._name!r} has no leader at present: try again")
+                    raise Unavailable.timed_out(
+                        f"cluster {self._name!r} has no leader at present: try again"
+                    )
                 await asyncio.sleep(PAUSE_S)
             if wish is not None and (wish or None) != self._order.settings:
                 await self._change(group, wish or None, deadline)

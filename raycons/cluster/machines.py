@@ -56,7 +56,7 @@ async def wait_for_machines(
         if len(there) >= machines or any(map(_knows_it, hosts)):
             return
         if clock() + LOOK_S >= deadline:
-            raise MembersMissing(
+            raise MembersMissing.timed_out(
                 f"cluster {name!r} waits for machines={machines}, and Ray has {len(there)} that "
                 f"can hold a member{_unfit(hosts)}: add hosts, or give them more time with "
                 "timeout=; nothing was created"

@@ -247,7 +247,7 @@ async def wait_for_leader(fleet: Fleet, deadline: float) -> Mapping[PeerId, Mapp
         if boottime() >= deadline:
             slow = slow_disks(fleet.charter.name, fleet.charter.settings, statuses)
             who = _who_is_missing(fleet.charter, statuses)
-            raise MembersMissing("; ".join(slow) or who)
+            raise MembersMissing.timed_out("; ".join(slow) or who)
         await asyncio.sleep(SETTLE_S)
 
 

@@ -273,7 +273,7 @@ class Supervising(Upkeep):
                     self._notes = ()
                     return id
             if boottime() >= deadline:
-                raise OutcomeUnknown(
+                raise OutcomeUnknown.timed_out(
                     f"replica {id} was added and is still catching up; status() shows its progress"
                 )
             await asyncio.sleep(SETTLE_S)
@@ -306,7 +306,7 @@ class Supervising(Upkeep):
                 if id not in configuration.ids and not configuration.joint:
                     return
             if boottime() >= deadline:
-                raise OutcomeUnknown(
+                raise OutcomeUnknown.timed_out(
                     f"the removal of replica {id} is not confirmed yet; look at status() "
                     "before you repeat it"
                 )
@@ -319,7 +319,7 @@ class Supervising(Upkeep):
                 fleet = await self._adopted()
             except MembersMissing as error:
                 if boottime() >= deadline:
-                    raise Unavailable(str(error)) from None
+                    raise Unavailable.timed_out(str(error)) from None
                 await asyncio.sleep(SETTLE_S)
                 continue
             if fleet is None:
@@ -330,7 +330,7 @@ class Supervising(Upkeep):
                 if not _changing(configuration):
                     return fleet, configuration, int(view["configuration_index"])
             if boottime() >= deadline:
-                raise Unavailable(
+                raise Unavailable.timed_out(
                     f"cluster {self._name!r} has no leader, or another change has not finished"
                 )
             await asyncio.sleep(SETTLE_S)

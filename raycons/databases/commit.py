@@ -166,22 +166,19 @@ class Commit:
         try:
             async with asyncio.timeout(self._timeout_s):
                 await call()
-        except (Away, TimeoutError) as error:
-            self._errors[name] = error
-            return Vote.LOST
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
             self._errors[name] = error
-            return Vote.NO
+            return Vote.LOST if isinstance(error, Away) or _is_unanswered(error) else Vote.NO
         return Vote.YES
 
     async def _commit_alone(self, name: str) -> Outcome | None:
         try:
             await self._until_answered(name, self._participants[name].commit_alone)
             return Outcome.COMMIT
-        except (TimeoutError, errors.OutcomeUnknown) as error:
-            self._errors.setdefault(name, error)
-            return None
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
+            if isinstance(error, errors.OutcomeUnknown) or _is_unanswered(error):
+                self._errors.setdefault(name, error)
+                return None
             self._errors[name] = error
             return Outcome.ABORT
 
@@ -254,7 +251,7 @@ class Commit:
         waits_for = " and ".join(sorted(self._answer.unfinished))
         match self._answer.outcome:
             case Outcome.COMMIT if waits_for:
-                raise errors.CommitUnfinished(
+                raise self._error_of(errors.CommitUnfinished)(
                     f"the transaction is committed, but {waits_for} did not answer "
                     f"({self._reason()}) and will show it after its return: do not repeat it; "
                     f"`raycons transactions` shows {self._id} until then"
@@ -262,7 +259,7 @@ class Commit:
             case Outcome.ABORT:
                 raise self._nothing_committed()
             case None:
-                raise errors.OutcomeUnknown(
+                raise self._error_of(errors.OutcomeUnknown)(
                     f"nobody knows yet whether the transaction is committed ({self._reason()}): "
                     + (
                         f"once the cluster answers, all of {self._id} is committed or all of it is "
@@ -271,6 +268,11 @@ class Commit:
                         else "look at its data before you repeat it"
                     )
                 )
+
+    def _error_of(self, kind: type[errors.RayconsError]) -> Callable[[str], errors.RayconsError]:
+        """The constructor of `kind`; of a timeout, if a call was repeated until the time was up."""
+        is_late = any(isinstance(each, Away | TimeoutError) for each in self._errors.values())
+        return kind.timed_out if is_late else kind
 
     def _partly_committed(self) -> errors.PartlyCommitted:
         committed = self._answer.outcome is Outcome.COMMIT
@@ -289,11 +291,12 @@ class Commit:
         kind: type[errors.RayconsError] = errors.Refused
         if reason is None:  # a resolver took this coordinator for dead
             kind = errors.Conflict
-        elif isinstance(reason, Away | TimeoutError | errors.OutcomeUnknown):
+        elif isinstance(reason, Away | errors.OutcomeUnknown) or _is_unanswered(reason):
             kind = errors.Unavailable
         elif isinstance(reason, errors.RayconsError):
             kind = type(reason)
-        error = kind(f"nothing of the transaction is committed: {self._reason()}")
+        make = kind.timed_out if isinstance(reason, TimeoutError) else kind
+        error = make(f"nothing of the transaction is committed: {self._reason()}")
         error.__cause__ = reason
         return error
 
@@ -302,6 +305,11 @@ class Commit:
             said = str(error) or "it did not answer in time"
             return f"{name or 'raycons'}: {said}"
         return "another program ended it, because this one seemed to be dead; run it again"
+
+
+def _is_unanswered(error: BaseException) -> bool:
+    """Whether a call ran out of time, and its error does not say what became of it."""
+    return isinstance(error, TimeoutError) and not isinstance(error, errors.RayconsError)
 
 
 def _may_be_written(error: errors.RayconsError) -> bool:

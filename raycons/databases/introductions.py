@@ -122,9 +122,13 @@ async def _check(address: str, answer: Awaitable[str | None]) -> None:
 async def _ask(answer: Awaitable[str | None], timeout_s: float) -> str | None:
     """The resolver's answer; None if there is none in time."""
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout_s) as limit:
             return await answer
-    except (TimeoutError, Unavailable):
+    except Unavailable:
+        return None
+    except TimeoutError:
+        if not limit.expired():
+            raise
         return None
 
 

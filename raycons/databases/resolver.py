@@ -307,9 +307,8 @@ async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
             reach = resolver.reach.options(max_task_retries=RETRIES)
             return str(await _answer(reach.remote(pickled)))
     except (ValueError, TimeoutError, ray.exceptions.RayError) as error:
-        raise Unavailable(
-            f"the resolver of cluster {cluster!r} does not answer: {error!r}"
-        ) from error
+        make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
+        raise make(f"the resolver of cluster {cluster!r} does not answer: {error!r}") from error
 
 
 async def _join_living_ray(cluster: str) -> bool:

@@ -141,7 +141,8 @@ class AsyncProposer(AsyncHandle, Generic[V]):
         except ray.exceptions.RayTaskError as error:
             raise unwrap(error) from None
         except (TimeoutError, ray.exceptions.RayError) as error:
-            raise OutcomeUnknown(
+            make = OutcomeUnknown.timed_out if isinstance(error, TimeoutError) else OutcomeUnknown
+            raise make(
                 f"{self!r} ended, or does not answer; the value may have been proposed: propose "
                 "again, with this or another proposer, to get the chosen value"
             ) from error
@@ -170,7 +171,8 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         except ray.exceptions.RayTaskError as error:
             raise unwrap(error) from None
         except (TimeoutError, ray.exceptions.RayError) as error:
-            raise Unavailable(f"{self!r} ended, or does not answer; ask again") from error
+            make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
+            raise make(f"{self!r} ended, or does not answer; ask again") from error
         return self._codec.decode(chosen)
 
 

@@ -44,7 +44,7 @@ class LearnerProcess:
                     except TimeoutError:
                         continue
         except TimeoutError:
-            raise Unavailable(
+            raise Unavailable.timed_out(
                 f"nothing is known to be chosen after {timeout_s:g} s; if acceptors hold different "
                 "ballots, only a proposal can find the chosen value: propose a value, which "
                 "returns the chosen one"

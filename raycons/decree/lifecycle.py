@@ -111,7 +111,7 @@ def _explained(error: BaseException, timeout_s: float) -> BaseException:
     import ray
 
     if isinstance(error, TimeoutError):
-        return ClusterError(
+        return ClusterError.timed_out(
             f"not all of the synod's actors started within {timeout_s:g} s, so all were ended; "
             "give it more time with timeout=..., or fewer actors"
         )

@@ -42,7 +42,7 @@ class ProposerProcess:
             async with asyncio.timeout(timeout_s):
                 await self._turn.acquire()
         except TimeoutError:
-            raise Unavailable(
+            raise Unavailable.timed_out(
                 f"another proposal kept this proposer busy for {timeout_s:g} s; nothing was "
                 "proposed: try again, or use another proposer"
             ) from None
@@ -76,11 +76,11 @@ class ProposerProcess:
     def _error(self, value: bytes, timeout_s: float) -> Exception:
         heard = f"{len(self._answered)} of {len(self._nonces)} acceptors answered"
         if value in self._asked:
-            return OutcomeUnknown(
+            return OutcomeUnknown.timed_out(
                 f"nothing is known to be chosen after {timeout_s:g} s ({heard}), but the value was "
                 "proposed, and may still be chosen: propose again, which returns the chosen value"
             )
-        return Unavailable(
+        return Unavailable.timed_out(
             f"nothing is known to be chosen after {timeout_s:g} s ({heard}), and the value was not "
             "proposed: make sure that a quorum of the acceptors runs, and try again"
         )

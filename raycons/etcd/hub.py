@@ -187,12 +187,14 @@ class Hub:
                 notices = notices_of(events)
                 try:
                     await self._send_late(watcher, notices, reached)
-                    async with asyncio.timeout(_PATIENCE_S):
+                    async with asyncio.timeout(_PATIENCE_S) as limit:
                         while watcher.after < reached:
                             await watcher.outlet.room()
                             del notices[: bisect_right(notices, watcher.after, key=_REVISION)]
                             await self._send_late(watcher, notices, reached)
                 except TimeoutError:
+                    if not limit.expired():
+                        raise
                     return
         if not more:
             self._ensure_following(watcher, reached)

@@ -86,7 +86,7 @@ def _has_left(cluster: str, name: str) -> bool:
 def _await(condition: Callable[[], bool], deadline: float, name: str) -> None:
     while not condition():
         if time.monotonic() > deadline:
-            raise Unavailable(f"durable actor {name!r} has not started again yet")
+            raise Unavailable.timed_out(f"durable actor {name!r} has not started again yet")
         time.sleep(0.05)
 
 

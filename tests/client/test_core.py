@@ -44,6 +44,13 @@ def driver() -> Driver:
 # --- frames and sessions --------------------------------------------------------------------------
 
 
+def kind_of(error: object) -> type:
+    """The exact class in `raycons.errors`; a timeout has a subclass with the same name."""
+    kind: type = getattr(errors, type(error).__name__)
+    assert isinstance(error, kind)
+    return kind
+
+
 def test_the_first_command_opens_a_session() -> None:
     driver = Driver()
     driver.connect(1)
@@ -568,7 +575,7 @@ def test_an_unanswered_command_has_an_unknown_outcome(driver: Driver) -> None:
     driver.put("a", deadline=driver.now + 1)
     driver.turn()
     driver.tick(1.02)
-    assert type(driver.results["a"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["a"]) is errors.OutcomeUnknown
 
 
 @pytest.mark.parametrize(
@@ -588,7 +595,7 @@ def test_the_error_of_a_refusal_says_whether_the_outcome_is_known(
     [(_, frame)] = driver.turn()
     driver.refuse(1, frame, code)
     driver.core.tick(driver.now + 0.02)
-    assert type(driver.results["a"]) is error
+    assert kind_of(driver.results["a"]) is error
 
 
 def test_the_error_of_an_operation_names_its_own_refusal(driver: Driver) -> None:
@@ -599,8 +606,8 @@ def test_the_error_of_an_operation_names_its_own_refusal(driver: Driver) -> None
     driver.refuse(1, writing, Code.OVERLOADED)
     driver.refuse(1, reading, Code.UNAVAILABLE)
     driver.core.tick(driver.now + 0.02)
-    assert type(driver.results["a"]) is type(driver.results["c"]) is errors.Overloaded
-    assert type(driver.results["b"]) is errors.Unavailable
+    assert kind_of(driver.results["a"]) is kind_of(driver.results["c"]) is errors.Overloaded
+    assert kind_of(driver.results["b"]) is errors.Unavailable
 
 
 @pytest.mark.parametrize("code", [Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE, Code.INVALID])
@@ -612,7 +619,7 @@ def test_a_refused_retry_leaves_an_unknown_outcome_unknown(driver: Driver, code:
     [(_, again)] = driver.turn()
     driver.refuse(2, again, code)
     driver.core.tick(driver.now + 0.02)
-    assert type(driver.results["a"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["a"]) is errors.OutcomeUnknown
 
 
 def test_a_read_that_ran_out_of_time_had_no_effect(driver: Driver) -> None:
@@ -638,7 +645,7 @@ def test_a_frame_goes_on_for_the_others_when_one_gives_up(driver: Driver) -> Non
     driver.put("patient")
     [(_, frame)] = driver.turn()
     driver.tick(0.02)
-    assert type(driver.results["brief"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["brief"]) is errors.OutcomeUnknown
     driver.lose(1)
     driver.lead(2, term=2)
     [(_, again)] = driver.turn()
@@ -651,7 +658,7 @@ def test_an_answer_that_cannot_be_read_leaves_the_outcome_unknown(driver: Driver
     driver.put("a")
     [(_, frame)] = driver.turn()
     driver.receive(1, Answer(frame.request, b"\xc1"))
-    assert type(driver.results["a"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["a"]) is errors.OutcomeUnknown
 
 
 def test_a_failure_can_be_the_result_of_one_operation_or_a_whole_frame(driver: Driver) -> None:
@@ -769,8 +776,8 @@ def test_an_operation_in_the_middle_of_others_has_its_own_deadline(driver: Drive
     driver.get("s", later)
     [(_, frame), (_, question)] = driver.turn()
     driver.tick(0.52)
-    assert type(driver.results.pop("brief")) is errors.OutcomeUnknown
-    assert type(driver.results.pop("r")) is errors.Unavailable
+    assert kind_of(driver.results.pop("brief")) is errors.OutcomeUnknown
+    assert kind_of(driver.results.pop("r")) is errors.Unavailable
     assert driver.results == {}
     driver.put("d", later)
     driver.answer(1, frame)
@@ -778,7 +785,7 @@ def test_an_operation_in_the_middle_of_others_has_its_own_deadline(driver: Drive
     assert [*driver.results] == ["a", "b", "c", "s"]
     driver.now = later + 0.02
     driver.core.tick(driver.now)
-    assert type(driver.results["d"]) is errors.Unavailable
+    assert kind_of(driver.results["d"]) is errors.Unavailable
     assert driver.core.in_flight == 0
 
 
@@ -961,7 +968,7 @@ def test_management_is_not_repeated_once_its_outcome_is_unknown(driver: Driver) 
     driver.lead(2, term=2)
     assert driver.turn() == []
     driver.lose(1)
-    assert type(driver.results["m"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["m"]) is errors.OutcomeUnknown
 
 
 @pytest.mark.parametrize(
@@ -980,7 +987,7 @@ def test_broken_rules_of_management_have_their_errors(
     driver.core.manage(action, 5, FAR, lambda result: driver.results.update(m=result))
     [(_, request)] = driver.turn()
     driver.receive(1, Refused(request.request, code, 0, "why"))
-    assert type(driver.results["m"]) is error
+    assert kind_of(driver.results["m"]) is error
     assert str(driver.results["m"]) == "why"
 
 
@@ -1006,9 +1013,9 @@ def test_close_ends_everything_and_the_session(driver: Driver) -> None:
     driver.get("read")
     [ending] = driver.core.close(driver.now)
     assert command(ending.message) == sessions.Close(SESSION)
-    assert type(driver.results["sent"]) is errors.OutcomeUnknown
-    assert type(driver.results["queued"]) is errors.Closed
-    assert type(driver.results["read"]) is errors.Closed
+    assert kind_of(driver.results["sent"]) is errors.OutcomeUnknown
+    assert kind_of(driver.results["queued"]) is errors.Closed
+    assert kind_of(driver.results["read"]) is errors.Closed
     with pytest.raises(errors.Closed):
         driver.put("later")
     assert driver.core.in_flight == 0

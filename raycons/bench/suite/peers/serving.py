@@ -28,7 +28,7 @@ from raycons.bench.suite.peers.processes import Processes
 from raycons.bench.suite.peers.watching import WATCHES
 from raycons.bench.suite.runner import Measurement
 from raycons.bench.workload import Load, closed_loop
-from raycons.errors import ClusterError
+from raycons.errors import ClusterError, RayconsError
 
 PATIENCE_S = 15.0  # for the last answers of a round, and for writing the records beforehand
 
@@ -126,8 +126,8 @@ async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
     except Exception as error:
         await asyncio.sleep(DEATH_S)
         served.processes.check()  # a crash is the better explanation
-        if isinstance(error, TimeoutError):
-            raise ClusterError(
+        if isinstance(error, TimeoutError) and not isinstance(error, RayconsError):
+            raise ClusterError.timed_out(
                 f"some answers took longer than {patience_s:.0f} s; use fewer clients"
             ) from error
         raise

@@ -1,0 +1,36 @@
+"""Pickles that earlier releases can read, although they lack a name of this one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+
+class LateConstructor:
+    """A constructor for `__reduce__`, which the reader of the pickle gets from `find(*arguments)`.
+
+    Pickle would store the present name of a class. This stores the search instead, so `find` and
+    the arguments must exist in every release.
+
+    >>> import pickle
+    >>> pickle.loads(pickle.dumps(LateConstructor(getattr, dict, "newer", dict)))
+    <class 'dict'>
+    """
+
+    def __init__(self, find: Callable[..., Any], *arguments: object) -> None:
+        self._find = find
+        self._arguments = arguments
+
+    def __call__(self, *arguments: object) -> Any:
+        """Construct the object in this process, as `copy.copy` does."""
+        return self._find(*self._arguments)(*arguments)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self._find, self._arguments
+
+
+def former_class(path: str) -> LateConstructor:
+    """The constructor of a class under its name in earlier releases, such as "module:Class"."""
+    import pkgutil  # slow to import, and rarely needed
+
+    return LateConstructor(pkgutil.resolve_name, path)
