@@ -117,7 +117,7 @@ def _transfer(aim: Aim) -> Fault:
     return Transfer(aim.target, others[int(aim.draw * len(others)) % len(others)], aim.taken)
 
 
-# docs/verification.md describes them.
+# docs/internals/verification.md describes them.
 KINDS: Mapping[str, Kind] = {
     "kill": Kind(lambda aim: Kill(aim.victim), needs_disk=True),
     "pause": Kind(lambda aim: Pause(aim.victim)),

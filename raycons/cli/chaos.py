@@ -43,7 +43,7 @@ SVG = ".svg"
     "--faults",
     "kinds",
     metavar="KIND,...",
-    help="Only these kinds (docs/verification.md); by default all possible ones.",
+    help="Only these kinds (docs/internals/verification.md); by default all possible ones.",
 )
 @click.option("--seed", default=0, show_default=True, help="Selects the schedule of faults.")
 @click.option(

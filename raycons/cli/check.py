@@ -79,7 +79,7 @@ def command(
 ) -> None:
     """Check whether a recorded history is linearizable.
 
-    HISTORY has one JSON object a line (docs/histories.md); "-": stdin.
+    HISTORY has one JSON object a line (docs/guides/histories.md); "-": stdin.
 
     Exit code 0: linearizable; 1: not, with the smallest part that shows it; 2: undecided within the
     timeout; 3: there is no operation, a line is invalid, or the model raised an exception.

@@ -177,7 +177,9 @@ class Nemesis:
         fate = self._random.choice(["crash", "pause", "isolate", "mute", "deaf"])
         whom = everyone
         partly = fate not in ("crash", "pause") and self._random.random() < 0.5
-        if partly and not self._orders_only(member.id):  # see docs/protocols.md, "Separate roles"
+        if partly and not self._orders_only(
+            member.id
+        ):  # see docs/internals/protocols.md, "Separate roles"
             whom = self._random.sample(sorted(core), self._random.randint(1, len(core)))
             self.counts["partly cut off"] += 1
         self.counts[f"doom {fate}"] += 1

@@ -1,4 +1,4 @@
-"""Writes the results of a hunt into the tables in `docs/planted-bugs.md`, one for each duty."""
+"""Writes the results of a hunt into `docs/internals/planted-bugs.md`, a table for each duty."""
 
 from __future__ import annotations
 
