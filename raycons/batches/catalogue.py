@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import msgspec
 
-from raycons.batches.description import Deleted, Description
+from raycons.batches.description import Description
 from raycons.batches.records import DATA, DRAFTS, MADE, ROOT, BatchRecords
 from raycons.client.deferring import commit_uncounted
 from raycons.client.holding import Leased
@@ -23,7 +23,7 @@ from raycons.client.kv import AsyncKv
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Step
-from raycons.errors import Compacted
+from raycons.errors import BatchDeleted, Compacted
 from raycons.machines.kv.commands import Txn
 
 NAMES = ROOT + b"names/"
@@ -58,7 +58,9 @@ class Batches:
         txn.then(kv.op.put(name, id), kv.op.put(MADE + id, msgspec.msgpack.encode(description)))
         done = await txn.then(kv.op.delete(DRAFTS + id)).otherwise(kv.op.get(DRAFTS + id)).commit()
         if not done.succeeded and done.results[0] is None:
-            raise Deleted("the program was away for so long that its batch was dropped: try again")
+            raise BatchDeleted(
+                "the program was away for so long that its batch was dropped: try again"
+            )
         return done.succeeded
 
     async def all(self) -> dict[str, Description]:
@@ -74,7 +76,7 @@ class Batches:
         return (await txn.commit()).succeeded
 
     async def change(self, id: str, change: Callable[[Description], Description]) -> Description:
-        """Replace the description of a batch by `change(description)`; raises Deleted."""
+        """Replace the description of a batch by `change(description)`; raises BatchDeleted."""
         while True:
             revision, before = await BatchRecords(self._client, id).description()
             changed = change(before)

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Protocol
 
 from raycons.batches.deaths import store_deaths, stored_deaths
-from raycons.batches.description import Deleted, Description
+from raycons.batches.description import Description
 from raycons.batches.failures import release_failures
 from raycons.batches.planner import RUNS_PER_SLOT, Planner, Report, Run
 from raycons.batches.progress import Speedometer
@@ -22,7 +22,7 @@ from raycons.batches.provenance import finish_change
 from raycons.batches.records import BatchRecords, Pace
 from raycons.client.patience import served
 from raycons.client.shell import AsyncClient
-from raycons.errors import RayconsError
+from raycons.errors import BatchDeleted, RayconsError
 from raycons.legible import printable
 
 log = logging.getLogger(__name__)
@@ -55,7 +55,7 @@ class Hands(Protocol):
         """How many runs are carried out at the same time."""
 
     async def carry_out(self, run: Run, description: Description) -> Report:
-        """Carry out a run; raises WorkerDied, Deleted, or what kept it from beginning."""
+        """Carry out a run; raises WorkerDied, BatchDeleted, or what kept it from beginning."""
 
     def stop(self) -> None:
         """End all runs at once, and free the resources of their processes."""
@@ -105,7 +105,7 @@ class Conductor:
                 try:
                     if not description.is_stopped:
                         await self._work(description)
-                except Deleted:
+                except BatchDeleted:
                     break
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
                     await self._wait_for_better(error)
@@ -141,7 +141,7 @@ class Conductor:
             if self._restored is not planner:
                 planner.restore(await served(partial(stored_deaths, records, description)), missing)
                 self._restored = planner
-            planner.replan(missing, attempts=description.attempts, delay_s=description.delay_s)
+            planner.replan(missing, attempts=description.attempts, delays_s=description.delays_s)
             if planner.is_done:
                 return
             await self._follow(planner, description)
@@ -181,7 +181,7 @@ class Conductor:
             planner.finished(run, report, time.monotonic())
         except WorkerDied as death:
             await self._count_death(planner, run, description, death)
-        except Deleted:
+        except BatchDeleted:
             self._is_deleted = True
         except Exception as error:  # noqa: BLE001  a module is missing, or Ray has no such resource
             if self._description is description:  # otherwise the run was ended for that

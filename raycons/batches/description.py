@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raycons.errors import BadArgument
+from raycons.errors import BadArgument, BatchCancelled, BatchDeleted
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -13,7 +13,7 @@ class Description(msgspec.Struct, frozen=True):
     name: str
     total: int  # inputs
     attempts: int = 1
-    delay_s: float = 0.0  # between two attempts
+    delay_s: float = 0.0  # after the first attempt
     parallel: int = 0  # the number of workers; 0: as many as the cluster has room for
     options: bytes = b""  # of the Ray tasks or actors, pickled
     environment: bytes = b""  # the runtime environment of the program's Ray job, as JSON
@@ -31,6 +31,7 @@ class Description(msgspec.Struct, frozen=True):
     redone: int = 0  # changes when answers of other code are removed; see `provenance`
     max_deaths: int = 0  # of a unit's workers, after which it fails; 0: see `planner`
     paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
+    later_delays_s: tuple[float, ...] = ()  # after further attempts; the last delay repeats
 
     def has_other_code(self, before: Description) -> bool:
         """Whether the function has changed since that description."""
@@ -39,17 +40,19 @@ class Description(msgspec.Struct, frozen=True):
         return self.source != before.source
 
     @property
+    def delays_s(self) -> tuple[float, ...]:
+        """The seconds after each attempt; the last one repeats."""
+        return self.delay_s, *self.later_delays_s
+
+    @property
     def is_stopped(self) -> bool:
         """Whether no unit may run."""
         return self.is_cancelled or bool(self.paused)
 
 
-class Deleted(BadArgument):
-    """The batch was deleted."""
-
-
-class Cancelled(BadArgument):
-    """The batch was cancelled, and has no more answers."""
+# The former names, which pickles use.
+Deleted = BatchDeleted
+Cancelled = BatchCancelled
 
 
 class Replaced(BadArgument):

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 
-from raycons.batches.description import Cancelled, Description, replaced
+from raycons.batches.description import Description, replaced
 from raycons.batches.records import BatchRecords
 from raycons.batches.selection import Selection
+from raycons.errors import BatchCancelled
 from raycons.legible import printable
 
 log = logging.getLogger(__name__)
@@ -22,7 +23,7 @@ class Outlook:
         self._trouble = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise Deleted, Cancelled or Replaced if some answer will not come.
+        """Raise BatchDeleted, BatchCancelled or Replaced if some answer will not come.
 
         Logs why no unit can run, if there is a reason.
         """
@@ -30,7 +31,7 @@ class Outlook:
         if description.selection != self._known:
             await self._compare(description)
         if description.is_cancelled and await self._missing():
-            raise Cancelled(
+            raise BatchCancelled(
                 f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
             )
         trouble = description.paused or (await self._records.pace()).trouble

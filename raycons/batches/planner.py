@@ -20,8 +20,8 @@ Rules of this file
 from __future__ import annotations
 
 import heapq
-from collections import Counter
-from collections.abc import Mapping
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from sortedcontainers import SortedDict
@@ -82,12 +82,12 @@ class Planner:
         *,
         slots: int,
         attempts: int = 1,
-        delay_s: float = 0.0,
+        delays_s: Sequence[float] = (0.0,),
     ) -> None:
         """Plan for the `missing` units, which are sets by page.
 
-        `slots` workers run at the same time. A unit that raises is tried again after `delay_s`,
-        until it has had its `attempts`.
+        `slots` workers run at the same time. A unit that raises is tried again until it has had
+        its `attempts`. `delays_s` has the pause after each; the last one repeats.
         """
         self.slots = slots
         self.runs_per_slot = RUNS_PER_SLOT
@@ -108,13 +108,15 @@ class Planner:
         self._drains_until = 0.0
         self._is_exclusive = False  # whether one of them runs
         self._tries: dict[int, dict[int, int]] = {}  # by page, and by place in the page
-        self.replan(missing, attempts=attempts, delay_s=delay_s)
+        self.replan(missing, attempts=attempts, delays_s=delays_s)
 
-    def replan(self, missing: Mapping[int, int], *, attempts: int, delay_s: float) -> None:
+    def replan(
+        self, missing: Mapping[int, int], *, attempts: int, delays_s: Sequence[float]
+    ) -> None:
         """Plan for these units from now on. Runs under way go on, and delays last."""
         self._wanted = missing
         self._attempts = attempts
-        self._delay_s = delay_s
+        self._delays_s = delays_s
         self._delayed = [each for each in self._delayed if each[2] & missing.get(each[1], 0)]
         heapq.heapify(self._delayed)
         free = dict(missing)
@@ -216,13 +218,14 @@ class Planner:
         self._careful[run.page] = self._careful.get(run.page, 0) | left
         self._make_ready(run.page, left & ~suspect)
         allowed = self.max_deaths or max(self._attempts, LEAST_DEATHS)
-        remaining = allowed - self._count_try(run.page, suspect)
+        tries = self._count_try(run.page, suspect)
+        remaining = allowed - tries
         if remaining <= 0 and is_certain:
             self._given_up.append((run.page, suspect, reason))
             return
         if remaining <= 1 and not is_certain:
             self._alone[run.page] = self._alone.get(run.page, 0) | suspect
-            self._drains_until = now + self._delay_s + DRAIN_S
+            self._drains_until = now + self._delay_after(tries) + DRAIN_S
         self._delay(run.page, suspect, now)
 
     def _begin_alone(self, page: int) -> Run:
@@ -279,8 +282,15 @@ class Planner:
             self._ready_count += units.bit_count()
 
     def _delay(self, page: int, units: int, now: float) -> None:
-        if units:
-            heapq.heappush(self._delayed, (now + self._delay_s, page, units))
+        by_delay: defaultdict[float, int] = defaultdict(int)  # sets of units
+        for first, end in spans(units):
+            for place in range(first, end):
+                by_delay[self._delay_after(self._tries[page][place])] |= 1 << place
+        for delay_s, delayed in by_delay.items():
+            heapq.heappush(self._delayed, (now + delay_s, page, delayed))
+
+    def _delay_after(self, tries: int) -> float:
+        return self._delays_s[min(tries, len(self._delays_s)) - 1]
 
     def _count_try(self, page: int, units: int) -> int:
         """Count one more try for each of these units; returns the most that one of them has had."""

@@ -32,7 +32,7 @@ class Progress(NamedTuple):
 
 
 async def progress_of(records: BatchRecords, selection: Selection) -> Progress:
-    """The progress of the selected units; raises Deleted."""
+    """The progress of the selected units; raises BatchDeleted."""
     pages, pace = await asyncio.gather(records.pages(), records.pace())
     _, description = await records.description()  # last: the pages of a deleted batch look empty
     wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]

@@ -27,12 +27,13 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.batches.coverage import Coverage
-from raycons.batches.description import Deleted, Description, Replaced
+from raycons.batches.description import Description, Replaced
 from raycons.batches.execution import Store
 from raycons.batches.failures import remove_answers
 from raycons.batches.records import BatchRecords, PageState
 from raycons.batches.selection import Selection
 from raycons.client.bytecode import PYTHON
+from raycons.errors import BatchDeleted
 
 IfChanged = Literal["keep", "redo", "raise"]
 
@@ -135,10 +136,10 @@ class Provenance:
 
     @classmethod
     async def read(cls, records: BatchRecords) -> Provenance:
-        """Finish a change, and read the record. Raises Deleted."""
+        """Finish a change, and read the record. Raises BatchDeleted."""
         while True:
             state = await _finished(records)
-            with suppress(Deleted):  # another change has just replaced the list
+            with suppress(BatchDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier(records, state))
 
     async def stale(self, wanted: Version, selection: Selection) -> Stale:
@@ -206,13 +207,15 @@ class Fence:
 
 
 async def finish_change(records: BatchRecords) -> None:
-    """Finish the change of a batch's function, if one has begun. Raises Deleted."""
+    """Finish the change of a batch's function, if one has begun. Raises BatchDeleted."""
     await _finished(records)
 
 
 async def _finished(records: BatchRecords) -> _State:
     while (state := await _read(records)).record.previous is not None:
-        with suppress(Deleted, Replaced):  # another process was faster; or `_read` raises it again
+        with suppress(
+            BatchDeleted, Replaced
+        ):  # another process was faster; or `_read` raises it again
             await _finish(records, state, state.record.previous)
     return state
 

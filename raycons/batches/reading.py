@@ -64,7 +64,7 @@ class Reading(ABC):
     async def next(self) -> Answers:
         """The next answers, as soon as there are some; [] at the end.
 
-        Raises Deleted, Cancelled or Replaced if they will not come.
+        Raises BatchDeleted, BatchCancelled or Replaced if they will not come.
         """
         if self._wanted is None:
             selection = await self._records.selection(self._description)

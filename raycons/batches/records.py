@@ -24,7 +24,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.batches.coverage import Coverage
-from raycons.batches.description import Deleted, Description, replaced
+from raycons.batches.description import Description, replaced
 from raycons.batches.encoding import (
     decode_inputs,
     decode_record,
@@ -40,7 +40,7 @@ from raycons.client.entries import Entries, Entry
 from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
 from raycons.client.transactions import Condition, Step
-from raycons.errors import Compacted, NoRoom
+from raycons.errors import BatchDeleted, Compacted, NoRoom
 
 ROOT = b"raycons/batches/"
 MADE = ROOT + b"made/"
@@ -205,7 +205,7 @@ class BatchRecords:
     # --- the description --------------------------------------------------------------------------
 
     async def description(self) -> tuple[int, Description]:
-        """The description, and the revision that has stored it. Raises Deleted."""
+        """The description, and the revision that has stored it. Raises BatchDeleted."""
         entry = await self._kv.get_entry(self._owner)
         if entry is None:
             raise self._deleted()
@@ -219,19 +219,19 @@ class BatchRecords:
         return msgspec.structs.replace(description, selection=with_inlined(selection))
 
     async def _described(self, part: Callable[[Description], bytes]) -> tuple[Description, bytes]:
-        """The description, and the value that a part of it stands for. Raises Deleted."""
+        """The description, and the value that a part of it stands for. Raises BatchDeleted."""
         while True:
             _, description = await self.description()
-            with suppress(Deleted):  # another program has just replaced it
+            with suppress(BatchDeleted):  # another program has just replaced it
                 return description, await self.unpacked(part(description))
 
     async def selection(self, description: Description) -> Selection:
-        """The units of the inputs; raises Deleted, and Replaced if the batch has others now."""
+        """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
         if not description.is_keyed:
             return Selection([(0, description.total)])
         try:
             return Selection.decode(await self.unpacked(description.selection))
-        except Deleted:
+        except BatchDeleted:
             _, present = await self.description()
             raise replaced(present) from None
 
@@ -288,7 +288,7 @@ class BatchRecords:
     ) -> tuple[bool, PageState]:
         """Store answers, and take the steps, if the page is still in the state `before`.
 
-        Returns whether it was and the conditions held, and the state now. Raises Deleted.
+        Returns whether it was and the conditions held, and the state now. Raises BatchDeleted.
         """
         kv, key = self._kv, self._page(page)
         txn = kv.txn().when(kv.key(self._owner).version > 0, *conditions)
@@ -437,8 +437,8 @@ class BatchRecords:
         if not done.succeeded:
             raise self._deleted()
 
-    def _deleted(self) -> Deleted:
-        return Deleted(f"the batch with the identity {self.id} was deleted")
+    def _deleted(self) -> BatchDeleted:
+        return BatchDeleted(f"the batch with the identity {self.id} was deleted")
 
 
 def with_inlined(value: bytes) -> bytes:

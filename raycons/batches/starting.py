@@ -28,7 +28,7 @@ from typing import Any
 import msgspec
 
 from raycons.batches.catalogue import Batches
-from raycons.batches.description import Deleted, Description
+from raycons.batches.description import Description
 from raycons.batches.intake import HELD_BYTES, Intake, stored_inputs
 from raycons.batches.keys import Input, Recognition
 from raycons.batches.provenance import (
@@ -44,7 +44,7 @@ from raycons.batches.selection import Selection, encode
 from raycons.batches.unitsets import PAGE
 from raycons.client.holding import AsyncLease
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument, LeaseEnded
+from raycons.errors import BadArgument, BatchDeleted, LeaseEnded
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
 
@@ -154,7 +154,7 @@ class Starting:
             self._found, is_keyed=is_keyed, refuse=refuse, has_other_python=is_mixed
         )
         await self._intake.begin()
-        with suppress(Deleted):
+        with suppress(BatchDeleted):
             await self._found.description()  # otherwise some units may have been missing
             return True
         self._found = None
@@ -199,7 +199,9 @@ class Starting:
         if not wanted.is_keyed:
             return wanted
         units = encode(self._intake.units)
-        with suppress(Deleted):  # another program has replaced the selection, or the batch is gone
+        with suppress(
+            BatchDeleted
+        ):  # another program has replaced the selection, or the batch is gone
             if before is not None and await records.unpacked(before.selection) == units:
                 return msgspec.structs.replace(wanted, selection=before.selection)
         return msgspec.structs.replace(wanted, selection=await records.packed_separately(units))
@@ -224,5 +226,5 @@ class Starting:
         name = self._wanted.name
         return BadArgument(
             f"batch {name!r} {reason}. Choose another name, or delete it with its results: "
-            f"cluster.batch({name!r}).forget(). Inputs that change need a key="
+            f"cluster.batch({name!r}).delete(). Inputs that change need a key="
         )

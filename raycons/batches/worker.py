@@ -57,8 +57,8 @@ class _Loaded(NamedTuple):
 class Worker:
     """The part of one process in a batch.
 
-    It raises CannotRun, and Deleted as soon as the batch is deleted. Several threads can carry out
-    runs.
+    It raises CannotRun, and BatchDeleted as soon as the batch is deleted. Several threads can
+    carry out runs.
     """
 
     def __init__(self, client: BlockingClient, id: str, *, attempts: int) -> None:

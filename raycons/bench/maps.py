@@ -121,7 +121,7 @@ def _durable(name: str, batch_name: str, units: int, unit_ms: float) -> tuple[fl
     with raycons.connect(name) as cluster:
         warming = cluster.map(f"{batch_name}-warm", _unit(1e3 * WARM_UP_S), _warm_up_units())
         _check(warming)
-        warming.forget()
+        warming.delete()
         coordinator: Any = ray.get_actor(ray_name(name, PROGRAM, 0), namespace=NAMESPACE)
         before = _here_and_in(coordinator, _reset_peak)
         others = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count
@@ -139,7 +139,7 @@ def _read_back(name: str, batch_name: str, units: int, unit_ms: float) -> float:
         batch = cluster.map(batch_name, _unit(unit_ms), range(units))
         _check(batch)
         took_s = time.perf_counter() - began
-        batch.forget()
+        batch.delete()
     return took_s
 
 

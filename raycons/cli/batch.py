@@ -95,7 +95,7 @@ def _one(batch: Batch[Any], action: str, form: Format) -> int:
             batch.cancel()
             emit(Changed(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
         case "delete":
-            batch.forget()
+            batch.delete()
             emit(Changed(batch.name, deleted=True), form, lambda: f"{named} was deleted")
         case _:
             has_failed = action == "watch" and batch.watch().failed > 0

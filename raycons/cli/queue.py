@@ -36,7 +36,8 @@ class Counted(msgspec.Struct, frozen=True):
     free: int
     delayed: int
     taken: int
-    aside: int
+    failed: int
+    aside: int  # the former name of `failed`
 
 
 class Planned(msgspec.Struct, frozen=True):
@@ -85,9 +86,9 @@ class _Dashed(click.Command):
 @click.command(name="queue", cls=_Dashed)
 @click.argument("queue_name", metavar="[QUEUE]", required=False)
 @click.argument("program", metavar="[-- COMMAND]", nargs=-1, type=click.UNPROCESSED)
-@click.option("--failed", is_flag=True, help="List the items that were set aside, with errors.")
-@click.option("--retry", is_flag=True, help="Put the items that were set aside back.")
-@click.option("--discard", is_flag=True, help="Delete the items that were set aside.")
+@click.option("--failed", is_flag=True, help="List the failed items (dead letters), with errors.")
+@click.option("--retry", is_flag=True, help="Put the failed items back.")
+@click.option("--discard", is_flag=True, help="Delete the failed items.")
 @click.option("--id", "ids", type=int, multiple=True, help="Retry or discard only this item.")
 @click.option(
     "--limit", type=click.IntRange(0), default=100, show_default=True, help="List so many; 0: all."
@@ -99,7 +100,7 @@ class _Dashed(click.Command):
 @click.option("--priority", type=int, help="With --put: a higher one goes first.")
 @click.option("--after", type=float, help="With --put: the seconds until it can be taken.")
 @click.option("--expires", type=float, help="With --put: the seconds until it is worthless.")
-@click.option("--attempts", type=int, help="Set an item aside after so many failures. [default: 5]")
+@click.option("--attempts", type=int, help="Attempts for each item; 0: no limit. [default: 5]")
 @click.option("--delay", type=float, multiple=True, help="Seconds between attempts; repeatable.")
 @click.option("--at-most", type=float, help="End COMMAND after so many seconds, as a failure.")
 @click.option("--timeout", type=float, help="Stop when no item has come for so many seconds.")
@@ -189,7 +190,9 @@ def _change(
 def _overview(cluster: Cluster) -> Overview:
     from raycons.errors import Unsupported
 
-    queues = [Counted(q.name, q.free, q.delayed, q.taken, q.aside) for q in cluster.queues()]
+    queues = [
+        Counted(q.name, q.free, q.delayed, q.taken, q.failed, q.failed) for q in cluster.queues()
+    ]
     try:
         schedules = cluster.schedules()
     except Unsupported:  # by a member of an earlier release, so there are none
@@ -204,9 +207,9 @@ def _overview(cluster: Cluster) -> Overview:
 def _overview_tables(overview: Overview) -> RenderableType:
     queues = Table(caption=f"{len(overview.queues):,} queues with items", caption_justify="left")
     queues.add_column("queue", overflow="fold")
-    for column in ("free", "delayed", "taken", "aside"):
+    for column in ("free", "delayed", "taken", "failed"):
         queues.add_column(column, justify="right")
-    for name, *numbers in map(msgspec.structs.astuple, overview.queues):
+    for name, *numbers, _ in map(msgspec.structs.astuple, overview.queues):
         queues.add_row(printable(name), *(f"{number:,}" for number in numbers))
     schedules = Table()
     for column in ("queue", "schedule", "every", "zone", "missed", "next tick"):
@@ -227,8 +230,8 @@ def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Show
             return f"<{len(value):,} bytes: {error}>"
 
     if action == "--failed":
-        aside = queue.aside()[: given["limit"] or None]
-        return [Shown(i.id, "aside", text(i.value), i.deliveries, i.error) for i in aside]
+        failed = queue.failed()[: given["limit"] or None]
+        return [Shown(i.id, "aside", text(i.value), i.deliveries, i.error) for i in failed]
     return [
         Shown(i.id, i.state, text(i.value), i.deliveries, i.error, i.priority, i.key)
         for i in queue.items(given["limit"])
@@ -243,7 +246,7 @@ def _items_table(items: Sequence[Shown]) -> Table:
     for item in items:
         table.add_row(
             str(item.id),
-            item.state,
+            "failed" if item.state == "aside" else item.state,
             str(item.priority or ""),
             printable(item.key or ""),
             str(item.deliveries or ""),

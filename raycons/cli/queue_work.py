@@ -155,8 +155,8 @@ def _take(queue: Queue[bytes], timeout: float | None, signals: _Signals) -> Item
 def _check_codec(queue: Queue[bytes], codec: str, item: Item[bytes], error: ValueError) -> None:
     """Decline an unreadable item and raise BadArgument, unless the codec can decode another."""
     with suppress(Unsupported):  # by a member of an earlier release
-        items = queue.items(MAX_SAMPLED + queue.length().aside)
-        for other in (each for each in items if each.state != "aside"):
+        items = queue.items(MAX_SAMPLED + queue.length().failed)
+        for other in (each for each in items if not each.failed):
             with suppress(ValueError):
                 as_bytes(other.value, codec)
                 return

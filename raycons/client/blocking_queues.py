@@ -27,10 +27,10 @@ from raycons.client.queues import (
     AsyncItems,
     AsyncQueue,
     AsyncTicket,
+    FailedItem,  # noqa: F401
     Length,  # noqa: F401 - see `forward`
     Queued,  # noqa: F401
     Schedule,  # noqa: F401
-    SetAside,  # noqa: F401
 )
 from raycons.client.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
 from raycons.client.queues.rules import Missed  # noqa: F401
@@ -317,7 +317,9 @@ class Queue(NotPicklable, Generic[V]):
 
     length = forward(AsyncQueue[V].length)
     items = forward(AsyncQueue[V].items)
-    aside = forward(AsyncQueue[V].aside)
+    failed = forward(AsyncQueue[V].failed)
+    aside = forward(AsyncQueue[V].failed)
+    """@private The former name."""
     retry = forward(AsyncQueue[V].retry)
     discard = forward(AsyncQueue[V].discard)
     every = forward(AsyncQueue[V].every)

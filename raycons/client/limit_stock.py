@@ -1,4 +1,4 @@
-"""The permits of one quota that a process has on loan, and the calls that wait for more.
+"""The permits of one rate limit that a process has on loan, and the calls that wait for more.
 
 No clock, tasks or I/O: each method is given the time, and `draw` returns what to send.
 
@@ -76,7 +76,7 @@ class Receipt:
 
 
 class Stock:
-    """What one process has and wants of a quota; `taker` is a random number."""
+    """What one process has and wants of a rate limit; `taker` is a random number."""
 
     def __init__(self, name: bytes, rules: tuple[Rule, ...], taker: int) -> None:
         self._name = name
@@ -183,7 +183,7 @@ class Stock:
             self._again_at = -math.inf
 
     def corrected(self, permits: int) -> None:
-        """The cluster has added permits to the quota, or removed some: its last answer is old."""
+        """The cluster has added or removed permits: its last answer is old."""
         self._lacking = 0, -math.inf
         if permits > 0:  # there may be no room for the stock now
             self._allowed = self._used

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import math
 from functools import partial
 from hashlib import sha256
 from pickle import PicklingError
@@ -14,12 +13,14 @@ from raycons.batches.contents import is_instance
 from raycons.batches.description import Description
 from raycons.batches.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.functions import StoredFunction, is_loading, makes_function, stored_function
+from raycons.batches.planner import NEVER
 from raycons.client.names import check_quoted
 from raycons.client.pickles import dumps
+from raycons.client.queues.builder import checked_attempts, checked_delays_us
 from raycons.cluster.batch_options import job_environment
 from raycons.cluster.batch_remote import RemoteCode, unwrap_remote
 from raycons.errors import BadArgument
-from raycons.numeric import real_number, whole_number
+from raycons.numeric import whole_number
 
 LONGEST_NAME = 7000  # bytes, so that keys have at most 8 KiB
 
@@ -45,9 +46,8 @@ def wanted_batch(
         )
     check_quoted("a batch", name, LONGEST_NAME)
     parallel = None if parallel is None else _count("parallel", parallel)
-    attempts, delay_s = _count("attempts", attempts), real_number(delay)
-    if delay_s is None or not 0 <= delay_s < math.inf:
-        raise BadArgument(f"delay is {delay!r}; give the seconds between two attempts")
+    attempts = checked_attempts(attempts) or NEVER
+    delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
     remote = unwrap_remote(function).with_attempts(attempts)
     code, options, is_class = remote.code, remote.options, makes_function(remote.code)
     stored = _stored(remote)
@@ -57,6 +57,7 @@ def wanted_batch(
         attempts=remote.attempts,
         max_deaths=remote.max_deaths,
         delay_s=delay_s,
+        later_delays_s=(*later_delays_s,),
         source=_source_of(code),
         fingerprint=fingerprint(code),
         data_fingerprint=data_fingerprint(code),

@@ -11,13 +11,12 @@ from functools import partial
 from typing import Literal, TypeVar
 
 from raycons.batches.answers import decode_failure, decode_result, unreadable_result
-from raycons.batches.description import Deleted
 from raycons.batches.execution import Answer
 from raycons.batches.progress import Progress
 from raycons.batches.reading import Reading
 from raycons.batches.records import BatchRecords, inlined, with_inlined
 from raycons.cluster.batch_bar import Bar
-from raycons.errors import Overloaded, Unavailable, Unreachable
+from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -125,7 +124,7 @@ class Results(AsyncIterator[R]):
             try:
                 data = await patiently(partial(self._records.long, answer.data))
                 self._answers[0] = unit, Answer(with_inlined(data), answer.failed)
-            except Deleted:  # the batch, or only this answer: another program has it run again
+            except BatchDeleted:  # the batch, or only this answer: another program has it run again
                 present = await patiently(partial(self._reading.again, unit))
                 if present == answer:
                     raise
@@ -136,9 +135,11 @@ class Results(AsyncIterator[R]):
 async def time_limit(timeout_s: float | None, since: float, what: str) -> AsyncIterator[None]:
     """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting."""
     try:
-        async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()):
+        async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()) as limit:
             yield
     except TimeoutError:
+        if not limit.expired():
+            raise
         raise TimeoutError(f"the batch goes on, but {what} took over {timeout_s:g} s") from None
 
 

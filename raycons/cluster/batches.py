@@ -77,8 +77,9 @@ class FailedUnit(NamedTuple):
 class AsyncBatch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results. The `timeout` of a method is the seconds for which it
-    waits for the cluster; None: the client's own limit applies to each request.
+    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
+    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
+    None: the client's own limit applies to each request.
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
@@ -108,7 +109,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         """How many units have a result or have failed, and how fast the others follow.
 
         Raises:
-            BadArgument: the batch was deleted.
+            BatchDeleted: the batch was deleted.
         """
         return await limited(self._progress, timeout)
 
@@ -118,7 +119,9 @@ class AsyncBatch(NotPicklable, Generic[R]):
         Without a terminal or a notebook, it writes lines to standard error.
 
         Raises:
-            BadArgument: the batch was cancelled or deleted, or has other inputs now.
+            BatchCancelled: the batch was cancelled.
+            BatchDeleted: the batch was deleted.
+            BadArgument: the batch has other inputs now.
             TimeoutError: it has not ended after `timeout` seconds, and goes on.
         """
         watching = Watching(self, timeout)
@@ -142,10 +145,13 @@ class AsyncBatch(NotPicklable, Generic[R]):
         """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
         await limited(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
 
-    async def forget(self, *, timeout: float | None = None) -> bool:
+    async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete the batch with its results; returns whether it existed."""
         delete = partial(Batches(self._client).delete, self.name, self._records.id)
         return await limited(delete, timeout, OutcomeUnknown)
+
+    forget = delete
+    """@private The former name."""
 
     async def _progress(self) -> Progress:
         return await progress_of(self._records, await self._selection())

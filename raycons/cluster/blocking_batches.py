@@ -34,8 +34,9 @@ T = TypeVar("T")
 class Batch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results. The `timeout` of a method is the seconds for which it
-    waits for the cluster; None: the client's own limit applies to each request.
+    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
+    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
+    None: the client's own limit applies to each request.
     """
 
     def __init__(
@@ -71,7 +72,9 @@ class Batch(NotPicklable, Generic[R]):
     failed = forward(AsyncBatch[R].failed)
     retry = forward(AsyncBatch[R].retry)
     cancel = forward(AsyncBatch[R].cancel)
-    forget = forward(AsyncBatch[R].forget)
+    delete = forward(AsyncBatch[R].delete)
+    forget = forward(AsyncBatch[R].delete)
+    """@private The former name."""
 
     def _wait(self, call: Callable[[AsyncBatch[R]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(self._with(client)))

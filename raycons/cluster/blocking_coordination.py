@@ -152,7 +152,7 @@ class Coordination:
         if_changed: IfChanged = "keep",
         parallel: int | None = None,
         attempts: int = 1,
-        delay: float = 0.0,
+        delay: Delay = 0.0,
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,

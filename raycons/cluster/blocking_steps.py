@@ -109,9 +109,12 @@ class Once(NotPicklable):
         """The same object, whose `remote` uses these options of Ray tasks, such as `num_gpus`."""
         return Once(self._client, self._cluster, self._outer, **{**self._options, **options})
 
-    def forget(self, name: str, *, timeout: float | None = None) -> bool:
+    def delete(self, name: str, *, timeout: float | None = None) -> bool:
         """Delete the result, so that the step runs again; returns whether there was one."""
-        return self._client.run(lambda client: Answers(client).forget(name, timeout))
+        return self._client.run(lambda client: Answers(client).delete(name, timeout))
+
+    forget = delete
+    """@private The former name."""
 
     def _find(self, name: str, step: Callable[..., Any], finished: list[Any]) -> Answer | None:
         """The stored result; with a finished one, wait until the cluster answers."""

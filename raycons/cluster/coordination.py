@@ -160,11 +160,11 @@ class AsyncCoordination:
         Args:
             name: its name. A queue exists while it has items.
             codec: the codec for items; as for `kv`.
-            attempts: set an item aside after it was returned this many times; 0: never.
+            attempts: how often to try an item before it has failed; 0: no limit.
             at_most: the maximum seconds for a program to work on an item, which then goes to the
                 next; None: no limit.
-            delay: the seconds before an item that was returned can be taken again. With a list,
-                one for each return; the last one repeats.
+            delay: the seconds before the next attempt. With a list, one after each attempt; the
+                last one repeats.
             keep: for how many seconds tickets return the results of items that this handle puts.
 
         `attempts`, `at_most` and `delay` apply to the items that this handle takes.
@@ -210,7 +210,7 @@ class AsyncCoordination:
         if_changed: IfChanged = "keep",
         parallel: int | None = None,
         attempts: int = 1,
-        delay: float = 0.0,
+        delay: Delay = 0.0,
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,
@@ -235,8 +235,9 @@ class AsyncCoordination:
                 inputs again, and "raise" refuses.
             parallel: the number of workers; None: as many as the Ray cluster has room for, and one
                 for a class.
-            attempts: how often to call the function for an input before its exception counts.
-            delay: the seconds before another attempt.
+            attempts: how often to try an input before it has failed; 0: no limit.
+            delay: the seconds before the next attempt. With a list, one after each attempt; the
+                last one repeats.
             ordered: whether the results come in the order of the inputs, or as soon as they exist.
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.

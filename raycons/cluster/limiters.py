@@ -42,7 +42,7 @@ class _Limiter:
 
     @property
     def name(self) -> str:
-        """The name of the quota."""
+        """The name of the rate limit."""
         return name_of(self._terms.name)
 
     def _checked(self, n: int, blocking: bool, timeout: float | None) -> Request:
@@ -66,7 +66,7 @@ class _Limiter:
 
 
 class AsyncLimiter(_Limiter):
-    """A quota that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+    """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
 
     Entering its `async with` block takes one permit. It can be passed to tasks and actors.
     """
@@ -89,7 +89,7 @@ class AsyncLimiter(_Limiter):
         the same as `blocking` False). The caller then has neither permits nor a place in the line.
         While the cluster does not answer, the caller waits; if `blocking` is False and there is no
         `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or
-        burst of the quota.
+        burst of the rate limit.
         """
         return await self._take(self._checked(n, blocking, timeout))
 
@@ -128,7 +128,7 @@ class AsyncLimiter(_Limiter):
 
 @documented_like(AsyncLimiter)
 class Limiter(_Limiter):
-    """A quota that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+    """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
 
     Entering its `with` block takes one permit. Threads can share it, and it can be passed to tasks
     and actors.
@@ -258,7 +258,7 @@ class AsyncLimiters:
     def limiter(
         self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
     ) -> AsyncLimiter:
-        """A quota: all programs together take at most `limit` permits in any `per` seconds.
+        """A rate limit: all programs together take at most `limit` permits in any `per` seconds.
 
         Args:
             name: its name. If programs give different limits for one name, all of them hold.

@@ -64,7 +64,7 @@ class Answer:
         except Exception as error:  # a module is missing, or a user's class raises
             error.add_note(
                 f"this program cannot unpickle the result of step {self._name!r}; after "
-                f"cluster.once.forget({self._name!r}) the step runs again"
+                f"cluster.once.delete({self._name!r}) the step runs again"
             )
             raise
 
@@ -123,7 +123,7 @@ class Answers:
             stored = _Stored(str(origin), b"", token, len(starts), origin.file)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
 
-    async def forget(self, name: str, timeout: float | None) -> bool:
+    async def delete(self, name: str, timeout: float | None) -> bool:
         """Delete a result; returns whether there was one."""
         key = self._key(name)
         kv = self._kv
@@ -197,9 +197,12 @@ class AsyncOnce(NotPicklable):
                     raise
                 continue  # another program may run the step now: the first result counts
 
-    async def forget(self, name: str, *, timeout: float | None = None) -> bool:
+    async def delete(self, name: str, *, timeout: float | None = None) -> bool:
         """Delete the result, so that the step runs again; returns whether there was one."""
-        return await self._answers.forget(name, timeout)
+        return await self._answers.delete(name, timeout)
+
+    forget = delete
+    """@private The former name."""
 
 
 async def refuse_own_result(client: AsyncClient, name: str, runs: Runs) -> None:

@@ -87,8 +87,16 @@ def test_units_that_a_run_had_no_time_for_come_next() -> None:
     assert run.units & span(0, 13) == span(12, 13)
 
 
+def test_each_attempt_has_its_own_delay_and_the_last_one_repeats() -> None:
+    planner = Planner(units(1), slots=1, attempts=5, delays_s=[1.0, 10.0])
+    for began_at, next_at in ((0.0, 1.0), (1.0, 11.0), (11.0, 21.0)):
+        (run,) = handed_out(planner, began_at)
+        planner.finished(run, Report(0, 1, 1, 0.1), began_at)
+        assert planner.wake_at == next_at
+
+
 def test_a_unit_that_raised_waits_for_its_delay() -> None:
-    planner = Planner(units(1), slots=1, attempts=2, delay_s=5.0)
+    planner = Planner(units(1), slots=1, attempts=2, delays_s=[5.0])
     (run,) = handed_out(planner)
     planner.finished(run, Report(0, 1, 1, 0.1), 10.0)
     assert planner.wake_at == 15.0
@@ -135,7 +143,7 @@ def test_another_plan_leaves_out_the_runs_under_way() -> None:
     (slow,) = handed_out(planner)
     assert slow.units == 0b0011
     planner.slots = 9
-    planner.replan({0: 0b111110}, attempts=1, delay_s=0.0)
+    planner.replan({0: 0b111110}, attempts=1, delays_s=[0.0])
     assert sum(run.units for run in handed_out(planner)) == 0b111100
     planner.finished(slow, Report(recorded=0, raised=0, executed=0, took_s=0.0), 0.0)
     assert [run.units for run in handed_out(planner)] == [0b10]  # the other is not wanted any more

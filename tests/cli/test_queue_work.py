@@ -127,7 +127,7 @@ def test_a_paused_schedule_is_resumed_once(
 def test_tables_show_names_in_one_line_and_schedules_as_paused() -> None:
     name, console = "a\nb\tc", Terminal(width=200)
     overview = queue.Overview(
-        [queue.Counted(name, 1, 0, 0, 0)],
+        [queue.Counted(name, 1, 0, 0, 0, 0)],
         [queue.Planned(name, name, 1.0, "UTC", "all", None, paused=True)],
     )
     fields: Any = dict.fromkeys(Claimant._fields, 1) | dict.fromkeys(

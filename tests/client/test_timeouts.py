@@ -99,7 +99,7 @@ row(AsyncLease.begin, lambda h: h.cluster.lease(), Unavailable)
 row(AsyncLease.end, lambda h: h.lease, OutcomeUnknown)
 row(AsyncLimiter.take, lambda h: h.cluster.limiter("a", 1), False)
 row(AsyncLimiter.reserve, lambda h: h.cluster.limiter("a", 1), None, 1)
-row(AsyncOnce.forget, lambda h: h.cluster.once, OutcomeUnknown, "a")
+row(AsyncOnce.delete, lambda h: h.cluster.once, OutcomeUnknown, "a")
 
 row(AsyncQueue.put, lambda h: h.queue, OutcomeUnknown, 1)
 row(AsyncQueue.put_all, lambda h: h.queue, OutcomeUnknown, [1])
@@ -108,7 +108,7 @@ row(AsyncQueue.take_many, lambda h: h.queue, QueueEmpty, 2)
 row(AsyncQueue.work, lambda h: h.queue, 0, print)
 row(AsyncQueue.length, lambda h: h.queue, Unavailable)
 row(AsyncQueue.items, lambda h: h.queue, Unavailable)
-row(AsyncQueue.aside, lambda h: h.queue, Unavailable)
+row(AsyncQueue.failed, lambda h: h.queue, Unavailable)
 row(AsyncQueue.retry, lambda h: h.queue, OutcomeUnknown)
 row(AsyncQueue.discard, lambda h: h.queue, OutcomeUnknown)
 row(AsyncQueue.every, lambda h: h.queue, (Unavailable, OutcomeUnknown), 60, 1)
@@ -130,7 +130,7 @@ row(AsyncBatch.watch, lambda h: h.batch, TimeoutError)
 row(AsyncBatch.failed, lambda h: h.batch, Unavailable)
 row(AsyncBatch.retry, lambda h: h.batch, OutcomeUnknown)
 row(AsyncBatch.cancel, lambda h: h.batch, OutcomeUnknown)
-row(AsyncBatch.forget, lambda h: h.batch, OutcomeUnknown)
+row(AsyncBatch.delete, lambda h: h.batch, OutcomeUnknown)
 
 row(AsyncCluster.batches, lambda h: h.cluster, Unavailable)
 row(AsyncCluster.queues, lambda h: h.cluster, Unavailable)
@@ -171,7 +171,9 @@ async def prepared(members: fakes.Cluster) -> Handles:
     await held.acquire()
     await lease.begin()
     item, items = await queue.take(), await queue.take_many(2)
-    batch: AsyncBatch[Any] = AsyncBatch(client, "id", Description("a", 1), Reader(bar=False))
+    batch: AsyncBatch[Any] = AsyncBatch(
+        client, "prod", "id", Description("a", 1), Reader(bar=False)
+    )
     return Handles(cluster, AsyncKv(client), held, lease, queue, ticket, item, items, batch)
 
 
@@ -221,7 +223,9 @@ def paused(monkeypatch: pytest.MonkeyPatch) -> dict[int, Any]:
 
 def is_like(outcome: Any, expected: Any) -> bool:
     is_error = isinstance(expected, type | tuple)
-    return isinstance(outcome, expected) if is_error else bool(outcome == expected)
+    if is_error:
+        return isinstance(outcome, expected) and isinstance(outcome, TimeoutError)
+    return bool(outcome == expected)
 
 
 def test_a_call_ends_at_its_timeout(paused: dict[int, Any]) -> None:
@@ -231,6 +235,14 @@ def test_a_call_ends_at_its_timeout(paused: dict[int, Any]) -> None:
         if not is_like(outcome, CALLS[method][1]) or took_s < 0.9 * TIMEOUT_S
     }
     assert not wrong, "\n".join(map(str, wrong.items()))
+
+
+def test_the_timeout_of_a_request_is_not_taken_for_that_of_the_call(paused: dict[int, Any]) -> None:
+    def result(handles: Handles, timeout_s: float) -> Awaitable[Any]:
+        return handles.ticket.result(timeout=timeout_s)
+
+    outcome, _ = asyncio.run(attempt(result, 0, asyncio.Barrier(1)))
+    assert isinstance(outcome, Unavailable)  # and not "no result after 0 s"
 
 
 @pytest.mark.parametrize("timeout", ["5", -1, math.nan, True])

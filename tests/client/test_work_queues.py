@@ -163,7 +163,7 @@ async def test_a_failing_item_waits_between_attempts_and_is_set_aside_with_its_e
         assert await queue.work(lambda mail: mail["from\udce9"], timeout=0) == 0
         assert (await queue.length()).delayed == bool(delay_s)
         office.pass_time(delay_s)
-    with pytest.raises(errors.ItemFailed, match="set aside; its last error: KeyError: 'from"):
+    with pytest.raises(errors.ItemFailed, match="has failed; its last error: KeyError: 'from"):
         await ticket.result()
     (failed,) = pickle.loads(pickle.dumps(await queue.aside()))
     assert (failed, failed.id, failed.error[:9]) == (({"to": "ada"}, 3), ticket.id, "KeyError:")

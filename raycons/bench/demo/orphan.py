@@ -64,7 +64,7 @@ async def job_goes_on(cluster: AsyncCluster) -> Proof:
         await cluster.kv().put(KILLED, b"")
         await until(lambda progress: progress.finished)
     results = [result async for result in batch]
-    await batch.forget()
+    await batch.delete()
     return judge(results, before, runs=await cluster.kv().add(RUNS, 0))
 
 

@@ -1,4 +1,4 @@
-"""`raycons bench limiter`: the permits of a quota, for many processes and for one."""
+"""`raycons bench limiter`: the permits of a rate limit, for many processes and for one."""
 
 from __future__ import annotations
 

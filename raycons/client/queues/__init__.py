@@ -18,7 +18,7 @@ with `holding=item` are refused once another program has had the item.
 
 from raycons.client.queues.handle import AsyncQueue
 from raycons.client.queues.items import AsyncItem, AsyncItems
-from raycons.client.queues.listings import Length, Queued, SetAside, lengths
+from raycons.client.queues.listings import FailedItem, Length, Queued, SetAside, lengths
 from raycons.client.queues.rules import Schedule
 from raycons.client.queues.tickets import AsyncTicket
 
@@ -27,6 +27,7 @@ __all__ = [
     "AsyncItems",
     "AsyncQueue",
     "AsyncTicket",
+    "FailedItem",
     "Length",
     "Queued",
     "Schedule",

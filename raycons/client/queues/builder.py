@@ -115,23 +115,30 @@ class QueueBuilder(Generic[V]):
 def wanted_item(name: Any, attempts: Any, at_most: Any, delay: Any = 0.0) -> WantedItem:
     """The claim for an item of this queue."""
     label = label_of("queue", name)
-    most_deliveries = whole_number(attempts)
-    if most_deliveries is None or not 0 <= most_deliveries < 2**63:
-        raise BadArgument(
-            f"attempts is {attempts!r}; give how often an item may come back before it is set "
-            "aside, or 0 for any number"
-        )
-    is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
-    delays = delay if is_several or getattr(delay, "ndim", 0) == 1 else [delay]  # or an array
-    if len(delays) > MOST_DELAYS:
-        raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
-    delays_us = tuple(microseconds("delay", each, "between two attempts") for each in delays)
+    most_deliveries, delays_us = checked_attempts(attempts), checked_delays_us(delay)
     return WantedItem(
         label,
         at_most_s=checked_at_most("item", at_most),
         most_deliveries=most_deliveries,
         delays_us=delays_us if any(delays_us) else (),
     )
+
+
+def checked_attempts(attempts: Any) -> int:
+    """The argument `attempts` of a queue or a map; 0: no limit. Raises BadArgument."""
+    count = whole_number(attempts)
+    if count is None or not 0 <= count < 2**63:
+        raise BadArgument(f"attempts is {attempts!r}; give how often to try, or 0 for no limit")
+    return count
+
+
+def checked_delays_us(delay: Any) -> tuple[int, ...]:
+    """The argument `delay` of a queue or a map: one after each attempt. Raises BadArgument."""
+    is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
+    delays = delay if is_several or getattr(delay, "ndim", 0) == 1 else [delay]  # or an array
+    if len(delays) > MOST_DELAYS:
+        raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
+    return tuple(microseconds("delay", each, "between two attempts") for each in delays)
 
 
 def microseconds(name: str, seconds: Any, meaning: str) -> int:
@@ -164,7 +171,7 @@ def id_of(item: Identified | int) -> int:
     id = whole_number(getattr(item, "id", item))
     if id is None or not 0 <= id < 2**63:
         raise BadArgument(
-            f"{brief(item)} is no item; give a ticket, an item of aside() or items(), or its id"
+            f"{brief(item)} is no item; give a ticket, an item of failed() or items(), or its id"
         )
     return id
 

@@ -19,7 +19,7 @@ from raycons.client.not_picklable import NotPicklable, Origin
 from raycons.client.queues import listings
 from raycons.client.queues.builder import Identified, QueueBuilder, id_of, key_bytes
 from raycons.client.queues.items import AsyncItem, AsyncItems, Taker
-from raycons.client.queues.listings import Length, Queued, SetAside
+from raycons.client.queues.listings import FailedItem, Length, Queued
 from raycons.client.queues.rules import Missed, Rule, Schedule, default_name
 from raycons.client.queues.steps import QueueSteps, first_id
 from raycons.client.queues.tickets import AsyncTicket
@@ -167,8 +167,8 @@ class AsyncQueue(NotPicklable, Generic[V]):
         All are requested at once, which is many times faster than taking one after the other.
         Raises the same as `take` if it gets none. An item that the codec cannot decode returns to
         the queue, and does not keep back the others. Items that were returned before come one by
-        one, so that only the one that makes its program fail is set aside. But with `attempts=1`
-        no item comes twice, so items that fail together are all set aside.
+        one, so that only the one that makes its program raise has failed. But with `attempts=1`
+        no item comes twice, so items that return together have all failed.
         """
         return AsyncItems(await self._taker.take(most, blocking, timeout, on_lost), most)
 
@@ -177,7 +177,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
         What it returns is the item's result. If it raises, or if the codec cannot decode the value,
         the item returns with that error, and the work goes on. If the codec cannot encode a result
-        that the queue keeps, the item is set aside at once, so that its work is not repeated.
+        that the queue keeps, the item fails at once, so that its work is not repeated.
 
         It ends when no item has come for `timeout` seconds; None: never. In the main thread,
         SIGTERM also ends it, after the present item. A second SIGTERM interrupts `function`, and
@@ -213,24 +213,27 @@ class AsyncQueue(NotPicklable, Generic[V]):
                     break
         return found
 
-    async def aside(self, *, timeout: float | None = None) -> list[SetAside[V]]:
-        """The items that were set aside after `attempts` returns, each with its last `error`."""
+    async def failed(self, *, timeout: float | None = None) -> list[FailedItem[V]]:
+        """The items without attempts left (dead letters), each with its last `error`."""
         items = listings.listed(self._client, self._builder.label, only_aside=True, timeout=timeout)
-        return [listings.set_aside(item, self._builder.codec) async for item in items]
+        return [listings.failed(item, self._builder.codec) async for item in items]
+
+    aside = failed
+    """@private The former name."""
 
     async def retry(
         self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
     ) -> int:
-        """Put the items that were set aside back in their old places; returns their number.
+        """Put the failed items back in their old places; returns their number.
 
-        `items`: only these, as tickets, ids, or what `aside` has returned.
+        `items`: only these, as tickets, ids, or what `failed` has returned.
         """
         return await self._settle(items, True, timeout)
 
     async def discard(
         self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
     ) -> int:
-        """Delete the items that were set aside; returns their number.
+        """Delete the failed items; returns their number.
 
         `items`: these instead, as for `retry`. They may also be free or delayed, but not taken.
         """

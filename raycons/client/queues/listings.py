@@ -5,12 +5,13 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
-from typing import Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from raycons import errors
 from raycons.client.codecs import ValueCodec
 from raycons.client.names import name_of
 from raycons.client.shell import AsyncClient
+from raycons.compatibility import former_class
 from raycons.machines.kv.coordination import Aside, AsideDone, Lengths, LengthsDone
 from raycons.machines.kv.queues.messages import Contents, ContentsDone, Listed, Stage
 
@@ -22,28 +23,35 @@ class _Length(NamedTuple):
     free: int
     taken: int
     aside: int
+    """@private The former name of `failed`, which `_asdict` and `_replace` still use."""
 
 
 class Length(_Length):
-    """The number of items in a queue: the tuple `name`, `free`, `taken`, `aside`.
+    """The number of items in a queue: the tuple `name`, `free`, `taken`, `failed`.
 
     The attribute `delayed` counts the items that wait for their time, or for their next attempt.
     """
 
     delayed = 0
 
+    @property
+    def failed(self) -> int:
+        """The items that have no attempts left."""
+        return self.aside
+
     def __repr__(self) -> str:
-        plain = super().__repr__()
-        return f"{plain[:-1]}, delayed={self.delayed})" if self.delayed else plain
+        counts = f"free={self.free}, taken={self.taken}, failed={self.failed}"
+        delayed = f", delayed={self.delayed}" if self.delayed else ""
+        return f"Length(name={self.name!r}, {counts}{delayed})"
 
 
-class _SetAside(NamedTuple, Generic[V]):
+class _FailedItem(NamedTuple, Generic[V]):
     value: V
     deliveries: int
 
 
-class SetAside(_SetAside[V]):
-    """An item that was returned too often: the tuple `value`, `deliveries`.
+class FailedItem(_FailedItem[V]):
+    """An item without attempts left (a dead letter): the tuple `value`, `deliveries`.
 
     The attribute `error` is that of its last attempt, and `id` is as in its ticket.
     """
@@ -54,17 +62,28 @@ class SetAside(_SetAside[V]):
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, error={self.error!r})"
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
+
+
+SetAside = FailedItem  # the former name
+
 
 class Queued(NamedTuple, Generic[V]):
     """An item in a queue."""
 
     id: int
-    state: str  # "delayed", "free", "taken" or "aside"
+    state: str  # "delayed", "free", "taken", or "aside" for a failed item
     value: V
     priority: int
     key: str | None
     deliveries: int  # how often it has returned
     error: str  # of its last attempt
+
+    @property
+    def failed(self) -> bool:
+        """Whether it has no attempts left."""
+        return self.state == "aside"
 
 
 async def lengths(
@@ -105,9 +124,9 @@ async def _part(client: AsyncClient, asked: Contents, timeout: float | None) -> 
     )
 
 
-def set_aside(item: Listed, codec: ValueCodec[V]) -> SetAside[V]:
-    """An item that was set aside, in readable form."""
-    made = SetAside(codec.decode(item.value), item.deliveries)
+def failed(item: Listed, codec: ValueCodec[V]) -> FailedItem[V]:
+    """A failed item in readable form."""
+    made = FailedItem(codec.decode(item.value), item.deliveries)
     made.id, made.error = item.place, item.error
     return made
 

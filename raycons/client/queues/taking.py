@@ -70,7 +70,7 @@ class Taking(AsyncLock):
             self._held[-1].unseen = True
 
     def reject(self) -> None:
-        """If the item returns, it is set aside at once."""
+        """If the item returns, it fails at once."""
         if self._held:
             self._held[-1].rejected = True
 

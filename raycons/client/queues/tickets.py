@@ -18,7 +18,7 @@ from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.machines.kv.queues.messages import Stage, Track, Tracked
 
 _FAILURES = {
-    Stage.ASIDE: "was set aside",
+    Stage.ASIDE: "has failed",
     Stage.EXPIRED: "has expired",
     Stage.DISCARDED: "was discarded",
 }
@@ -70,15 +70,17 @@ class AsyncTicket(Receipt):
         """Wait until the item is done; returns what its worker gave to `done`.
 
         Raises:
-            ItemFailed: the item was set aside or discarded, or has expired.
+            ItemFailed: the item has failed or expired, or was discarded.
             ResultGone: the item has left the queue longer ago than the queue's `keep` seconds.
             TimeoutError: the item has not left its queue within `timeout` seconds.
         """
         timeout = checked_timeout(timeout)
         try:
-            async with asyncio.timeout(timeout or None):
+            async with asyncio.timeout(timeout or None) as limit:
                 tracked = await (self._track(None) if timeout == 0 else self._end())
         except TimeoutError:
+            if not limit.expired():
+                raise
             tracked = Tracked(Stage.TAKEN)
         item = f"item {self.id} of queue {self.queue!r}"
         match tracked.stage:
@@ -98,7 +100,7 @@ class AsyncTicket(Receipt):
                 )
 
     async def state(self, *, timeout: float | None = None) -> str:
-        """Where the item is: "delayed", "free", "taken" or "aside".
+        """Where the item is: "delayed", "free", "taken", or "aside" if it has failed.
 
         Or how it has left: "done", "expired" or "discarded"; "unknown" once that is not kept.
         """
@@ -110,7 +112,7 @@ class AsyncTicket(Receipt):
         return tracked
 
     async def _end(self) -> Tracked:
-        """Wait until the item has left its queue or is set aside, also while there is no leader."""
+        """Wait until the item has left its queue or has failed, also while there is no leader."""
         while True:
             try:
                 tracked = await self._track(QUESTION_S, waits=True)

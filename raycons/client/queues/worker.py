@@ -163,7 +163,7 @@ class Worker(Generic[V]):
     async def _has_wrong_codec(self, client: AsyncClient, id: int) -> bool:
         """Whether the queue has other items than `id`, and this worker can decode none.
 
-        Items that were set aside do not count: the unreadable ones gather there.
+        Failed items do not count: the unreadable ones gather there.
         """
         if self._has_decoded:
             return False

@@ -178,8 +178,9 @@ class Quotas:
 
     def _too_many_rules(self, name: bytes, quota: Quota) -> Failed:
         shown = name[:64].decode(errors="replace") if self._format >= 5 else name[:64]
+        kind = "rate limit" if self._format >= 5 else "quota"  # sessions store the message
         return invalid(
-            f"the quota {shown!r} has {len(quota.windows)} different limits and "
+            f"the {kind} {shown!r} has {len(quota.windows)} different limits and "
             f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
         )
 
