@@ -8,52 +8,67 @@ reads docstrings as Markdown. Anything that it cannot resolve is an error.
 
 from __future__ import annotations
 
-import importlib
+import re
 import sys
 import warnings
 from pathlib import Path
 
 import pdoc
+import pdoc.doc
 
 import raycons
+import raycons.aio
 
-# Each module with its public names; None: those in its `__all__`, or all without an underscore.
-MODULES = {
-    "raycons": None,  # with its submodules `errors` and `trace`
-    "raycons.aio": None,
-    "raycons.config": ("MemberSettings", "RaftSettings", "Roles"),
-    "raycons.etcd.settings": ("EtcdSettings",),
-    "raycons.client.blocking": ("Kv", "Txn"),
-    "raycons.client.kv": ("AsyncKv", "AsyncTxn"),
-    "raycons.client.entries": None,
-    "raycons.client.blocking_queues": ("Queue", "Item", "Items", "Ticket"),
-    "raycons.client.queues": None,
-    "raycons.client.queues.steps": ("QueueSteps",),
-    "raycons.client.transactions": ("Condition", "KeyOf", "Step", "Steps"),
-    "raycons.cluster.batches": ("AsyncBatch", "FailedUnit", "Progress"),
-    "raycons.cluster.limiters": ("Limiter", "AsyncLimiter", "Reservation", "AsyncReservation"),
-    "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
-    "raycons.databases.transaction": ("Transaction", "AsyncTransaction"),
-    "raycons.databases.participants": ("Participant", "Prepared", "Away"),
-    "raycons.databases.passwords": ("WithPassword",),
-    "raycons.verify": None,
-    "raycons.charts": None,
-}
+MODULES = ("raycons", "raycons.aio", "raycons.verify", "raycons.charts")  # and their submodules
+
+# Methods return these, so the reference omits their constructors; likewise for their asyncio twins.
+_HANDLES = frozenset(
+    """
+    Acceptor Batch Cluster DurableActor DurableClass Election Item Items KeyOf Kv Learner Lease
+    Limiter Lock Once Proposer Queue QueueSteps Reservation RwLock Steps Synod Ticket Transaction
+    Txn Watch
+    """.split()  # noqa: SIM905
+)
+
+# The path before the name of a class in an inner module, in plain or in highlighted text.
+_DOT = r'(?:\.|</span><span class="o">\.</span><span class="n">)'
+_INNER_PATH = re.compile(
+    rf"\braycons(?!{_DOT}(?:aio|charts|errors|trace|verify)\b)(?:{_DOT}[a-z_]+)+{_DOT}(?=_?[A-Z])"
+)
 
 
 def write(folder: Path) -> None:
     """Write the pages; the first is `index.html`."""
-    for name in raycons.__all__:  # raycons imports most of its names when they are first used
-        setattr(raycons, name, getattr(raycons, name))
-    for module, names in MODULES.items():
-        if names is not None:
-            vars(importlib.import_module(module))["__all__"] = names
+    for module in (raycons, raycons.aio):  # they import some names when these are first used
+        names = sorted({*module.__all__, *module._MODULE_OF})
+        vars(module).update({name: getattr(module, name) for name in names}, __all__=names)
     pdoc.render.configure(docformat="google", footer_text=f"raycons {raycons.__version__}")
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         # Constructors of named tuples mention types that only the module's own code can resolve.
         warnings.filterwarnings("ignore", "Error parsing type annotation")
+        for name in ("raycons", "raycons.aio"):
+            for member in pdoc.doc.Module.from_name(name).members.values():  # which pdoc caches
+                if isinstance(member, pdoc.doc.Class) and not issubclass(member.obj, Exception):
+                    _flatten(member)
         pdoc.pdoc(*MODULES, output_directory=folder)
+    for page in (folder / "raycons.html", folder / "raycons" / "aio.html"):
+        page.write_text(_INNER_PATH.sub("", page.read_text("utf-8")), "utf-8")
+
+
+def _flatten(kind: pdoc.doc.Class) -> None:
+    """Show inherited members as the class's own, since pdoc omits those of inner classes."""
+    public = {*raycons.__all__, *raycons.aio.__all__}
+    members = [each for each in kind.members.values() if each.taken_from[0].startswith("raycons")]
+    if kind.name.removeprefix("Async") in _HANDLES:
+        members = [each for each in members if each.name != "__init__"]
+    vars(kind)["own_members"] = members
+    vars(kind)["inherited_members"] = {}
+    vars(kind)["bases"] = [
+        (module, name, shown)
+        for module, name, shown in kind.bases
+        if name in public or not module.startswith("raycons")
+    ]
 
 
 if __name__ == "__main__":

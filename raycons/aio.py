@@ -6,7 +6,7 @@
     kv = cluster.kv()
     await kv.put("jobs/42", b"queued")
 
-`raycons.errors` has the exceptions.
+`raycons` has the exceptions, and the types without methods that wait, such as `Entry`.
 """
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
@@ -14,13 +14,19 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raycons.client.codecs import codec_named
+from raycons.client.holding import AsyncLease
+from raycons.client.kv import AsyncKv, AsyncTxn
+from raycons.client.locks import AsyncElection, AsyncLock
+from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.client.settings import ClientSettings
+from raycons.client.watch import AsyncWatch
 from raycons.cluster import lifecycle
 from raycons.cluster.arguments import (
     check_start,
@@ -30,32 +36,55 @@ from raycons.cluster.arguments import (
     wish_for_etcd,
 )
 from raycons.cluster.backup import Progress
+from raycons.cluster.coordination import AsyncRwLock
 from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.joining import connect_cluster
+from raycons.cluster.limiters import AsyncLimiter, AsyncReservation
 from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
 from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
 from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
 from raycons.cluster.restoring import restore_backup
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.cluster.steps import AsyncOnce
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.databases.interface import TIMEOUT_S, check_psycopg, pauses
 from raycons.decree.arguments import check_timeout, settings_of_synod
-from raycons.decree.handle import AsyncSynod
+from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 from raycons.decree.lifecycle import start_synod
 from raycons.errors import Conflict
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import refuse_fork
 
 if TYPE_CHECKING:
-    from raycons.databases.transaction import AsyncTransaction
+    from raycons.cluster.batches import AsyncBatch
+    from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
 T = TypeVar("T")
 
+# `AsyncTransaction` needs psycopg, which `from raycons.aio import *` must not.
 __all__ = [
+    "AsyncAcceptor",
+    "AsyncBatch",
     "AsyncCluster",
+    "AsyncElection",
+    "AsyncItem",
+    "AsyncItems",
+    "AsyncKv",
+    "AsyncLearner",
+    "AsyncLease",
+    "AsyncLimiter",
+    "AsyncLock",
+    "AsyncOnce",
+    "AsyncProposer",
+    "AsyncQueue",
+    "AsyncReservation",
+    "AsyncRwLock",
     "AsyncSynod",
+    "AsyncTicket",
+    "AsyncTxn",
+    "AsyncWatch",
     "clusters",
     "connect",
     "restore",
@@ -65,6 +94,18 @@ __all__ = [
     "transact",
     "transaction",
 ]
+
+# These names are imported at their first use, since only some programs need their modules.
+_MODULE_OF = {
+    "AsyncBatch": "raycons.cluster.batches",
+    "AsyncTransaction": "raycons.databases.transaction",
+}
+
+
+def __getattr__(name: str) -> Any:
+    if name in _MODULE_OF:
+        return getattr(importlib.import_module(_MODULE_OF[name]), name)
+    raise AttributeError(f"module 'raycons.aio' has no attribute {name!r}")
 
 
 async def start(

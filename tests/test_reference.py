@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -19,4 +20,12 @@ def test_the_reference_is_built(tmp_path: Path) -> None:
     page = (tmp_path / "raycons.html").read_text()
     missing = {name for name in raycons.__all__ if f'id="{name}"' not in page}
     assert missing <= {"__version__", "errors", "trace"}  # the last two have pages of their own
-    assert 'id="Kv.put"' in (tmp_path / "raycons" / "client" / "blocking.html").read_text()
+    for member in ("Kv.put", "Cluster.map", "Lock.lost", "Batch.delete", "Transaction.kv"):
+        assert f'id="{member}"' in page
+    for former in ("Batch.forget", "Once.forget", "Queue.aside", "Length.aside"):
+        assert f'id="{former}"' not in page
+    twins = (tmp_path / "raycons" / "aio.html").read_text()
+    assert 'id="AsyncCluster.map"' in twins
+    assert not re.findall(r"raycons\.(?:client|cluster)[.a-z_]+[A-Z]\w+", page + twins)
+    pages = {each.stem for each in (tmp_path / "raycons").iterdir()}
+    assert pages == {"aio", "charts", "errors", "trace", "verify"}

@@ -1,0 +1,97 @@
+"""The public names: what `raycons` exports, former names, and the errors of timeouts."""
+
+from __future__ import annotations
+
+import copy
+import inspect
+import pickle
+import queue
+import traceback
+from typing import Any
+
+import pytest
+
+import raycons
+from raycons import aio, errors
+from raycons.batches.planner import NEVER
+from raycons.client.queues import SetAside
+from raycons.client.queues.builder import wanted_item
+from raycons.cluster.batch_functions import wanted_batch
+
+KINDS = ("Unavailable", "OutcomeUnknown", "Overloaded", "ClusterError", "MembersMissing")
+
+
+def test_every_exception_is_exported() -> None:
+    for name, kind in inspect.getmembers(errors, inspect.isclass):
+        if issubclass(kind, errors.RayconsError):
+            assert name in raycons.__all__
+            assert getattr(raycons, name) is kind
+
+
+def test_every_export_exists_and_each_twin_has_its_blocking_form() -> None:
+    assert all(hasattr(raycons, name) for name in raycons.__all__)
+    for name in aio.__all__:
+        assert getattr(aio, name).__name__ == name
+        assert name.removeprefix("Async") in raycons.__all__
+
+
+def test_former_names_work() -> None:
+    assert aio.AsyncBatch.forget is aio.AsyncBatch.delete
+    assert aio.AsyncOnce.forget is aio.AsyncOnce.delete
+    assert aio.AsyncQueue.aside is aio.AsyncQueue.failed
+    assert SetAside is raycons.FailedItem
+    length = raycons.Length("a", 1, 2, aside=3)
+    assert (length.failed, length.aside, length._asdict()["aside"]) == (3, 3, 3)
+    assert repr(length) == "Length(name='a', free=1, taken=2, failed=3)"
+
+
+def test_renamed_classes_are_pickled_with_their_former_names() -> None:
+    item = raycons.FailedItem("a", 2)
+    item.error = "KeyError"
+    for value in (item, raycons.BatchCancelled("a"), raycons.BatchDeleted("a")):
+        pickled = pickle.dumps(value)
+        assert type(value).__name__.encode() not in pickled
+        assert repr(pickle.loads(pickled)) == repr(copy.copy(value)) == repr(value)
+
+
+@pytest.mark.parametrize("name", KINDS)
+def test_an_error_of_a_timeout_keeps_its_name_and_is_a_timeout_error(name: str) -> None:
+    kind = getattr(errors, name)
+    error = kind.timed_out("too late")
+    assert not isinstance(kind("at once"), TimeoutError)
+    for each in (error, copy.copy(error), pickle.loads(pickle.dumps(error))):
+        assert isinstance(each, kind)
+        assert isinstance(each, TimeoutError)
+        assert traceback.format_exception_only(each) == [f"raycons.errors.{name}: too late\n"]
+
+
+def test_an_earlier_release_reads_the_error_of_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    pickled = pickle.dumps(errors.OutcomeUnknown.timed_out("too late"))
+    assert b"compatibility" not in pickled
+    monkeypatch.delattr(errors.RayconsError, "timed_out")
+    error = pickle.loads(pickled)
+    assert (type(error), str(error)) == (errors.OutcomeUnknown, "too late")
+
+
+def test_an_empty_queue_is_a_timeout() -> None:
+    error = pickle.loads(pickle.dumps(raycons.QueueEmpty("no item")))
+    assert isinstance(error, queue.Empty)
+    assert isinstance(error, TimeoutError)
+    assert str(error) == "no item"
+
+
+def test_a_map_takes_attempts_without_limit_and_a_list_of_delays() -> None:
+    description, _ = wanted_batch("a", abs, None, 0, [1, 2.5])
+    assert (description.attempts, description.delays_s) == (NEVER, (1.0, 2.5))
+    assert description.delay_s == 1  # which earlier releases use
+
+
+@pytest.mark.parametrize(
+    ("attempts", "delay"), [(-1, 0), (1.5, 0), (1, -1), (1, "1"), (1, [1, None]), (1, [1] * 101)]
+)
+def test_maps_and_queues_refuse_the_same_arguments(attempts: Any, delay: Any) -> None:
+    with pytest.raises(raycons.BadArgument) as of_map:
+        wanted_batch("a", abs, None, attempts, delay)
+    with pytest.raises(raycons.BadArgument) as of_queue:
+        wanted_item("a", attempts, None, delay)
+    assert str(of_map.value) == str(of_queue.value)
