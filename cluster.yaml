@@ -17,7 +17,7 @@
 # `ray up` returns when the first host is ready; `raycons up` waits for the others. `ray down` stops the
 # hosts and keeps their disks. The next `ray up` starts the same hosts, as long as nothing below
 # `node_config` has changed, and `raycons up` resumes the cluster from their disks.
-# For hosts that you already have, use deploy/machines.yaml; docs/operations.md has the rest.
+# For hosts that you already have, use deploy/machines.yaml; docs/guides/deployment.md has the rest.
 cluster_name: raycons
 
 provider:

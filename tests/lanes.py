@@ -30,6 +30,7 @@ LANES = {
             "tests/cluster/test_two_programs.py",
             "tests/databases/test_new_ray.py",
             "tests/decree/test_nodes.py",
+            "tests/docs/test_tutorial.py",
             "tests/etcd",
             "tests/member",
             "tests/safety",

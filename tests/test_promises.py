@@ -238,7 +238,7 @@ def test_the_demo_proves_its_run(sandbox: Sandbox) -> None:
     assert (report["code"], report["verdict"]) == (0, True)
 
 
-DOCUMENTS = sorted((Path(__file__).parents[1] / "docs").glob("*.md"))[:6]
+DOCUMENTS = sorted((Path(__file__).parents[1] / "docs" / "guides").glob("*.md"))[:6]
 EMBED = f"""
 import json, os, time
 from collections import Counter

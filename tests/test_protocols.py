@@ -1,4 +1,4 @@
-"""Every code block of docs/protocols.md is run, as a reader would run it.
+"""Every code block of docs/internals/protocols.md is run, as a reader would run it.
 
 The python blocks are one program, in their order. The console blocks are run line by line; what
 stands below a command is what it must print, but for seconds.
@@ -16,7 +16,7 @@ import pytest
 from raycons.simulation.mutants.synod import all_mistakes
 from tests.cli.sandbox import Sandbox
 
-PAGE = (Path(__file__).parent.parent / "docs" / "protocols.md").read_text()
+PAGE = (Path(__file__).parent.parent / "docs" / "internals" / "protocols.md").read_text()
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 BLOCKS = BLOCK.findall(PAGE)
 SECONDS = re.compile(r'"seconds":[\d.]+')

@@ -6,7 +6,7 @@ cluster. Each console block is run line by line; the lines below a command are i
 Commands in text blocks, which need hosts that a test does not have, are checked by the parsers of
 the commands. Links must lead to pages and headings that exist.
 
-Four pages have tests of their own: `OTHER_PAGES` says where.
+Some pages have tests of their own: `OTHER_PAGES` says where.
 """
 
 from __future__ import annotations
@@ -27,26 +27,35 @@ import pytest
 from tests.cli.console import Console
 from tests.cli.sandbox import Runner, Sandbox
 from tests.deploy import commands as command_lines
+from tests.docs import pages
 
 ROOT = Path(__file__).parent.parent
-PAGES = {
-    path.name: path.read_text() for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
-}
+PAGES = {page: pages.read(page) for page in pages.PAGES}
 ONE_PROGRAM = (
     "README.md",
-    "data-model.md",
-    "consistency.md",
-    "coordination.md",
-    "quotas.md",
-    "programs.md",
-    "queues.md",
-    "guide.md",
-)  # the guide destroys the cluster at its end
+    "docs/reference/data-model.md",
+    "docs/reference/errors.md",
+    "docs/guides/consistency.md",
+    "docs/guides/locks.md",
+    "docs/guides/watches.md",
+    "docs/guides/rate-limits.md",
+    "docs/guides/maps.md",
+    "docs/guides/actors.md",
+    "docs/guides/steps.md",
+    "docs/guides/queues.md",
+    "docs/guides/schedules.md",
+    "docs/guides/keys.md",
+    "docs/guides/asyncio.md",
+    "docs/guides/processes.md",
+    "docs/guides/traces.md",
+    "docs/guides/clusters.md",  # destroys the cluster at its end
+)
 OTHER_PAGES = {
-    "histories.md": "tests/verify/test_docs.py",
-    "operations.md": "tests/deploy/test_operations.py",
-    "protocols.md": "tests/test_protocols.py",
-    "transactions.md": "tests/databases/test_docs.py",
+    "docs/tutorial.md": "tests/docs/test_tutorial.py",
+    "docs/guides/histories.md": "tests/verify/test_docs.py",
+    "docs/guides/transactions.md": "tests/databases/test_docs.py",
+    "docs/internals/protocols.md": "tests/test_protocols.py",
+    **dict.fromkeys(pages.OPERATIONS, "tests/deploy/test_operations.py"),
 }
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]*))?\)")
@@ -132,14 +141,14 @@ def check_figures(arguments: list[str], report: dict[str, Any]) -> None:
 
 
 def test_the_readme_is_short() -> None:
-    assert len(PAGES["README.md"].splitlines()) <= 130
+    assert len(PAGES["README.md"].splitlines()) <= 100
 
 
 def test_no_block_is_left_out() -> None:
     for page, text in PAGES.items():
         languages = {kind for kind, _ in BLOCK.findall(text)}
         if page in OTHER_PAGES:
-            assert page in (ROOT / OTHER_PAGES[page]).read_text()
+            assert page in pages.OPERATIONS or page in pages.read(OTHER_PAGES[page])
         else:
             assert languages <= {"python", "console", "text"}, page
             assert "python" not in languages or page in ONE_PROGRAM, page
@@ -170,7 +179,7 @@ def test_commands_in_text_blocks_exist(page: str) -> None:
 
 @pytest.mark.parametrize("page", PAGES)
 def test_links_lead_somewhere(page: str) -> None:
-    check_links(ROOT if page == "README.md" else ROOT / "docs", PAGES[page])
+    check_links((ROOT / page).parent, PAGES[page])
 
 
 @pytest.mark.parametrize(
@@ -201,7 +210,8 @@ def anchors(text: str) -> set[str]:
 
 
 def test_the_path_of_a_write_leads_through_functions_that_exist() -> None:
-    hops = re.findall(r"\| `raycons/(\S+)\.py` \| `(\w+)\.(\w+)` \|", PAGES["contributing.md"])
+    page = PAGES["docs/internals/contributing.md"]
+    hops = re.findall(r"\| `raycons/(\S+)\.py` \| `(\w+)\.(\w+)` \|", page)
     assert len(hops) == 10
     for module, owner, function in hops:
         found = importlib.import_module(f"raycons.{module.replace('/', '.')}")

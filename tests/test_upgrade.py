@@ -1,4 +1,4 @@
-"""A cluster of a released version is upgraded member by member, as docs/operations.md says."""
+"""A cluster of a released version is upgraded member by member, as the manual says."""
 
 from __future__ import annotations
 

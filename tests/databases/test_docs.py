@@ -1,4 +1,4 @@
-"""The program of docs/transactions.md, with two databases and the letters of a test."""
+"""The program of docs/guides/transactions.md, with two databases and the letters of a test."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import psycopg
 from raycons.cluster.blocking import Cluster
 from tests.databases.bank import Bank
 
-PAGE = Path(__file__).parents[2] / "docs" / "transactions.md"
+PAGE = Path(__file__).parents[2] / "docs" / "guides" / "transactions.md"
 
 
 def test_the_page_is_one_program(cluster: Cluster, bank: Bank, tmp_path: Path) -> None:

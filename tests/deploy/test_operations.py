@@ -1,4 +1,4 @@
-"""All commands, calls, metrics, log lines and states in docs/operations.md exist."""
+"""All commands, calls, metrics, log lines and states in the guides for operators exist."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ from raycons.member.spec import MemberState
 from raycons.transport.counters import NAMES
 from tests.cli.sandbox import Sandbox
 from tests.deploy.commands import check
+from tests.docs.pages import OPERATIONS, read, section
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "operations.md").read_text()
+PAGE = "\n".join([*map(read, OPERATIONS), section("docs/guides/clusters.md", "Stopped clusters")])
 SOURCES = "\n".join(path.read_text() for path in (ROOT / "raycons").rglob("*.py"))
 
 

@@ -7,7 +7,12 @@ from collections.abc import Iterable
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGES = ("README.md", *sorted(f"docs/{path.name}" for path in (ROOT / "docs").glob("*.md")))
+PAGES = ("README.md", *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md")))
+# The guides whose commands need several hosts, or a cluster that runs.
+OPERATIONS = tuple(
+    f"docs/guides/{name}.md"
+    for name in ("deployment", "monitoring", "failures", "upgrading", "backup")
+)
 
 Row = list[str]
 

@@ -15,7 +15,7 @@ from tests.deploy import commands
 
 from .pages import PAGES, compare, prose, quoted, read, rows
 
-MEASURING = "docs/measuring.md"
+MEASURING = "docs/reference/measuring.md"
 # As in "12,000 writes a second", or "| writes a second | 12,000 |".
 RATE = re.compile(r"\d,\d{3} (?:\w+ )?a second|a second \| \d+,\d{3}")
 SHARES = {"a quarter": 1 / 4, "a third": 1 / 3, "half": 1 / 2, "two thirds": 2 / 3}
@@ -60,10 +60,10 @@ def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
         "of the MultiPaxos seeds and": [one.quorums != "majority" for one in slots],
         "of the CASPaxos seeds use quorums": [one.quorums != "majority" for one in registers],
     }
-    text = prose(read("docs/verification.md"))
+    text = prose(read("docs/internals/verification.md"))
     for phrase, hits in drawn.items():
         _, share = min((abs(sum(hits) / SEEDS - SHARES[words]), words) for words in SHARES)
         said = f"{share} {phrase}".lower() in text.lower()
-        assert said, f"docs/verification.md should say '{share} {phrase}'"
+        assert said, f"docs/internals/verification.md should say '{share} {phrase}'"
     assert f"In {SHARING_SEEDS * 100:g} % of the Raft and MultiPaxos seeds" in text
     assert f"**Levels.** In {levels.SHARE_OF_SEEDS * 100:g} % of the seeds" in text

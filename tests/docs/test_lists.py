@@ -13,6 +13,7 @@ import click
 import pytest
 
 import raycons
+from raycons import errors
 from raycons.chaos import kinds
 from raycons.chaos.transactions import run as transactions
 from raycons.cli.main import cli
@@ -27,8 +28,13 @@ from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, secti
 
 PROJECT = tomllib.loads(read("pyproject.toml"))
 MODULES = [path.as_posix() for top in ("raycons", "tests") for path in (ROOT / top).rglob("*.py")]
-COMMAND_LINE = "docs/command-line.md"
-VERIFICATION = "docs/verification.md"
+GUIDES = [page for page in PAGES if page.startswith("docs/guides/")]
+BUGS = "docs/internals/planted-bugs.md"
+CONTRIBUTING = "docs/internals/contributing.md"
+CONTENTS = "docs/index.md"
+FORMATS = "docs/internals/formats.md"
+COMMAND_LINE = "docs/reference/command-line.md"
+VERIFICATION = "docs/internals/verification.md"
 
 
 def test_a_list_that_differs_names_its_page_and_the_difference() -> None:
@@ -52,9 +58,25 @@ def test_the_features_of_the_readme_have_their_calls_and_link_to_code() -> None:
             assert name in subcommands(cli), "mend README.md"
 
 
-def test_the_readme_links_to_every_page() -> None:
-    linked = re.findall(r"\]\((docs/[\w-]+\.md)", read("README.md"))
-    compare("the tables in README.md", linked, set(PAGES) - {"README.md"})
+def test_the_readme_links_to_every_guide() -> None:
+    linked = re.findall(r"\]\((docs/guides/[\w-]+\.md)", read("README.md"))
+    compare("the tables in README.md", linked, GUIDES)
+
+
+def test_the_contents_list_every_page() -> None:
+    listed = [f"docs/{link.rpartition('(')[2][:-1]}" for link, _ in rows(read(CONTENTS), "page")]
+    compare(f"the tables in {CONTENTS}", listed, set(PAGES) - {"README.md", CONTENTS})
+
+
+def test_the_exceptions_are_listed() -> None:
+    real = [name for name, value in vars(errors).items() if is_error(value) and name[0] != "_"]
+    page = "docs/reference/errors.md"
+    listed = {"RayconsError", *names(read(page), "exception")} - {"ValueError"}
+    compare(f"the tables in {page}", listed, real)
+
+
+def is_error(value: object) -> bool:
+    return isinstance(value, type) and issubclass(value, errors.RayconsError)
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -114,16 +136,16 @@ def test_the_commands_without_a_format_are_listed() -> None:
 
 def test_the_benches_are_listed() -> None:
     benches = subcommands(subcommands(cli)["bench"])
-    listed = names(read("docs/measuring.md"), "command")
-    compare("the first table in docs/measuring.md", listed, benches)
+    listed = names(read("docs/reference/measuring.md"), "command")
+    compare("the first table in docs/reference/measuring.md", listed, benches)
 
 
 def test_the_faults_of_the_failover_bench_are_listed() -> None:
     failover = subcommands(subcommands(cli)["bench"])["failover"]
     [option] = [each for each in failover.params if "--fault" in each.opts]
-    sentence = prose(read("docs/measuring.md")).partition("Faults of `failover` are")[2]
+    sentence = prose(read("docs/reference/measuring.md")).partition("Faults of `failover` are")[2]
     listed = quoted(sentence.partition(". ")[0])
-    compare("'Faults of `failover`' in docs/measuring.md", listed, option.type.choices)
+    compare("'Faults of `failover`' in docs/reference/measuring.md", listed, option.type.choices)
 
 
 # --- the structure --------------------------------------------------------------------------------
@@ -133,44 +155,43 @@ def test_the_layers_are_listed_in_their_order() -> None:
     contracts = PROJECT["tool"]["importlinter"]["contracts"]
     [layers] = [each["layers"] for each in contracts if each["type"] == "layers"]
     depth = {name: at for at, layer in enumerate(layers) for name in re.findall(r"\w+", layer)}
-    listed = [
-        name for row in rows(read("docs/contributing.md"), "layer") for name in quoted(row[1])
-    ]
-    compare("'The layers' in docs/contributing.md", listed, depth)
-    assert listed == sorted(listed, key=depth.get), "reorder 'The layers' in docs/contributing.md"
+    listed = [name for row in rows(read(CONTRIBUTING), "layer") for name in quoted(row[1])]
+    compare(f"'The layers' in {CONTRIBUTING}", listed, depth)
+    assert listed == sorted(listed, key=depth.get), f"reorder 'The layers' in {CONTRIBUTING}"
 
 
 def test_the_formats_of_commands_are_listed() -> None:
     real = [str(number) for number in range(1, VERSION + 1)]
-    upgrades = section("docs/architecture.md", "Upgrades")
-    compare(
-        "'Upgrades' in docs/architecture.md", (row[0] for row in rows(upgrades, "format")), real
-    )
+    compare(f"the table in {FORMATS}", (row[0] for row in rows(read(FORMATS), "format")), real)
     in_docstring = re.findall(r"^ +format (\d+) ", formats.__doc__, re.MULTILINE)
     compare("the docstring of raycons/machines/kv/formats.py", in_docstring, real)
 
 
 def test_connections_have_one_version_as_long_as_the_page_says_so() -> None:
-    said = "Today connections have one version" in prose(read("docs/architecture.md"))
-    assert said == (SPOKEN.oldest == SPOKEN.newest), "mend 'Upgrades' in docs/architecture.md"
+    said = "Today connections have one version" in prose(read(FORMATS))
+    assert said == (SPOKEN.oldest == SPOKEN.newest), f"mend {FORMATS}"
 
 
 def test_the_dependencies_are_listed() -> None:
     listed = [
         name.split()[0]
-        for first, _ in rows(read("docs/architecture.md"), "dependency")
+        for first, _ in rows(read("docs/internals/architecture.md"), "dependency")
         if "(optional)" not in first
         for name in first.split(",")
     ]
     real = [re.split(r"[^\w-]", each)[0] for each in PROJECT["project"]["dependencies"]]
-    compare("'Dependencies' in docs/architecture.md", listed, real)
+    compare("'Dependencies' in docs/internals/architecture.md", listed, real)
 
 
 # --- verification ---------------------------------------------------------------------------------
 
 
 def test_the_models_of_the_checker_are_listed() -> None:
-    compare("the models in docs/histories.md", names(read("docs/histories.md"), "model"), BUILT_IN)
+    compare(
+        "the models in docs/guides/histories.md",
+        names(read("docs/guides/histories.md"), "model"),
+        BUILT_IN,
+    )
 
 
 def test_the_faults_of_chaos_are_listed() -> None:
@@ -225,16 +246,12 @@ def value(argument: ast.expr, function: ast.AST, file: Path) -> str:
 
 def test_the_planted_bugs_are_listed_as_their_code_describes_them() -> None:
     compare(
-        "docs/planted-bugs.md (raycons mutants GROUP --update docs/planted-bugs.md)",
-        (f"{row[0]} | {row[1]}" for row in rows(read("docs/planted-bugs.md"), "mutant")),
+        f"{BUGS} (raycons mutants GROUP --update {BUGS})",
+        (f"{row[0]} | {row[1]}" for row in rows(read(BUGS), "mutant")),
         (f"**{one.name}**: {one.description} | {one.source}" for one in all_mutants()),
     )
 
 
 def test_every_campaign_has_found_its_planted_bug() -> None:
-    missed = [
-        row[0]
-        for row in rows(read("docs/planted-bugs.md"), "mutant")
-        if not re.fullmatch(r"(\d+)/\1", row[2])
-    ]
-    assert not missed, "docs/planted-bugs.md says that the simulator finds each in every campaign"
+    missed = [row[0] for row in rows(read(BUGS), "mutant") if not re.fullmatch(r"(\d+)/\1", row[2])]
+    assert not missed, f"{BUGS} says that the simulator finds each in every campaign"

@@ -29,7 +29,7 @@ from raycons.simulation.explorer import explore
 from raycons.simulation.mutants.patch import Patch
 from tests.consensus.runner import Run
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = Path(__file__).parents[2] / "docs" / "internals"
 THREE = ("p1", "p2", "p3")
 CRASH = Faults(crashes=1)
 
@@ -240,6 +240,6 @@ def test_the_table_in_the_docs_has_the_counted_costs() -> None:
     for field in Costs.__struct_fields__:
         name = field.replace("_", " ")
         row = re.search(rf"^\| {name} \| ([\d| ]+) \|$", page("protocols"), re.MULTILINE)
-        assert row is not None, f"docs/protocols.md has no row {name!r}"
+        assert row is not None, f"docs/internals/protocols.md has no row {name!r}"
         shown = [int(cell) for cell in re.findall(r"\d+", row[1])]
         assert shown == [getattr(costs, field) for costs in counted]

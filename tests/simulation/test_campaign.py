@@ -19,7 +19,7 @@ from tests.lanes import JOBS
 from tests.simulation.seeds import first_seed, replay
 
 FIRST_SEEDS = 20
-MORE_SEEDS = 240  # what a thousand came to is in docs/verification.md
+MORE_SEEDS = 240
 
 # What must have happened in a campaign that proves something, at the least for each seed.
 LEAST_PER_SEED = {

@@ -19,7 +19,7 @@ from tests.lanes import JOBS
 from tests.simulation.seeds import first_seed, replay
 
 SEEDS = 7
-MORE_SEEDS = 50  # what a thousand came to is in docs/verification.md
+MORE_SEEDS = 50
 SEEDS_APART = 25  # beside those among all seeds
 
 # What must have happened in a campaign that proves something, at the least for each seed.

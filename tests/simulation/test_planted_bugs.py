@@ -67,7 +67,7 @@ QUICK = [
     *(mutant.name for mutant in choose(["transactions"])),
 ]
 
-# Holes: `docs/planted-bugs.md` says of each what is missing. None at present.
+# Holes: `docs/internals/planted-bugs.md` says of each what is missing. None at present.
 OPEN: set[str] = set()
 
 
@@ -114,9 +114,11 @@ def test_the_world_of_a_mutant_breaks_nothing_without_it(mutant: Mutant) -> None
 
 
 def test_each_is_in_the_published_tables() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "planted-bugs.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "internals" / "planted-bugs.md").read_text()
     missing = [mutant.name for mutant in all_mutants() if f"| **{mutant.name}**: " not in page]
-    assert missing == [], "publish them: raycons mutants DUTY --update docs/planted-bugs.md"
+    assert missing == [], (
+        "publish them: raycons mutants DUTY --update docs/internals/planted-bugs.md"
+    )
 
 
 @pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
@@ -141,7 +143,7 @@ def code_of_shipped_functions() -> dict[tuple[object, str], object]:
 
 
 def test_every_undetected_mutant_exists_and_is_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "planted-bugs.md").read_text()
+    page = (Path(__file__).parents[2] / "docs" / "internals" / "planted-bugs.md").read_text()
     confessed = page.partition("## Open")[2]
     assert {mutant.name for mutant in all_mutants()} >= OPEN
     assert {name for name in OPEN if f"`{name}`" not in confessed} == set()

@@ -20,7 +20,7 @@ from tests.simulation.seeds import first_seed, replay
 
 FIRST_SEEDS = 10
 SECONDS = 5.0
-MORE_SEEDS = 200  # what a thousand came to is in docs/verification.md
+MORE_SEEDS = 200
 
 # What must have happened in a campaign that proves something, at the least for each seed.
 LEAST_PER_SEED = {

@@ -1,4 +1,4 @@
-"""Every Python block of docs/histories.md is run, as a reader would run it."""
+"""Every Python block of docs/guides/histories.md is run, as a reader would run it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raycons.verify import check, read_history
 from raycons.verify.story import story
 from tests.verify.histories import op
 
-PAGE = (Path(__file__).parents[2] / "docs" / "histories.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "histories.md").read_text()
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 BLOCKS = [(language, content) for language, content in BLOCK.findall(PAGE)]
 PROGRAMS = [content for language, content in BLOCKS if language == "python"]
