@@ -72,7 +72,7 @@ test: check setup ## check, and the tests; under 20 minutes on two cores
 
 # The long campaigns begin with another seed each time, unless it is named.
 test-full: FIRST_SEED := $(shell date +%s)
-test-full: check setup newest-ray lower-bounds kubernetes ## the long tests too
+test-full: check setup newest-ray lower-bounds kubernetes docs ## the long tests too
 	@echo "The long campaigns begin with seed $(FIRST_SEED). To repeat them: make test-full FIRST_SEED=$(FIRST_SEED)"
 	@$(PINNED) '.[dev-aws,dev-etcd,dev-frameworks]'
 	FIRST_SEED=$(FIRST_SEED) $(PYTEST) --fresh-workers -m 'not alone'
@@ -117,8 +117,11 @@ benchmark: $(STAMP) ## time the pieces, save the figures, compare them with the 
 notebooks: setup ## execute the notebooks in place, and leave out where they ran
 	$(BIN)/python -m tests.notebooks.refresh
 
-docs: $(STAMP) ## the API reference, from the docstrings, in build/docs
-	@$(BIN)/python docs/reference.py build/docs
+docs: $(STAMP) ## the manual and the API reference as one site with search, in build/docs
+	@$(PINNED) '.[dev-docs]'
+	@rm -rf build/docs
+	@$(BIN)/python docs/reference.py build/docs/api
+	@$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --doctree-dir build/doctrees docs build/docs
 	@echo "Open build/docs/index.html"
 
 format: $(STAMP) ## rewrite the code in the one format

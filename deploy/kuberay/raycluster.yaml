@@ -1,5 +1,5 @@
 # Three pods for three members, each with its own disk and on its own host, for KubeRay 1.5.1 or newer.
-# docs/operations.md describes what happens when a pod, a host or the head is lost.
+# docs/guides/failures.md describes what happens when a pod, a host or the head is lost.
 #
 #   kubectl apply -f deploy/kuberay/volumes.yaml -f deploy/kuberay/raycluster.yaml
 #   kubectl apply -f deploy/kuberay/rayjob.yaml        # starts the cluster, or resumes it
