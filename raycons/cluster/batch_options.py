@@ -128,11 +128,11 @@ def shortage(options: Mapping[str, Any], present: Mapping[str, float]) -> str:
     >>> shortage({"num_gpus": 1}, {"CPU": 16})
     'a worker needs 1 GPU, and the Ray cluster has 0'
     >>> shortage({"memory": 3 << 30}, {"CPU": 16, "memory": 2e9})
-    'a worker needs 3.22 GB of memory, and the Ray cluster has 2 GB'
+    'a worker needs 3.2 GB of memory, and the Ray cluster has 2.0 GB'
     """
     for name, need in _needs(options).items():
         if (has := present.get(name, 0)) < need:
-            amount = f"{has / 1e9:.3g} GB" if name == "memory" else f"{has:g}"
+            amount = f"{has / 1e9:,.1f} GB" if name == "memory" else f"{has:g}"
             return f"a worker needs {_in_words(name, need)}, and the Ray cluster has {amount}"
     return ""
 
@@ -158,7 +158,7 @@ def not_started(options: Mapping[str, Any]) -> str:
 
 
 def _in_words(resource: str, amount: float) -> str:
-    return f"{amount / 1e9:.3g} GB of memory" if resource == "memory" else f"{amount:g} {resource}"
+    return f"{amount / 1e9:,.1f} GB of memory" if resource == "memory" else f"{amount:g} {resource}"
 
 
 def _needs(options: Mapping[str, Any]) -> dict[str, float]:

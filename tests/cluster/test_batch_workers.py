@@ -108,7 +108,7 @@ def test_a_batch_names_what_ray_does_not_start(cluster: Cluster) -> None:
     impossible = {
         "accelerator_type='H100'": task.options(accelerator_type="H100"),
         "label_selector={'zone': 'moon'}": actor.options(label_selector={"zone": "moon"}),
-        "1e+06 GB of memory": task.options(memory=1e15),
+        "10,000.0 GB of memory": task.options(memory=1e13),
         "placement group": task.options(
             scheduling_strategy=PlacementGroupSchedulingStrategy(group)
         ),
