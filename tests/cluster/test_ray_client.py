@@ -41,7 +41,7 @@ def test_a_driver_through_ray_client_falls_back_to_actor_calls(tmp_path: Path) -
 
 
         async def transport(client):
-            return type(client._transport).__name__
+            return type(client._transport._chosen).__name__
 
 
         def serve(cluster, key):
