@@ -149,6 +149,10 @@ UNRECORDED = {
     "cluster/test_misuse.py::test_values_up_to_the_bound_that_the_cluster_was_started_with": (
         "a transaction"
     ),
+    "compatibility/pickles.py::handles_of": "its handles are only pickled",
+    "cluster/test_revival.py::test_programs_are_tried_until_they_start_or_are_deleted": (
+        "its cluster is a stand-in in the same process"
+    ),
     "cluster/test_passing.py": "its handles are passed on, to processes without a recorder",
     "cluster/test_registers.py::"
     "test_what_registers_cannot_do_is_refused_and_members_come_and_go": "all it asks is refused",
