@@ -5,7 +5,9 @@ Run as a program, with the settings and the ports of all replicas as arguments, 
 
 from __future__ import annotations
 
+import _socket
 import json
+import socket
 import sys
 import threading
 from collections.abc import Mapping, Sequence
@@ -14,6 +16,9 @@ from typing import Any
 from pysyncobj import SyncObj, SyncObjConf, replicated
 
 from raycons.bench.suite.peers.processes import LOOPBACK
+
+# The import of PySyncObj has replaced it, on every system, by one that works only on Windows.
+socket.inet_ntop = _socket.inet_ntop
 
 # The followers' timeouts are longer than the leader's longest one, so the leader always wins.
 LATE = {"raftMinTimeout": 2.0, "raftMaxTimeout": 3.0}
