@@ -221,7 +221,7 @@ def test_the_bench_compares_with_plain_two_phase_commit(cluster: Cluster, bank: 
                 cluster,
                 bank.servers,
                 clients=(1, 3),
-                seconds=0.2,
+                seconds=1.0,  # also a busy host ends a transfer in this time
                 rounds=1,
                 progress=lambda done: None,
             )
