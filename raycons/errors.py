@@ -15,11 +15,14 @@ says nothing about the effect: a write may still take effect after `OutcomeUnkno
 from __future__ import annotations
 
 import functools
+import math
 import queue
+from contextlib import suppress
 from typing import Any, Self, cast
 
 from raycons.compatibility import LateConstructor, former_class
-from raycons.legible import shortened
+from raycons.legible import brief, shortened
+from raycons.numeric import real_number
 
 LONGEST_MESSAGE = 2000  # characters
 
@@ -173,6 +176,33 @@ class SessionExpired(OutcomeUnknown):
 
 class UnitFailed(RayconsError):
     """An input of a parallel map killed its workers, or raised what this program cannot read."""
+
+
+# --- raised by the function of a map or a queue ---------------------------------------------------
+
+
+class GiveUp(RayconsError):
+    """Raise this for an error that no attempt will mend: the unit or item fails at once."""
+
+
+class RetryAfter(RayconsError):
+    """Raise this to run the unit or item again after so many seconds, at no cost of an attempt.
+
+    >>> RetryAfter("30").seconds  # as in the header Retry-After
+    30.0
+    """
+
+    def __init__(self, seconds: float | str) -> None:
+        number = real_number(seconds)
+        if isinstance(seconds, str):
+            with suppress(ValueError):
+                number = float(seconds)
+        if number is None or not 0 <= number < math.inf:
+            raise BadArgument(
+                f"RetryAfter got {brief(seconds)}; give a number of seconds from 0 on"
+            )
+        super().__init__(number)
+        self.seconds = number
 
 
 # --- arguments ------------------------------------------------------------------------------------

@@ -80,6 +80,16 @@ def test_an_empty_queue_is_a_timeout() -> None:
     assert str(error) == "no item"
 
 
+def test_retry_after_keeps_its_seconds_in_a_pickle() -> None:
+    assert pickle.loads(pickle.dumps(raycons.RetryAfter(2))).seconds == 2.0
+
+
+@pytest.mark.parametrize("seconds", [-1, None, "soon", "nan", float("inf"), True])
+def test_retry_after_refuses_what_is_no_duration(seconds: Any) -> None:
+    with pytest.raises(raycons.BadArgument, match="give a number of seconds"):
+        raycons.RetryAfter(seconds)
+
+
 def test_a_map_takes_attempts_without_limit_and_a_list_of_delays() -> None:
     description, _ = wanted_batch("a", abs, None, 0, [1, 2.5])
     assert (description.attempts, description.delays_s) == (NEVER, (1.0, 2.5))
