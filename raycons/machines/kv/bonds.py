@@ -89,6 +89,11 @@ class Bonds:
         bond = self._state.get(_CURRENT, _BOND + key)
         return 0 if bond is None else int(_unpack(bond)[0])
 
+    def end(self, key: bytes) -> tuple[int, int]:
+        """The lease of `key`, and the replicated time at which it expires; 0: it has none."""
+        bond = self._state.get(_CURRENT, _BOND + key) if self.any else None
+        return (0, 0) if bond is None else _unpack(bond)
+
     def of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
         """The keys of the lease from `key` to before `end`, in order."""
         prefix = _pack(lease, 0)

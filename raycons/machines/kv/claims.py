@@ -100,9 +100,13 @@ class Claims:
     def beginning_with(self, prefix: bytes) -> Iterator[tuple[ClaimId, Held]]:
         """All claims on names with this prefix, by name and then in the order of the queue."""
         for label in sorted(name for name in self._names if name.startswith(prefix)):
-            name = self._names[label]
-            yield from name.granted.items()
-            yield from name.waiting.items()
+            yield from self.on(label)
+
+    def on(self, name: bytes) -> Iterator[tuple[ClaimId, Held]]:
+        """The claims on a name, in the order of the queue."""
+        if claimed := self._names.get(name):
+            yield from claimed.granted.items()
+            yield from claimed.waiting.items()
 
     def abandoned_on(self, name: bytes, at_most: int) -> list[ClaimId]:
         """The first abandoned claims on a name."""

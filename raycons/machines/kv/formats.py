@@ -12,7 +12,8 @@ its own.
                 priorities, delays, results and schedules of queues: `queues.messages`
     format 5    corrections of permits: `quotas.messages`; a history that is limited by bytes:
                 `history_size`; secrets that clients of etcd cannot compare: `etcd.transactions`;
-                replaced and resumed schedules, rules for failed and discarded items: `queues`
+                replaced and resumed schedules, rules for failed and discarded items: `queues`;
+                the ages of items, and questions for monitoring: `stats`
 
 The released formats list their operations by name. An operation or question that joins the union
 of its subject, such as `QueueOperation`, therefore belongs to the newest format.
@@ -100,6 +101,7 @@ from raycons.machines.kv.queues.messages import (
     Unschedule,
 )
 from raycons.machines.kv.quotas.messages import Age, Draw, QuotaOperation, QuotaResult
+from raycons.machines.kv.stats.messages import StatsQuestion, StatsReply
 
 COORDINATION = 2  # the first format with more than `commands`
 
@@ -120,7 +122,17 @@ AnyOperation = Operation | Coordination
 _SecondResult = Granted | Renewed | Ended | Claimed | Added | Pushed | Settled
 AnyResult = Result | _SecondResult | EtcdResult | QuotaResult | QueueResult
 Question = (
-    Changes | Standing | Who | Alive | Lengths | Aside | Erased | Events | Hurry | QueueQuestion
+    Changes
+    | Standing
+    | Who
+    | Alive
+    | Lengths
+    | Aside
+    | Erased
+    | Events
+    | Hurry
+    | QueueQuestion
+    | StatsQuestion
 )
 Reply = (
     ChangesDone
@@ -135,6 +147,7 @@ Reply = (
     | EventsPart
     | Hurried
     | QueueReply
+    | StatsReply
     | Failed
 )
 

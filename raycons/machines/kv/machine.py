@@ -73,6 +73,7 @@ from raycons.machines.kv.settings import (
     KeyValueSettings,
     invalid,
 )
+from raycons.machines.kv.stats.statistics import Statistics
 from raycons.machines.kv.transactions import transact
 from raycons.machines.kv.versions import Versions
 from raycons.machines.kv.writes import Writes
@@ -117,6 +118,9 @@ class KeyValueMachine:
         self._etcd = EtcdOperations(
             self._versions, self._views, self._leases, self._compaction, self._settings
         )
+        self._statistics = Statistics(
+            self._queues, self._leases, self._quotas, self._versions.bonds
+        )
         self._questions = Questions(
             self._versions,
             self._views,
@@ -124,6 +128,7 @@ class KeyValueMachine:
             self._claiming,
             self._supply,
             self._timetable,
+            self._statistics,
             self._settings,
         )
         self._checkpoints = TimeCheckpoints()
@@ -185,7 +190,7 @@ class KeyValueMachine:
             versions.put_all(operations)
         else:
             self._leases.begin_command(command.version)
-            self._queues.command_format = command.version
+            self._queues.begin_command(command.version, command.time_us)
             self._quotas.begin_command(command)
             answer = self._encoder.encode(self._carry_out_all(operations, command))
             self._queues.save()
@@ -286,6 +291,7 @@ class KeyValueMachine:
 
     def due(self, time_us: int) -> bytes | None:
         """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
+        self._statistics.looked_us = time_us
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         if not operations:
             other = (

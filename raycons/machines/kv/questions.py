@@ -38,6 +38,8 @@ from raycons.machines.kv.queues.messages import Contents, ContentsDone, Schedule
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.supply import Supply
 from raycons.machines.kv.settings import KeyValueSettings, invalid
+from raycons.machines.kv.stats.messages import ListHolders, ListLimits, ListQueues, TimesToLive
+from raycons.machines.kv.stats.statistics import Statistics
 from raycons.machines.kv.versions import Versions
 from raycons.machines.kv.waiting import Waiting, is_news
 
@@ -56,12 +58,14 @@ class Questions:
         claiming: Claiming,
         supply: Supply,
         timetable: Timetable,
+        statistics: Statistics,
         settings: KeyValueSettings,
     ) -> None:
         self._versions = versions
         self._views = views
         self._supply = supply
         self._timetable = timetable
+        self._statistics = statistics
         self._leases = leases
         self._claiming = claiming
         self._settings = settings
@@ -148,6 +152,8 @@ class Questions:
                 return self._supply.track(asked)
             case Schedules():
                 return self._timetable.listing()
+            case ListQueues() | ListHolders() | ListLimits() | TimesToLive():
+                return self._statistics.reply(asked)
             case Erased():
                 return self._erased(asked)
 

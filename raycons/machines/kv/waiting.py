@@ -37,6 +37,7 @@ from raycons.machines.kv.queues.messages import (
     Tracked,
 )
 from raycons.machines.kv.recent import overlap
+from raycons.machines.kv.stats.messages import HoldersListed, LimitsListed, QueuesListed, TimesLeft
 
 _Span = tuple[bytes, bytes]
 
@@ -216,6 +217,8 @@ def is_news(reply: Reply, asked: Question) -> bool:
             known = asked.token if isinstance(asked, Standing) else 0
             return not waits and (not token or token != known)
         case Hurried() | Claimants() | LengthsDone() | AsideDone() | ContentsDone():
+            return True
+        case QueuesListed() | HoldersListed() | LimitsListed() | TimesLeft():
             return True
         case Tracked(stage):
             waits = isinstance(asked, Track) and asked.waits

@@ -6,7 +6,7 @@
     CURRENT  30 length (2) name place (8)      any other item: it has a priority, or is delayed
     CURRENT  33 length (2) name place (8)      the end of an item, for as long as it is kept
 
-Records end after the fields of formats 2 and 3 if the later ones have their defaults, so commands
+Records end after the fields of earlier formats if the later ones have their defaults, so commands
 in these formats store the same bytes as the releases that wrote them.
 """
 
@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 import msgspec
+from msgspec.structs import astuple
 
 from raycons.machines.kv.queues.messages import Stage
 
@@ -41,9 +42,12 @@ class Item(msgspec.Struct, array_like=True, gc=False):
     keep_us: int = 0  # for how long its end is kept
     error: str = ""  # of its last attempt
     tick_us: int = 0  # the tick of a schedule that has put it
+    free_us: int = 0  # when it was put, became due or was retried; 0: before format 5
 
     def stored(self) -> bytes:
         """Its record."""
+        if self.free_us:
+            return _encode(self)
         if (
             self.priority
             or self.due_us
@@ -52,7 +56,7 @@ class Item(msgspec.Struct, array_like=True, gc=False):
             or self.error
             or self.tick_us
         ):
-            return _encode(self)
+            return _encode(astuple(self)[:-1])
         if self.key:
             return _encode((self.deliveries, self.value, self.key))
         return _encode((self.deliveries, self.value))
@@ -87,8 +91,10 @@ read_sizes = msgspec.msgpack.Decoder(Sizes).decode
 read_end = msgspec.msgpack.Decoder(End).decode
 
 
-def plain_records(values: Iterable[bytes]) -> list[bytes]:
-    """The records of new items that have nothing but their values."""
+def plain_records(values: Iterable[bytes], free_us: int) -> list[bytes]:
+    """The records of new items that have nothing but their values and their time."""
+    if free_us:
+        return [_encode(Item(0, value, free_us=free_us)) for value in values]
     return [_encode((0, value)) for value in values]
 
 

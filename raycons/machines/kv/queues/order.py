@@ -60,6 +60,21 @@ class Order:
             self._look_ahead()
         return self._ranks[0] % _PLACES if self._ranks else None
 
+    def first_of_each_priority(self) -> Iterator[int]:
+        """The place of the first free item of each priority, from the highest down."""
+        found = None if self.first() is None else self._ranks[0]
+        while found is not None:
+            yield found % _PLACES
+            found = self._first_from(found - found % _PLACES + _PLACES)
+
+    def _first_from(self, start: int) -> int | None:
+        if self._ranks and start <= self._ranks[-1]:
+            return self._ranks[bisect_left(self._ranks, start)]
+        if self._until == _END:
+            return None
+        stored = self._stored_from(max(start, self._until))
+        return next((rank for rank, _ in stored if rank % _PLACES not in self._taken), None)
+
     def remove_first(self) -> None:
         """The item that `first` has returned is no longer free."""
         self._ranks.popleft()

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.held import Held
@@ -48,17 +49,21 @@ _MOST_TIMED = 512  # timers and expired items that one command handles
 _MOST_TIMED_BYTES = 4 << 20  # of the items that it reads for them
 _END_GRAIN_US = 1_000_000  # the ends of one second are deleted together
 
+_MAX_PRIORITIES = 16  # in which `oldest_free` looks
+_MAX_CHANGED = 100_000  # queues that are noted for `take_changed`
+
 
 class _Queue:
     """One queue."""
 
-    __slots__ = ("name", "order", "plain", "sizes", "taken")
+    __slots__ = ("name", "order", "plain", "released_us", "sizes", "taken")
 
     def __init__(self, state: State, name: bytes, sizes: Sizes) -> None:
         self.name = name
         self.sizes = sizes
         self.plain = stored_key(PLAIN, name)
         self.taken: dict[int, Item] = {}  # by place; never iterated
+        self.released_us = 0  # when a claim on an item last ended, as far as this process has seen
         self.order = Order(state, name, self.taken, empty=not sizes.items)
 
 
@@ -68,6 +73,8 @@ class Queues:
     def __init__(self, state: State) -> None:
         self._state = state
         self.command_format = 0  # of the present command
+        self._free_us = 0  # the `Item.free_us` of items that the present command frees
+        self.items_done = 0  # since this process started
         self.timers = Timers(state)
         self.settled: list[int] = []  # the places of items that this command ended or set aside
         self._known = KnownKeys(state)
@@ -75,12 +82,18 @@ class Queues:
         self._names: set[bytes] | None = None  # of all queues, once somebody has asked for them
         self._resized: dict[bytes, _Queue] = {}  # by this command
         self._timed = self._timed_bytes = 0  # by this command
+        self._changed: set[bytes] | None = None  # see `take_changed`
 
     def load(self) -> None:
         """Reset after the state was replaced; the caller then calls `taken` for each taken item."""
-        self._queues, self._names = {}, None
+        self._queues, self._names, self._changed = {}, None, None
         self._known.load()
         self.timers.load()
+
+    def begin_command(self, version: int, time_us: int) -> None:
+        """The next operations belong to a command of this format."""
+        self.command_format = version
+        self._free_us = time_us if version >= 5 else 0
 
     def taken(self, name: bytes, place: int) -> None:
         """Mark an item that a claim holds."""
@@ -93,6 +106,10 @@ class Queues:
         """Store the sizes of queues, at the end of a command."""
         self._timed = self._timed_bytes = 0
         names = set() if self._names is None else self._names
+        if self._changed is not None:
+            self._changed.update(self._resized)
+            if len(self._changed) > _MAX_CHANGED:
+                self._changed = None
         while self._resized:
             name, queue = self._resized.popitem()
             if queue.sizes.items or queue.sizes.aside or queue.sizes.delayed:
@@ -129,6 +146,21 @@ class Queues:
         taken = len(queue.taken)
         return queue.sizes.items - taken, taken, queue.sizes.aside, queue.sizes.delayed
 
+    def oldest_free(self, name: bytes) -> tuple[int, int]:
+        """The `free_us` and the place of the oldest item among the first of each priority."""
+        queue = self._queue(name)
+        places = islice(queue.order.first_of_each_priority(), _MAX_PRIORITIES)
+        return min((item.free_us, at) for at in places if (item := self._read(queue, at)))
+
+    def released_us(self, name: bytes) -> int:
+        """When a claim on an item of this queue last ended; 0: not since this process started."""
+        return self._queue(name).released_us
+
+    def take_changed(self) -> set[bytes] | None:
+        """The queues whose `sizes` may have changed since the last call; None: all."""
+        changed, self._changed = self._changed, set()
+        return changed
+
     def names(self, prefix: bytes) -> list[bytes]:
         """The names of all queues that have items, if they begin with `prefix`; as stored."""
         if self._names is None:  # a scan passes all items that were deleted lately
@@ -164,6 +196,7 @@ class Queues:
 
     def push(self, name: bytes, place: int, item: Item) -> None:
         """Add an item; `place` is higher than all others."""
+        item.free_us = self._free_us
         self._enter(self._queue(name), place, item)
 
     def push_plain(self, name: bytes, first: int, values: Sequence[bytes]) -> None:
@@ -171,7 +204,8 @@ class Queues:
         queue, places = self._queue(name), range(first, first + len(values))
         self._queues[name] = self._resized[name] = queue
         keys = [queue.plain + place.to_bytes(PLACE_BYTES) for place in places]
-        self._state.put_all(_CURRENT, dict(zip(keys, plain_records(values), strict=True)))
+        records = plain_records(values, self._free_us)
+        self._state.put_all(_CURRENT, dict(zip(keys, records, strict=True)))
         queue.sizes.items += len(values)
         for place in places:
             queue.order.add(place)
@@ -193,6 +227,8 @@ class Queues:
         queue.order.remove_first()
         place, item = first
         queue.taken[place] = item
+        if self._changed is not None:
+            self._changed.add(name)
         return place
 
     def take_fresh(
@@ -210,6 +246,8 @@ class Queues:
             queue.taken[place] = item
             taken.append(first)
             room_bytes -= len(item.value)
+        if self._changed is not None:
+            self._changed.add(name)
         return taken
 
     def _first_free(self, queue: _Queue, time_us: int) -> tuple[int, Item] | None:
@@ -234,6 +272,8 @@ class Queues:
         item = queue.taken[place]
         self._leave(queue, place, item)
         self._ended(queue, place, item, Stage.DONE, time_us, result)
+        queue.released_us = time_us
+        self.items_done += 1
 
     def put_back(self, name: bytes, place: int) -> None:
         """Undo `take`."""
@@ -247,6 +287,7 @@ class Queues:
         queue, place = self._queues[held.name], held.item
         item = queue.taken[place]
         self._leave(queue, place, item)
+        queue.released_us = time_us
         item.deliveries += 1
         item.error = error
         if held.most_deliveries and item.deliveries >= held.most_deliveries:
@@ -278,7 +319,7 @@ class Queues:
         """Free an item that was set aside, and reset its deliveries; returns whether it was."""
         item = self._remove(name, place, (Stage.ASIDE,))
         if item is not None:
-            item.deliveries = 0
+            item.deliveries, item.free_us = 0, self._free_us
             self._enter(self._queues[name], place, item)
         return item is not None
 
@@ -314,7 +355,7 @@ class Queues:
         if 0 < item.expires_us <= time_us:
             self._ended(queue, place, item, Stage.EXPIRED, time_us)
         else:
-            item.due_us = 0
+            item.due_us, item.free_us = 0, self._free_us
             self._enter(queue, place, item)
 
     def _may_time(self) -> bool:

@@ -181,6 +181,15 @@ class Quota(msgspec.Struct, array_like=True):
         """The most reported permits that count against one rule."""
         return max((sum(count for _, count in each.history) for each in self.windows), default=0)
 
+    @property
+    def awaited(self) -> int:
+        """The permits for which calls wait."""
+        return sum(permits for taker in self.takers.values() for _, permits, _ in taker.places)
+
+    def usage(self, now_us: int) -> list[tuple[Rule, int]]:
+        """Each rule, with the permits that count against it. Call `forget` first."""
+        return [(each.rule, each.rule.limit - self._free(each, now_us)) for each in self.windows]
+
     def has_recorded(self, asked: Correct) -> bool:
         """Whether the permits of the call were reported, and are no longer a part of a loan."""
         taker = self.takers.get(asked.taker)

@@ -16,6 +16,7 @@ of both chosen, and the second had taken its time from a still earlier one that 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import cast
 
@@ -117,6 +118,16 @@ class Quotas:
         passed_us = time_us - clock.time_us
         is_overdue = clock.now_us + passed_us > self._review_us + _OVERDUE_US
         return Age() if is_overdue or passed_us >= AGE_EVERY_US else None
+
+    def clock_us(self, time_us: int) -> int:
+        """The time of the quotas at this replicated time, if no other leader comes first."""
+        clock = self._clock
+        return 0 if clock is None else clock.now_us + max(0, time_us - clock.time_us)
+
+    def from_name(self, start: bytes) -> Iterator[tuple[bytes, Quota]]:
+        """Copies of the quotas from this name on, in order."""
+        for key, row in self._state.scan(_CURRENT, _QUOTA + start, _REVIEW):
+            yield key[len(_QUOTA) :], self._decode(row)
 
     def _advance(self, time_us: int) -> int | None:
         """The time of a command; None for one that a later leader's has overtaken."""

@@ -1,0 +1,60 @@
+"""The sorted names and the totals of all queues, so that a page of them takes bounded work.
+
+The index is in memory, and not replicated. The first question builds it. From then on, commands
+note which queues they change, and the next question updates only these.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import add, sub
+
+from msgspec.structs import astuple
+from sortedcontainers import SortedSet
+
+from raycons.machines.kv.queues.table import Queues
+from raycons.machines.kv.stats.messages import Counts, Only
+
+_EMPTY = Counts()
+
+
+class QueueIndex:
+    """The queues that had items at the last `update`."""
+
+    def __init__(self, queues: Queues) -> None:
+        self._queues = queues
+        self._clear()
+
+    def _clear(self) -> None:
+        self.counts: dict[bytes, Counts] = {}
+        self.total = _EMPTY
+        self._names: dict[Only, SortedSet[bytes]] = {only: SortedSet() for only in Only}
+
+    def update(self) -> None:
+        """Take in the changes since the last call."""
+        changed = self._queues.take_changed()
+        if changed is None:
+            self._clear()
+            changed = {*self._queues.names(b"")}
+        for name in changed:
+            self._set(name, Counts(*self._queues.sizes(name)))
+
+    def names(self, start: bytes, only: Only) -> Iterator[bytes]:
+        """The names from `start` on, in order."""
+        names: Iterator[bytes] = self._names[only].irange(start)
+        return names
+
+    def _set(self, name: bytes, counts: Counts) -> None:
+        others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)))
+        self.total = Counts(*map(add, others, astuple(counts)))
+        if counts != _EMPTY:
+            self.counts[name] = counts
+        for only, belongs in (
+            (Only.ALL, counts != _EMPTY),
+            (Only.FAILED, counts.failed),
+            (Only.IDLE, counts.free and not counts.taken),
+        ):
+            if belongs:
+                self._names[only].add(name)
+            else:
+                self._names[only].discard(name)

@@ -1,0 +1,108 @@
+"""Answers the questions of `messages` from the present state."""
+
+from __future__ import annotations
+
+from itertools import islice
+
+from raycons.machines.kv.bonds import Bonds
+from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.queues.table import Queues
+from raycons.machines.kv.quotas.table import Quotas
+from raycons.machines.kv.stats.index import QueueIndex
+from raycons.machines.kv.stats.messages import (
+    MAX_ROWS,
+    HolderRow,
+    HoldersListed,
+    LimitRow,
+    LimitsListed,
+    ListHolders,
+    ListLimits,
+    ListQueues,
+    QueueRow,
+    QueuesListed,
+    StatsQuestion,
+    StatsReply,
+    TimesLeft,
+    TimesToLive,
+)
+
+
+class Statistics:
+    """The statistics of one replica."""
+
+    def __init__(self, queues: Queues, leases: Leases, quotas: Quotas, bonds: Bonds) -> None:
+        self._queues = queues
+        self._leases = leases
+        self._quotas = quotas
+        self._bonds = bonds
+        self._index = QueueIndex(queues)
+        # The replicated time at the leader's last look for due work, about once a second. Without
+        # it, nothing would age in a group that writes no entries.
+        self.looked_us = 0
+
+    @property
+    def _now_us(self) -> int:
+        return max(self.looked_us, self._leases.time_us)
+
+    def reply(self, asked: StatsQuestion) -> StatsReply:
+        """The reply to a question."""
+        match asked:
+            case ListQueues():
+                return self._list_queues(asked)
+            case ListHolders():
+                return self._list_holders(asked)
+            case ListLimits():
+                return self._list_limits(asked)
+            case TimesToLive():
+                return TimesLeft(tuple(map(self._left_us, asked.keys[:MAX_ROWS])))
+
+    def _list_queues(self, asked: ListQueues) -> QueuesListed:
+        index, limit = self._index, _bounded(asked.limit)
+        index.update()
+        names = [*islice(index.names(asked.start, asked.only), limit + 1)]
+        rows = tuple(map(self._queue_row, names[:limit]))
+        done = self._queues.items_done
+        return QueuesListed(rows, len(names) > limit, len(index.counts), index.total, done)
+
+    def _queue_row(self, name: bytes) -> QueueRow:
+        counts = self._index.counts[name]
+        free_us, place = self._queues.oldest_free(name) if counts.free else (0, 0)
+        oldest_us = self._age_us(free_us) if free_us else None
+        idle_us = None
+        if counts.free and not counts.taken:
+            idle_us = self._age_us(max(free_us, self._queues.released_us(name)))
+        return QueueRow(name, counts, place, oldest_us, idle_us)
+
+    def _list_holders(self, asked: ListHolders) -> HoldersListed:
+        leases = self._leases
+        rows = (
+            HolderRow(held.item, self._age_us(held.since_us), leases[lease].owner)
+            for (lease, _), held in leases.claims.on(asked.name)
+            if lease in leases
+        )
+        return HoldersListed(tuple(islice(rows, _bounded(asked.limit))))
+
+    def _list_limits(self, asked: ListLimits) -> LimitsListed:
+        limit, now_us = _bounded(asked.limit), self._quotas.clock_us(self._now_us)
+        found = [*islice(self._quotas.from_name(asked.start), limit + 1)]
+        rows: list[LimitRow] = []
+        for name, quota in found[:limit]:
+            quota.forget(now_us)
+            rows += (
+                LimitRow(name, rule.limit, rule.per_us, used, quota.awaited)
+                for rule, used in quota.usage(now_us)
+            )
+        return LimitsListed(tuple(rows), found[limit][0] if len(found) > limit else None)
+
+    def _left_us(self, key: bytes) -> int | None:
+        lease, ends_us = self._bonds.end(key)
+        if lease in self._leases:
+            ends_us = self._leases[lease].ends_us
+        return max(0, ends_us - self._now_us) if lease or ends_us else None
+
+    def _age_us(self, since_us: int) -> int:
+        return max(0, self._now_us - since_us)
+
+
+def _bounded(limit: int) -> int:
+    return min(max(limit, 0), MAX_ROWS)
