@@ -11,7 +11,7 @@ import msgspec
 from raycons.cluster.gateway_orders import gateway_urls
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
-from raycons.member.report import RoleChange
+from raycons.member.report import ElectionWon, RoleChange
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
@@ -59,6 +59,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     resident_bytes: int = 0  # the memory that its process holds
     processor_s: float = 0.0  # the processor time that its process has used
     role_changes: tuple[RoleChange, ...] = ()  # the latest since its process started
+    elections: tuple[ElectionWon, ...] = ()  # the latest that this process has won
 
 
 class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,6 +85,7 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()  # repairs of the supervisor that are in progress or wait
     asked: int = 0  # the member that this handle's operations go to; 0: none at the moment
     etcd: tuple[str, ...] = ()  # the URLs for etcd's protocol; `notes` name those that fail
+    fault_injection: bool = False
 
     @property
     def server(self) -> int:
@@ -149,6 +151,7 @@ def summarize(
         notes=notes,
         asked=asked,
         etcd=gateway_urls({id: answers[id] for id in configuration.ids if id in answers}),
+        fault_injection=charter.settings.fault_injection,
     )
 
 

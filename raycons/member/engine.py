@@ -64,7 +64,7 @@ from raycons.member.protocol import (
     Inspected,
 )
 from raycons.member.protocols import ANSWERS, PROTOCOLS
-from raycons.member.report import RoleChange, describe
+from raycons.member.report import RoleChange, RoleHistory, describe
 from raycons.member.requests import Requests
 from raycons.member.separate_roles import PeersAsClients, ProposerService, ReplicaService
 from raycons.member.service import Service
@@ -75,7 +75,6 @@ from raycons.transport.contract import ClientId
 __all__ = ["ANSWERS", "Engine", "bootstrap"]
 
 DUE_INTERVAL_S = 1.0  # how often a leader asks its state machine for a command that is due
-ROLE_CHANGES_TOLD = 32  # in the status, enough for several elections
 CHUNKS_BEFORE_VIEW = 2  # written in one turn, so that a view can open under constant writes
 # Sync a received snapshot in parts: one large sync would delay all others on that disk.
 UNSYNCED_BYTES = MIB // 2
@@ -141,7 +140,7 @@ class Engine:
         self._due_proposed: Index = 0
         self._due_term = 0  # in which the state machine was last asked
 
-        self._role_changes: deque[RoleChange] = deque(maxlen=ROLE_CHANGES_TOLD)
+        self._roles = RoleHistory()
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
         self._streams = Streams(
@@ -344,10 +343,11 @@ class Engine:
         if effect.role != "leader":
             while self._requests.commands and self._applier.waiting:
                 self._applier.apply(now)  # answer committed commands before failing the rest
-        if self._role_changes and self._role_changes[-1].role == "leader":
+        if self._roles.leads:
             self._service.led_until = now
         fields = msgspec.structs.asdict(effect)
-        self._role_changes.append(RoleChange(now, **fields))
+        led_at = max(self.replica.leader_heard_at, self._service.led_until)
+        self._roles.add(RoleChange(now, **fields), led_at)
         self._ports.event("role-changed", fields)
         if effect.role == "leader":
             self._due_at = now + DUE_INTERVAL_S
@@ -475,7 +475,7 @@ class Engine:
             "last_snapshot_bytes": self._streams.last_snapshot_bytes,
             "messages_ignored": self.messages_ignored,
             "lag_s": self._service.lag_s(now) if self.replica.leader else None,
-            "role_changes": [tuple(change) for change in self._role_changes],
+            **self._roles.describe(now),
         }
 
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Any, NamedTuple
 
 import msgspec
 
 from raycons.consensus.configuration import Configuration, Duty, Peer
-from raycons.consensus.contract import Replica
+from raycons.consensus.contract import NEVER, Replica
+
+MAX_ROLE_CHANGES = 32  # in the status, enough for several elections
+MAX_ELECTIONS = 8
 
 
 class RoleChange(NamedTuple):
@@ -18,6 +22,48 @@ class RoleChange(NamedTuple):
     term: int
     leader: int  # 0: unknown
     reason: str
+
+
+class ElectionWon(NamedTuple):
+    """An election that a replica has won."""
+
+    term: int
+    ago_s: float
+    reason: str  # why the replica campaigned
+    # From the last message of the former leader until the win; None: it has known no leader.
+    leaderless_s: float | None
+
+
+class RoleHistory:
+    """The latest role changes of a replica, and the elections that it has won."""
+
+    def __init__(self) -> None:
+        self._changes: deque[RoleChange] = deque(maxlen=MAX_ROLE_CHANGES)
+        self._wins: deque[tuple[RoleChange, float]] = deque(maxlen=MAX_ELECTIONS)
+        self._cause = ""  # the reason of the first change since it had a leader
+
+    @property
+    def leads(self) -> bool:
+        """Whether the last change made it the leader."""
+        return bool(self._changes) and self._changes[-1].role == "leader"
+
+    def add(self, change: RoleChange, led_at_s: float) -> None:
+        """Record a change; `led_at_s` is when the replica last heard from a leader, or was one."""
+        self._changes.append(change)
+        cause = self._cause or change.reason
+        if change.role == "leader":
+            self._wins.append((change._replace(reason=cause), change.at_s - led_at_s))
+        self._cause = "" if change.leader else cause
+
+    def describe(self, now: float) -> dict[str, Any]:
+        """Its part of a member's status."""
+        return {
+            "role_changes": [tuple(change) for change in self._changes],
+            "elections": [
+                (won.term, now - won.at_s, won.reason, gap_s if gap_s < NEVER else None)
+                for won, gap_s in self._wins
+            ],
+        }
 
 
 def describe(replica: Replica, now: float) -> dict[str, Any]:

@@ -544,6 +544,10 @@ def test_the_status_shows_when_a_member_campaigned_and_when_it_led() -> None:
     status = world.nodes[world.leader()].engine.status(world.now)
     since = {change[1]: change[0] - crashed_at for change in status["role_changes"]}
     assert 0 < since["pre-candidate"] <= since["candidate"] <= since["leader"] < 2.0
+    term, ago_s, reason, leaderless_s = status["elections"][-1]
+    assert term == status["term"] and reason.startswith("leader")
+    assert ago_s == pytest.approx(2.0 - since["leader"], abs=0.01)
+    assert since["leader"] - 0.01 <= leaderless_s < since["leader"] + 0.2  # a heartbeat earlier
 
 
 def test_replicas_have_equal_digests_whatever_way_they_came_by_their_state() -> None:
