@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, Any
 import raycons.endings
 import raycons.forks  # noqa: F401 - sees each fork from now on
 from raycons import errors
+from raycons.compatibility import importing
+from raycons.compatibility.moved import MOVED
 from raycons.errors import (
     BadArgument,
     BadHistory,
@@ -79,6 +81,8 @@ from raycons.errors import (
     WrongEventLoop,
 )
 from raycons.version import __version__
+
+importing.install()
 
 if TYPE_CHECKING:
     from raycons import aio as aio
@@ -297,4 +301,6 @@ def __getattr__(name: str) -> Any:
         return importlib.import_module(f"raycons.{name}")
     if name in _MODULE_OF:
         return getattr(importlib.import_module(_MODULE_OF[name]), name)
+    if name in MOVED:
+        return importing.resolve(name)
     raise AttributeError(f"module 'raycons' has no attribute {name!r}")

@@ -20,7 +20,7 @@ import queue
 from contextlib import suppress
 from typing import Any, Self, cast
 
-from raycons.compatibility import LateConstructor, former_class
+from raycons.compatibility.constructors import LateConstructor, former_class
 from raycons.legible import brief, shortened
 from raycons.numeric import real_number
 

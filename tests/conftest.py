@@ -14,7 +14,9 @@ import pytest
 from hypothesis import settings
 
 from raycons.cluster.rays import ENVIRONMENT
+from raycons.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
+from tests.cluster.yard import Yard
 from tests.lanes import Lanes
 from tests.recording import Recordings
 
@@ -94,6 +96,21 @@ def _start_ray() -> None:
     )
     # It would look for news in the logs of all workers so far, hundreds, for nobody.
     ray._private.worker._global_node.kill_log_monitor()
+
+
+@pytest.fixture
+def yard(ray_session: None, tmp_path: Path) -> Iterator[Yard]:
+    """A place for one test's cluster."""
+    yard = Yard(tmp_path)
+    yield yard
+    yard.clear()
+
+
+@pytest.fixture(params=["tcp", pytest.param("actor", marks=pytest.mark.long)])
+def transport(request: pytest.FixtureRequest) -> TransportKind:
+    """Each of the transports; what holds on one has to hold on the other."""
+    chosen: TransportKind = request.param
+    return chosen
 
 
 @pytest.fixture

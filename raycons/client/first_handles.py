@@ -29,7 +29,7 @@ class _Unpickler(classes.Unpickler):
         if (module, name) == ("ray.actor", "ActorHandle"):
             return _RayHandle
         found = super().find_class(module, name)
-        if (module, name) == ("raycons.programs.actors", "DurableActor"):
+        if (module, name) == ("raycons.programs.actors", "DurableActor"):  # as released
             return functools.partial(_opened, found)
         return found
 

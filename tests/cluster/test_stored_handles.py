@@ -31,6 +31,6 @@ def test_handles_of_an_earlier_release_load(handles: Any) -> None:
 
 def test_pickles_name_only_remakers_that_an_earlier_release_has(handles: Any) -> None:
     remakers = [handle.__reduce__()[0] for handle in handles]
-    assert {each.__module__ for each in remakers} == {"raycons.cluster.passing"}
+    assert {each.__module__ for each in remakers} == {"raycons.cluster.passing"}  # as released
     names = ["ArrivedCluster", "ArrivedKv", "arrived_cluster", "arrived_kv"]
     assert [each.__qualname__ for each in remakers] == names

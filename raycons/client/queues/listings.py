@@ -11,7 +11,7 @@ from raycons import errors
 from raycons.client.codecs import ValueCodec
 from raycons.client.names import name_of
 from raycons.client.shell import AsyncClient
-from raycons.compatibility import former_class
+from raycons.compatibility.constructors import former_class
 from raycons.machines.kv.coordination import Aside, AsideDone, Lengths, LengthsDone
 from raycons.machines.kv.queues.messages import Contents, ContentsDone, Listed, Stage
 

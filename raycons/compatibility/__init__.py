@@ -1,0 +1,6 @@
+"""Keeps the imports and the pickles of earlier releases working.
+
+moved          the table of modules and names that have moved since a release
+importing      the import hook that applies this table
+constructors   pickles of classes that earlier releases lack
+"""

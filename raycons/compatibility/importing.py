@@ -1,0 +1,133 @@
+"""The import hook that applies the table in `moved`.
+
+A former module is a second name of the present one, so both paths give the same objects. A former
+name is found by its module's `__getattr__`. The hook imports nothing before a program asks for it.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import FunctionType, ModuleType
+from typing import Any
+
+from raycons.compatibility.moved import MOVED, PICKLED
+
+_PREFIX = "raycons."
+
+
+def present_path(former: str) -> str:
+    """Where a released "module" or "module:name" is today; both without "raycons.".
+
+    >>> present_path("errors:Closed")
+    'errors:Closed'
+    """
+    module, colon, name = former.partition(":")
+    return MOVED.get(former) or MOVED.get(module, module) + colon + name
+
+
+def resolve(former: str) -> Any:
+    """The module or object that a release had under this path."""
+    module, _, name = present_path(former).partition(":")
+    found = import_module(_PREFIX + module)
+    return getattr(found, name) if name else found
+
+
+class Finder:
+    """Finds former modules, and completes the present ones that the table names."""
+
+    def __init__(self) -> None:
+        self._attributes: dict[str, dict[str, str]] = {}  # present module: former names and paths
+        self._pickled: dict[str, list[str]] = {}  # present module: former paths
+        for former in MOVED:
+            module, _, name = former.partition(":") if ":" in former else former.rpartition(".")
+            self._attributes.setdefault(MOVED.get(module, module), {})[name] = former
+        for former in PICKLED:
+            if (present := present_path(former)) != former:
+                self._pickled.setdefault(present.partition(":")[0], []).append(former)
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """See `importlib.abc.MetaPathFinder`."""
+        if not name.startswith(_PREFIX):
+            return None
+        inner = name.removeprefix(_PREFIX)
+        if inner in MOVED:
+            return ModuleSpec(name, _AliasLoader())  # type: ignore[arg-type]  # not of the ABC
+        if inner not in self._attributes and inner not in self._pickled:
+            return None
+        for finder in sys.meta_path:
+            if not isinstance(finder, Finder) and (spec := finder.find_spec(name, path, target)):
+                spec.loader = _CompletingLoader(spec, self._complete)  # type: ignore[assignment]
+                return spec
+        return None
+
+    def _complete(self, module: ModuleType) -> None:
+        inner = module.__name__.removeprefix(_PREFIX)
+        if inner in self._attributes:
+            _offer(module, self._attributes[inner])
+        for former in self._pickled.get(inner, ()):
+            _pickle_as(getattr(module, present_path(former).partition(":")[2]), former)
+
+
+class _AliasLoader:
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        # An import returns whatever its module has left in `sys.modules`.
+        sys.modules[module.__name__] = resolve(module.__name__.removeprefix(_PREFIX))
+
+
+class _CompletingLoader:
+    """The loader of `spec`, followed by a call of `complete`."""
+
+    def __init__(self, spec: ModuleSpec, complete: Callable[[ModuleType], None]) -> None:
+        self._spec = spec
+        self._loader: Any = spec.loader
+        self._complete = complete
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
+
+    def exec_module(self, module: ModuleType) -> None:
+        module.__loader__ = self._spec.loader = self._loader
+        self._loader.exec_module(module)
+        self._complete(module)
+
+
+def _offer(module: ModuleType, formers: dict[str, str]) -> None:
+    """Give the module these former attributes, each of which is imported at its use."""
+    own = vars(module).get("__getattr__")
+
+    def attribute(name: str) -> Any:
+        if name in formers:
+            return resolve(formers[name])
+        if own is not None:
+            return own(name)
+        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+
+    vars(module)["__getattr__"] = attribute
+
+
+def _pickle_as(thing: Any, former: str) -> None:
+    """Give a class or function its former path, which pickle stores and every release can import.
+
+    Ray pickles the methods of an actor's class by their paths, too.
+    """
+    module, _, name = former.partition(":")
+    # cloudpickle pickles by value whatever belongs to a module that is not imported.
+    sys.modules.setdefault(_PREFIX + module, resolve(module))
+    for member in vars(thing).values():
+        method = member.__func__ if isinstance(member, staticmethod | classmethod) else member
+        if isinstance(method, FunctionType) and method.__module__ == thing.__module__:
+            method.__module__, method.__qualname__ = _PREFIX + module, f"{name}.{method.__name__}"
+    thing.__module__, thing.__qualname__ = _PREFIX + module, name
+
+
+def install() -> None:
+    """Put the hook first: a former module's name may also be that of a folder with old bytecode."""
+    sys.meta_path.insert(0, Finder())

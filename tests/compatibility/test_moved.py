@@ -1,0 +1,69 @@
+"""The table of moved modules and names leads from each path of a release to today's code."""
+
+from __future__ import annotations
+
+import pickle
+import subprocess
+import sys
+from pathlib import Path
+from pkgutil import resolve_name
+
+import cloudpickle
+
+from raycons.compatibility.importing import present_path
+from raycons.compatibility.moved import MOVED, PICKLED
+from tests import releases
+
+FORMS_OF_IMPORT = """
+import sys
+import raycons
+
+assert raycons.programs.maps.Map is raycons.Map
+import raycons.client.queues.rules
+from raycons.client import kv
+from raycons.client.blocking import Kv
+from raycons.cluster.blocking import *
+
+assert raycons.client.queues.rules.Schedule is raycons.Schedule
+assert kv.AsyncKv is raycons.aio.AsyncKv and Kv is raycons.Kv and Cluster is raycons.Cluster
+assert "ray" not in sys.modules
+"""
+
+
+def test_each_former_path_gives_the_present_object() -> None:
+    for former in MOVED:
+        if not former.endswith("__main__"):
+            present = resolve_name(f"raycons.{present_path(former)}")
+            assert resolve_name(f"raycons.{former}") is present, former
+
+
+def test_each_module_of_the_newest_release_is_present_or_in_the_table(tmp_path: Path) -> None:
+    package = releases.check_out(releases.RELEASES[-1], tmp_path / "release") / "raycons"
+    missing = []
+    for file in package.rglob("*.py"):
+        former = ".".join(file.relative_to(package).with_suffix("").parts)
+        present = present_path(former.removesuffix(".__init__")).split(".")
+        path = releases.ROOT.joinpath("raycons", *present)
+        if not (path.with_suffix(".py").exists() or (path / "__init__.py").exists()):
+            missing.append(former)
+    assert not missing
+
+
+def test_no_present_module_is_hidden_by_a_former_one() -> None:
+    paths = (releases.ROOT.joinpath("raycons", *former.split(".")) for former in MOVED)
+    files = (file for path in paths for file in (Path(f"{path}.py"), path / "__init__.py"))
+    assert not [file for file in files if file.exists()]
+
+
+def test_pickles_name_the_released_paths() -> None:
+    for former in PICKLED:
+        module, _, name = former.partition(":")
+        thing = resolve_name(f"raycons.{present_path(former)}")
+        for dumps in (pickle.dumps, cloudpickle.dumps):
+            assert dumps(thing, 2).startswith(
+                f"\x80\x02craycons.{module}\n{name}\n".encode("latin-1")
+            )
+
+
+def test_every_form_of_import_works_in_a_new_process() -> None:
+    subprocess.run([sys.executable, "-c", FORMS_OF_IMPORT], check=True, timeout=120)
