@@ -91,7 +91,7 @@ newest-ray: setup ## the tests of the first steps, with the newest Ray that pip 
 # Together these use each feature, and so each dependency, at least once.
 FEATURES := tests/test_promises.py tests/test_readme.py::test_the_python_blocks_run \
 	tests/test_protocols.py tests/cli/test_commands.py tests/cli/test_main.py tests/cli/test_output.py \
-	tests/cli/test_etcd.py tests/client/test_rules.py tests/store tests/databases/test_docs.py \
+	tests/cli/test_etcd.py tests/queues/test_rules.py tests/store tests/databases/test_docs.py \
 	tests/cluster/test_metrics.py \
 	tests/cli/test_batch_programs.py::test_a_notebook_shows_the_progress_in_the_cell_that_waits \
 	tests/bench/test_peers.py::test_a_peer_answers_what_was_written_and_is_measured

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import PutDone
 from raycons.machines.sessions import Alive, Do, Done, Open, Opened, SessionCommand
 from raycons.member.protocol import Answer, Submit

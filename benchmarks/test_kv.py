@@ -13,7 +13,7 @@ from raycons.machines.contract import Command, Machine
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import Put, Range, Results, Swap, SwapDone
 from raycons.machines.sessions import Do, Done, Open, SessionAnswer, Sessions
-from raycons.member.state import WriteBehindState
+from raycons.member.storage.state import WriteBehindState
 from raycons.store.memory import MemoryStore
 
 FRAME = 128  # operations that a client sends together at most

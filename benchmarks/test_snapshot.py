@@ -11,9 +11,9 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import SnapshotMeta
-from raycons.member.regions import state_prefix
-from raycons.member.state_view import Staging, StateView
-from raycons.member.streams import SnapshotStream
+from raycons.member.serving.streams import SnapshotStream
+from raycons.member.storage.regions import state_prefix
+from raycons.member.storage.state_view import Staging, StateView
 from raycons.store.contract import Batch, Space, Store
 from raycons.store.rocks import RocksStore
 

@@ -87,25 +87,16 @@ importing.install()
 if TYPE_CHECKING:
     from raycons import aio as aio
     from raycons import trace
+    from raycons.actors.handles import DurableActor, DurableClass, durable
+    from raycons.actors.listing import restart_actor
+    from raycons.actors.maps import Map
+    from raycons.api.blocking import Cluster, clusters, connect, restore, start, stop
+    from raycons.backups.saving import Backup
+    from raycons.batches.blocking import Batch
+    from raycons.batches.handle import FailedUnit
     from raycons.batches.progress import Progress
     from raycons.client.blocking import Kv, Txn, Watch
-    from raycons.client.blocking_locks import Election, Lease, Lock, RwLock
-    from raycons.client.blocking_queues import Item, Items, Queue, Ticket
-    from raycons.client.claimants import Claimant
-    from raycons.client.codecs import ValueCodec
-    from raycons.client.entries import Entries, Entry, Outcome
-    from raycons.client.foreign import Unreadable
-    from raycons.client.queues import FailedItem, Length, Queued, Schedule
-    from raycons.client.queues.steps import QueueSteps
     from raycons.client.settings import ClientSettings
-    from raycons.client.transactions import Condition, KeyOf, Step, Steps
-    from raycons.client.watch import Change
-    from raycons.cluster.backup import Backup
-    from raycons.cluster.batches import FailedUnit
-    from raycons.cluster.blocking import Cluster, clusters, connect, restore, start, stop
-    from raycons.cluster.blocking_batches import Batch
-    from raycons.cluster.blocking_steps import Once
-    from raycons.cluster.limiters import Limiter, Reservation
     from raycons.cluster.listing import ClusterSummary
     from raycons.cluster.status import ClusterStatus, ReplicaStatus
     from raycons.config import MemberSettings, RaftSettings, Roles
@@ -118,9 +109,18 @@ if TYPE_CHECKING:
     from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod, synod
     from raycons.decree.spec import AcceptorStatus
     from raycons.etcd.settings import EtcdSettings
-    from raycons.programs.actors import DurableActor, DurableClass, durable
-    from raycons.programs.listing import restart_actor
-    from raycons.programs.maps import Map
+    from raycons.kv.entries import Entries, Entry, Outcome
+    from raycons.kv.transactions import Condition, KeyOf, Step, Steps
+    from raycons.kv.watch import Change
+    from raycons.limiters.handles import Limiter, Reservation
+    from raycons.locks.blocking import Election, Lease, Lock, RwLock
+    from raycons.locks.claimants import Claimant
+    from raycons.queues import FailedItem, Length, Queued, Schedule
+    from raycons.queues.blocking import Item, Items, Queue, Ticket
+    from raycons.queues.steps import QueueSteps
+    from raycons.serialization.codecs import ValueCodec
+    from raycons.serialization.unreadable import Unreadable
+    from raycons.steps.blocking import Once
 
 # `Transaction` needs psycopg, which `from raycons import *` must not.
 __all__ = [
@@ -259,23 +259,23 @@ __all__ = [
 _LATE = {
     "raycons.batches.progress": ("Progress",),
     "raycons.client.blocking": ("Kv", "Txn", "Watch"),
-    "raycons.client.blocking_locks": ("Election", "Lease", "Lock", "RwLock"),
-    "raycons.client.blocking_queues": ("Item", "Items", "Queue", "Ticket"),
-    "raycons.client.claimants": ("Claimant",),
-    "raycons.client.codecs": ("ValueCodec",),
-    "raycons.client.entries": ("Entries", "Entry", "Outcome"),
-    "raycons.client.foreign": ("Unreadable",),
-    "raycons.client.queues": ("FailedItem", "Length", "Queued", "Schedule"),
-    "raycons.client.queues.steps": ("QueueSteps",),
+    "raycons.locks.blocking": ("Election", "Lease", "Lock", "RwLock"),
+    "raycons.queues.blocking": ("Item", "Items", "Queue", "Ticket"),
+    "raycons.locks.claimants": ("Claimant",),
+    "raycons.serialization.codecs": ("ValueCodec",),
+    "raycons.kv.entries": ("Entries", "Entry", "Outcome"),
+    "raycons.serialization.unreadable": ("Unreadable",),
+    "raycons.queues": ("FailedItem", "Length", "Queued", "Schedule"),
+    "raycons.queues.steps": ("QueueSteps",),
     "raycons.client.settings": ("ClientSettings",),
-    "raycons.client.transactions": ("Condition", "KeyOf", "Step", "Steps"),
-    "raycons.client.watch": ("Change",),
-    "raycons.cluster.backup": ("Backup",),
-    "raycons.cluster.batches": ("FailedUnit",),
-    "raycons.cluster.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
-    "raycons.cluster.blocking_batches": ("Batch",),
-    "raycons.cluster.blocking_steps": ("Once",),
-    "raycons.cluster.limiters": ("Limiter", "Reservation"),
+    "raycons.kv.transactions": ("Condition", "KeyOf", "Step", "Steps"),
+    "raycons.kv.watch": ("Change",),
+    "raycons.backups.saving": ("Backup",),
+    "raycons.batches.handle": ("FailedUnit",),
+    "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
+    "raycons.batches.blocking": ("Batch",),
+    "raycons.steps.blocking": ("Once",),
+    "raycons.limiters.handles": ("Limiter", "Reservation"),
     "raycons.cluster.listing": ("ClusterSummary",),
     "raycons.cluster.status": ("ClusterStatus", "ReplicaStatus"),
     "raycons.config": ("MemberSettings", "RaftSettings", "Roles"),
@@ -288,9 +288,9 @@ _LATE = {
     "raycons.decree.blocking": ("Acceptor", "Learner", "Proposer", "Synod", "synod"),
     "raycons.decree.spec": ("AcceptorStatus",),
     "raycons.etcd.settings": ("EtcdSettings",),
-    "raycons.programs.actors": ("DurableActor", "DurableClass", "durable"),
-    "raycons.programs.listing": ("restart_actor",),
-    "raycons.programs.maps": ("Map",),
+    "raycons.actors.handles": ("DurableActor", "DurableClass", "durable"),
+    "raycons.actors.listing": ("restart_actor",),
+    "raycons.actors.maps": ("Map",),
 }
 _MODULE_OF = {name: module for module, names in _LATE.items() for name in names}
 _LATE_MODULES = ("aio", "charts", "trace", "verify")

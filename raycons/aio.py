@@ -20,33 +20,25 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raycons.client.codecs import codec_named
-from raycons.client.holding import AsyncLease
-from raycons.client.kv import AsyncKv, AsyncTxn
-from raycons.client.locks import AsyncElection, AsyncLock
-from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
-from raycons.client.settings import ClientSettings
-from raycons.client.watch import AsyncWatch
-from raycons.cluster import lifecycle
-from raycons.cluster.arguments import (
+from raycons.api.arguments import (
     check_start,
     chosen_to_restore,
     root_of,
     settings_of_start,
     wish_for_etcd,
 )
-from raycons.cluster.backup import Progress
-from raycons.cluster.coordination import AsyncRwLock
-from raycons.cluster.handle import AsyncCluster
+from raycons.api.features import AsyncRwLock
+from raycons.api.handle import AsyncCluster
+from raycons.backups.restoring import restore_backup
+from raycons.backups.saving import Progress
+from raycons.client.settings import ClientSettings
+from raycons.cluster import lifecycle
+from raycons.cluster.host_count import check_machines
 from raycons.cluster.joining import connect_cluster
-from raycons.cluster.limiters import AsyncLimiter, AsyncReservation
 from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
-from raycons.cluster.machines import check_machines
 from raycons.cluster.naming import check_name
-from raycons.cluster.rays import join_or_start_ray, join_ray, refuse_worker
-from raycons.cluster.restoring import restore_backup
+from raycons.cluster.runtime.connecting import join_or_start_ray, join_ray, refuse_worker
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
-from raycons.cluster.steps import AsyncOnce
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.databases.interface import TIMEOUT_S, check_psycopg, pauses
@@ -56,9 +48,17 @@ from raycons.decree.lifecycle import start_synod
 from raycons.errors import Conflict
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import refuse_fork
+from raycons.kv.fencing import AsyncLease
+from raycons.kv.handle import AsyncKv, AsyncTxn
+from raycons.kv.watch import AsyncWatch
+from raycons.limiters.handles import AsyncLimiter, AsyncReservation
+from raycons.locks.handles import AsyncElection, AsyncLock
+from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
+from raycons.serialization.codecs import codec_named
+from raycons.steps.handle import AsyncOnce
 
 if TYPE_CHECKING:
-    from raycons.cluster.batches import AsyncBatch
+    from raycons.batches.handle import AsyncBatch
     from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
 T = TypeVar("T")
@@ -97,7 +97,7 @@ __all__ = [
 
 # These names are imported at their first use, since only some programs need their modules.
 _MODULE_OF = {
-    "AsyncBatch": "raycons.cluster.batches",
+    "AsyncBatch": "raycons.batches.handle",
     "AsyncTransaction": "raycons.databases.transaction",
 }
 

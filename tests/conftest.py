@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from raycons.cluster.rays import ENVIRONMENT
+from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
 from tests.cluster.yard import Yard

@@ -12,7 +12,8 @@ JOBS = max(1, (os.cpu_count() or 1) // int(os.environ.get("PYTEST_XDIST_WORKER_C
 
 # Tests that start processes, or live by the clock, come one after the other, in two lanes of about
 # the same length: those that share a Ray, and those that start their own or need none. What only
-# computes fills the gaps. A file's own lane goes before its folder's.
+# computes fills the gaps. A file's own lane goes before its folder's. A feature's folder `on_ray`
+# has the tests that share a Ray.
 LANES = {
     **dict.fromkeys(
         (
@@ -21,19 +22,24 @@ LANES = {
             "tests/cli",
             "tests/client",
             "tests/cluster/test_cut_hosts.py",
-            "tests/cluster/test_batch_modules.py",
+            "tests/batches/on_ray/test_modules.py",
             "tests/cluster/test_dead_ray.py",
-            "tests/cluster/test_lost_batches.py",
-            "tests/cluster/test_lost_programs.py",
+            "tests/batches/on_ray/test_lost_batches.py",
+            "tests/actors/on_ray/test_lost_ray.py",
             "tests/cluster/test_nodes.py",
-            "tests/cluster/test_out_of_memory.py",
+            "tests/batches/on_ray/test_out_of_memory.py",
             "tests/cluster/test_two_programs.py",
             "tests/databases/test_new_ray.py",
             "tests/decree/test_nodes.py",
             "tests/docs/test_tutorial.py",
             "tests/etcd",
+            "tests/kv",
+            "tests/limiters/test_handles.py",
+            "tests/locks",
             "tests/member",
+            "tests/queues",
             "tests/safety",
+            "tests/steps",
             "tests/test_promises.py",
             "tests/test_readme.py",
         ),
@@ -41,6 +47,8 @@ LANES = {
     ),
     **dict.fromkeys(
         (
+            "on_ray",
+            "tests/api",
             "tests/bench",
             "tests/chaos",
             "tests/cluster",
@@ -61,5 +69,5 @@ class Lanes(LoadScopeScheduling):
 
     def _split_scope(self, nodeid: str) -> str:
         file = nodeid.partition("::")[0]
-        folder = "/".join(file.split("/")[:2])
+        folder = "on_ray" if "/on_ray/" in file else "/".join(file.split("/")[:2])
         return LANES.get(file) or LANES.get(folder, nodeid)

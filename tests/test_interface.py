@@ -13,10 +13,10 @@ import pytest
 
 import raycons
 from raycons import aio, errors
-from raycons.batches.planner import NEVER
-from raycons.client.queues import SetAside
-from raycons.client.queues.builder import wanted_item
-from raycons.cluster.batch_functions import wanted_batch
+from raycons.batches.arguments import wanted_batch
+from raycons.batches.core.planner import NEVER
+from raycons.queues import SetAside
+from raycons.queues.builder import wanted_item
 
 KINDS = ("Unavailable", "OutcomeUnknown", "Overloaded", "ClusterError", "MembersMissing")
 

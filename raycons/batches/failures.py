@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.batches.catalogue import Batches
-from raycons.batches.coverage import Coverage
-from raycons.batches.execution import Answer, Record, Store
-from raycons.batches.records import BatchRecords, inlined
-from raycons.batches.selection import Selection
-from raycons.batches.unitsets import PAGE, span, spans
-from raycons.client.transactions import Condition
+from raycons.batches.core.bitmaps import PAGE, span, spans
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import Answer, Record, Store
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords, inlined
+from raycons.batches.storage.selection import Selection
+from raycons.kv.transactions import Condition
 
 
 class Failure(NamedTuple):

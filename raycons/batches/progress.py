@@ -6,8 +6,8 @@ import asyncio
 from collections import deque
 from typing import NamedTuple
 
-from raycons.batches.records import BatchRecords
-from raycons.batches.selection import Selection
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection
 
 # The rate is that of the last seconds, or of the last runs if these took longer.
 RECENT_S = 20.0

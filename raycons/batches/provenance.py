@@ -26,14 +26,14 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from raycons.batches.coverage import Coverage
-from raycons.batches.description import Description, Replaced
-from raycons.batches.execution import Store
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import Store
 from raycons.batches.failures import remove_answers
-from raycons.batches.records import BatchRecords, PageState
-from raycons.batches.selection import Selection
-from raycons.client.bytecode import PYTHON
+from raycons.batches.storage.records import BatchRecords, PageState
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description, Replaced
 from raycons.errors import BatchDeleted
+from raycons.serialization.bytecode import PYTHON
 
 IfChanged = Literal["keep", "redo", "raise"]
 

@@ -13,12 +13,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from functools import cached_property
 
-from raycons.batches.description import Description
-from raycons.batches.execution import Answer, Record
-from raycons.batches.outlook import Outlook
-from raycons.batches.records import BatchRecords
-from raycons.batches.selection import Selection
-from raycons.batches.unitsets import PAGE
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.execution import Answer, Record
+from raycons.batches.liveness import Outlook
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description
 
 KEPT_BYTES = 32 << 20  # of answers that were read before those of earlier inputs
 

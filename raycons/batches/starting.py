@@ -27,10 +27,9 @@ from typing import Any
 
 import msgspec
 
-from raycons.batches.catalogue import Batches
-from raycons.batches.description import Description
-from raycons.batches.intake import HELD_BYTES, Intake, stored_inputs
-from raycons.batches.keys import Input, Recognition
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.inputs.digests import Input, Recognition
+from raycons.batches.inputs.intake import HELD_BYTES, Intake, stored_inputs
 from raycons.batches.provenance import (
     IfChanged,
     Provenance,
@@ -39,12 +38,13 @@ from raycons.batches.provenance import (
     has_other_python,
     store_first,
 )
-from raycons.batches.records import BatchRecords, Pace, with_inlined
-from raycons.batches.selection import Selection, encode
-from raycons.batches.unitsets import PAGE
-from raycons.client.holding import AsyncLease
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords, Pace, with_inlined
+from raycons.batches.storage.selection import Selection, encode
+from raycons.batches.storage.spec import Description
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, BatchDeleted, LeaseEnded
+from raycons.kv.fencing import AsyncLease
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
 

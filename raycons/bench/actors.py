@@ -12,9 +12,9 @@ import msgspec
 import numpy as np
 import ray
 
+from raycons.actors.handles import durable
 from raycons.bench.placement import here
 from raycons.bench.runs import Progress, Spread, spread
-from raycons.programs.actors import durable
 
 CALLS_AT_ONCE = 1000
 

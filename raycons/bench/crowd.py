@@ -20,7 +20,7 @@ import uvloop
 from raycons.aio import AsyncCluster
 from raycons.client.settings import ClientSettings
 from raycons.cluster.connection import reopen_client
-from raycons.cluster.fleet import Charter
+from raycons.cluster.member_actors import Charter
 from raycons.errors import BadArgument, ClusterError
 from raycons.transport.contract import Address, PeerId
 

@@ -21,10 +21,10 @@ from ray.job_submission import JobDetails, JobSubmissionClient
 from raycons.bench.bare import IN_A_JOB, PACKAGE, command, with_raycons, worker_of
 from raycons.bench.suite.environment import REVISION, revision
 from raycons.bench.suite.records import SUITE, Records, Suite
-from raycons.cluster.heads import takes_connections
-from raycons.cluster.rays import explained, join_or_start_ray
+from raycons.cluster.runtime.connecting import explained, join_or_start_ray
+from raycons.cluster.runtime.heads import takes_connections
 from raycons.errors import BadArgument, ClusterError
-from raycons.member.logs import ray_logs
+from raycons.member.monitoring.logs import ray_logs
 
 RESULTS = "raycons-suites"  # in Ray's log directory, with a directory for each job
 PARTS = (SUITE, "results/*.json", "samples/*.npz")  # the files in it, as `Records` writes them

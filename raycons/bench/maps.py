@@ -18,14 +18,14 @@ import msgspec
 import ray
 
 import raycons
-from raycons.batches.records import DATA
+from raycons.autostart import NAMESPACE, ray_name
+from raycons.batches.running.coordinator import PROGRAM
+from raycons.batches.storage.records import DATA
 from raycons.bench.placement import here
 from raycons.bench.runs import Progress, Spread, spread
-from raycons.cluster.batch_coordinator import PROGRAM
 from raycons.cluster.hosts import ray_nodes
-from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.errors import ClusterError
-from raycons.member.footprint import resident_bytes
+from raycons.member.monitoring.footprint import resident_bytes
 
 MOST_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker

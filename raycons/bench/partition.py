@@ -27,10 +27,10 @@ from raycons.bench.severed import SeveredClientTransport
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find, serving, transport_to
-from raycons.cluster.fleet import Charter
+from raycons.cluster.member_actors import Charter
 from raycons.errors import ClusterError, RayconsError
 from raycons.member.clock import boottime
-from raycons.member.rediscovery import addresses
+from raycons.member.runtime.rediscovery import addresses
 from raycons.transport.contract import ClientHandler, PeerId
 
 KEY = "bench/cap"

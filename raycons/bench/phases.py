@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.member.report import RoleChange
+from raycons.member.monitoring.report import RoleChange
 
 CAMPAIGNING = ("pre-candidate", "candidate")
 

@@ -19,7 +19,7 @@ from typing import Literal, Protocol
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import ClusterError, Unavailable
-from raycons.member.naming import NAMESPACE, member_name
+from raycons.member.runtime.naming import NAMESPACE, member_name
 
 FaultKind = Literal["kill", "pause", "partition"]
 

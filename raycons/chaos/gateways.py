@@ -11,11 +11,11 @@ import warnings
 from raycons import aio
 from raycons.chaos.faults import check_process
 from raycons.chaos.target import CALL_S
-from raycons.cluster.gateway_actor import EtcdGateway, running_gateways
 from raycons.cluster.status import ReplicaStatus
 from raycons.errors import Unavailable
+from raycons.etcd.hosting.actor import EtcdGateway, running_gateways
 from raycons.etcd.settings import EtcdSettings
-from raycons.member.lookup import actor_named, ask
+from raycons.member.runtime.lookup import actor_named, ask
 
 
 async def open_gateways(cluster: str, *, on_own_hosts: bool) -> None:

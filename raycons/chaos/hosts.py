@@ -26,7 +26,7 @@ from typing import Protocol, Self
 from raycons.chaos.faults import Fault
 from raycons.chaos.namespaces import BOTH_WAYS, SUBNET, Chain, Namespaces
 from raycons.chaos.nodes import STORE_BYTES
-from raycons.cluster.rays import ENVIRONMENT, join_local_cluster
+from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
 from raycons.errors import ClusterError
 from raycons.transport.contract import Address
 

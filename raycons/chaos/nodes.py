@@ -18,7 +18,7 @@ from uuid import uuid4
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.cluster.rays import ENVIRONMENT, join_local_cluster
+from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
 REPAIR_GRACE_S = 3.0  # longer than Ray needs to restart a member, shorter than a round

@@ -12,7 +12,7 @@ from raycons.chaos.nodes import Nodes
 from raycons.cluster.lifecycle import start_cluster, stop_cluster
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.errors import RayconsError
-from raycons.member.naming import NAMESPACE, member_name
+from raycons.member.runtime.naming import NAMESPACE, member_name
 
 if TYPE_CHECKING:
     from raycons.chaos.etcd_client import EtcdClient

@@ -13,7 +13,7 @@ from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
 
 if TYPE_CHECKING:
-    from raycons.programs.listing import DurableActorInfo
+    from raycons.actors.listing import DurableActorInfo
 
 
 class Shown(msgspec.Struct, frozen=True):
@@ -51,7 +51,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
     context.obj = name
     if context.invoked_subcommand is not None:
         return
-    from raycons.programs.listing import actors as all_actors
+    from raycons.actors.listing import actors as all_actors
 
     with connected(name) as cluster:
         found = all_actors(cluster)
@@ -65,7 +65,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
 @click.pass_context
 def delete(context: click.Context, actor: str, name: str | None, form: Format) -> int:
     """End the durable actor ACTOR, and delete its state."""
-    from raycons.programs.listing import delete as delete_actor
+    from raycons.actors.listing import delete as delete_actor
 
     with connected(name or context.obj) as cluster:
         deleted = delete_actor(cluster, actor)
@@ -84,7 +84,7 @@ def restart(context: click.Context, actor: str, name: str | None, form: Format) 
 
     If it hangs in a method, that call fails, and the actor goes on with the next one.
     """
-    from raycons.programs.listing import restart_actor
+    from raycons.actors.listing import restart_actor
 
     with connected(name or context.obj) as cluster:
         restarted = restart_actor(actor, cluster=cluster.name)

@@ -75,7 +75,7 @@ def restore(
     until `raycons down`.
     """
     import raycons
-    from raycons.cluster.backup_file import header_of
+    from raycons.backups.file import header_of
 
     prepare()
     original = header_of(file).cluster

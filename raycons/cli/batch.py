@@ -18,8 +18,8 @@ from raycons.errors import BadArgument
 from raycons.legible import printable
 
 if TYPE_CHECKING:
-    from raycons.cluster.blocking import Cluster
-    from raycons.cluster.blocking_batches import Batch
+    from raycons.api.blocking import Cluster
+    from raycons.batches.blocking import Batch
 
 
 class Shown(msgspec.Struct, frozen=True):
@@ -129,7 +129,7 @@ def _shown(batch: Batch[Any]) -> Shown:
 
 
 def _table(found: Sequence[Shown]) -> RenderableType:
-    from raycons.cluster.batch_bar import duration, rate
+    from raycons.batches.bar import duration, rate
 
     if not found:
         return "there are no batches: cluster.map(name, function, inputs) starts one"
@@ -151,7 +151,7 @@ def _table(found: Sequence[Shown]) -> RenderableType:
 
 
 def _failures(batch: Batch[Any]) -> list[Failure]:
-    from raycons.batches.answers import described
+    from raycons.batches.storage.outcomes import described
 
     short = reprlib.Repr()
     short.maxstring = short.maxother = 200

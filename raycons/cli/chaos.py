@@ -169,7 +169,7 @@ def _plan(
 
 def _check_etcd(protocol: str) -> None:
     from raycons.chaos.etcd_client import check_grpc
-    from raycons.cluster.gateways import without_log
+    from raycons.etcd.hosting.service import without_log
 
     if protocol not in WITH_A_LOG:
         raise BadArgument(without_log(protocol))

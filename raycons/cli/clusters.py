@@ -28,7 +28,7 @@ from raycons.cli.session import (
     running_option,
     timeout_option,
 )
-from raycons.cluster.ray_record import recorded
+from raycons.cluster.runtime.ray_record import recorded
 from raycons.config import PROTOCOLS
 from raycons.errors import ClusterNotFound, RayconsError
 
@@ -140,8 +140,8 @@ def up(
     If no Ray runs on this host, this starts one, which runs until `raycons down`.
     """
     import raycons
-    from raycons.cluster.arguments import check_start
-    from raycons.cluster.machines import check_machines
+    from raycons.api.arguments import check_start
+    from raycons.cluster.host_count import check_machines
 
     if etcd is not None and no_etcd:
         raise click.UsageError("--etcd and --no-etcd contradict each other")
@@ -174,8 +174,8 @@ def ray_for(name: str) -> Iterator[None]:
 
     Raises ClusterHeld if the cluster runs in the Ray of a program, and so would end with that.
     """
-    from raycons.cluster.holders import refuse_held
-    from raycons.cluster.rays import join_ray
+    from raycons.cluster.runtime.connecting import join_ray
+    from raycons.cluster.store_holders import refuse_held
 
     starts_ray = False
     try:
@@ -196,7 +196,7 @@ def ray_for(name: str) -> Iterator[None]:
 
 def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
     """Reject invalid arguments before a Ray is started. Raises BadArgument."""
-    from raycons.cluster.arguments import settings_of_start, wish_for_etcd
+    from raycons.api.arguments import settings_of_start, wish_for_etcd
     from raycons.cluster.naming import check_name
 
     check_name(name)
@@ -342,7 +342,7 @@ def clusters(timeout: float, form: Format) -> None:
 
 
 def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
-    from raycons.cluster.holders import moment
+    from raycons.cluster.store_holders import moment
 
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     for column in ("name", "state", "replicas", "size", "since", "data"):

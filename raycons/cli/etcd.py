@@ -113,9 +113,9 @@ def command(name: str | None, etcd: EtcdSettings, form: Format) -> None:
 
 
 def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
+    from raycons.api.arguments import with_absolute_paths
     from raycons.client.background import background
-    from raycons.cluster.arguments import with_absolute_paths
-    from raycons.cluster.gateway_process import LOOK_S, Lookout, charter_now, listen
+    from raycons.etcd.hosting.process import LOOK_S, Lookout, charter_now, listen
 
     settings = with_absolute_paths(settings)
     with connected(name) as cluster:

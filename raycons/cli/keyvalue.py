@@ -17,7 +17,7 @@ from raycons.legible import printable_lines
 
 if TYPE_CHECKING:
     from raycons.client.blocking import Kv
-    from raycons.client.entries import Entry
+    from raycons.kv.entries import Entry
 
 
 def typed(text: str) -> bytes:

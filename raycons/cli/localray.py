@@ -21,11 +21,11 @@ from pathlib import Path
 
 import msgspec
 
-from raycons.cluster.ray_record import RECORD, LocalRay, forget
-from raycons.cluster.rays import ENVIRONMENT
-from raycons.cluster.tokens import MODE, make_token
+from raycons.cluster.runtime.connecting import ENVIRONMENT
+from raycons.cluster.runtime.ray_record import RECORD, LocalRay, forget
+from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
-from raycons.member.processes import start_time
+from raycons.member.runtime.processes import start_time
 from raycons.store.host import default_root, make_directory, replace_file
 from raycons.store.privacy import FILE, close_root
 from raycons.transport.contract import Address

@@ -18,8 +18,8 @@ from raycons.cli.session import connected, running_option
 from raycons.legible import printable
 
 if TYPE_CHECKING:
-    from raycons.client.blocking_locks import Lock
-    from raycons.client.claimants import Claimant
+    from raycons.locks.blocking import Lock
+    from raycons.locks.claimants import Claimant
 
 F = Callable[..., Any]
 

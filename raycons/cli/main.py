@@ -143,7 +143,7 @@ def leave_ray() -> None:
     if "ray" in sys.modules:
         import ray
 
-        from raycons.cluster.rays import is_head_lost
+        from raycons.cluster.runtime.connecting import is_head_lost
         from raycons.endings import skip_ray_shutdown
 
         if is_head_lost():

@@ -17,8 +17,8 @@ from raycons.cli.session import connected, running_option
 from raycons.legible import printable, shortened
 
 if TYPE_CHECKING:
-    from raycons.client.blocking_queues import Queue
-    from raycons.cluster.blocking import Cluster
+    from raycons.api.blocking import Cluster
+    from raycons.queues.blocking import Queue
 
 SHOWN_LENGTH = 200  # characters of a value in a table
 

@@ -13,7 +13,7 @@ from raycons.config import Roles
 from raycons.errors import ClusterNotFound, Unavailable
 
 if TYPE_CHECKING:
-    from raycons.cluster.blocking import Cluster
+    from raycons.api.blocking import Cluster
     from raycons.cluster.without_ray import Neighbour
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -76,7 +76,7 @@ def prepare() -> None:
 
     Ray sends usage statistics only if the user wants them.
     """
-    from raycons.cluster.rays import hide_output
+    from raycons.cluster.runtime.connecting import hide_output
 
     hide_output()
     os.environ.setdefault("RAY_USAGE_STATS_ENABLED", "0")

@@ -14,7 +14,7 @@ from raycons.cli.session import connected, running_option
 from raycons.legible import printable
 
 if TYPE_CHECKING:
-    from raycons.client.watch import Change
+    from raycons.kv.watch import Change
 
 
 class Shown(msgspec.Struct, frozen=True, omit_defaults=True):

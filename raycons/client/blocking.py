@@ -1,6 +1,6 @@
 """The key-value store for ordinary, blocking code; safe from many threads.
 
-Each method waits for the asyncio method of the same name (`raycons.client.kv`), which runs on a
+Each method waits for the asyncio method of the same name (`raycons.kv.handle`), which runs on a
 background loop. The whole process shares this loop, so that concurrent operations of many threads
 leave in one frame. A forked child opens its own connections. Inside a coroutine these methods would
 block the coroutine's loop: use `raycons.aio` there.
@@ -20,19 +20,19 @@ from functools import partial
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from raycons.client.background import Background, background
-from raycons.client.builder import OperationBuilder, read_level
-from raycons.client.codecs import ValueCodec, codec_named
-from raycons.client.entries import Entries, Entry, Key, Outcome
 from raycons.client.forwarding import forward
-from raycons.client.holding import Held, Leased  # noqa: F401 - see `forward`
 from raycons.client.interrupts import Acquisition, GiveBack, Surrender
-from raycons.client.kv import AsyncKv, AsyncTxn, Level, count_others, read_first, write
 from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Draft, KeyOf, Steps
-from raycons.client.watch import AsyncWatch, Change
 from raycons.errors import Closed, RayconsError
+from raycons.kv.builder import OperationBuilder, read_level
+from raycons.kv.entries import Entries, Entry, Key, Outcome
+from raycons.kv.fencing import Held, Leased  # noqa: F401 - see `forward`
+from raycons.kv.handle import AsyncKv, AsyncTxn, Level, count_others, read_first, write
+from raycons.kv.transactions import Draft, KeyOf, Steps
+from raycons.kv.watch import AsyncWatch, Change
+from raycons.serialization.codecs import ValueCodec, codec_named
 
 C = TypeVar("C", bound=type)
 R = TypeVar("R")

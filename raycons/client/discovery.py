@@ -7,7 +7,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 
 from raycons import errors
-from raycons.client.core import ClientCore
+from raycons.client.requests.core import ClientCore
 from raycons.member.clock import boottime
 from raycons.transport.contract import Address, ClientTransport, PeerId
 

@@ -18,20 +18,20 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client import outcome
-from raycons.client.calls import Pending
-from raycons.client.coordinator import Coordinator
-from raycons.client.core import ClientCore, KeepConnected, Output, Search, Transmit
+from raycons.client.claims.coordinator import Coordinator
 from raycons.client.discovery import Discovery, Rediscover
-from raycons.client.gathering import COORDINATION_TYPES
-from raycons.client.limits import close_limits
 from raycons.client.names import check_names
-from raycons.client.nearby import Bound, Mark
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.recipients import Recipient, complete, range_result
+from raycons.client.requests import outcome
+from raycons.client.requests.calls import Pending
+from raycons.client.requests.core import ClientCore, KeepConnected, Output, Search, Transmit
+from raycons.client.requests.follower_reads import Bound, Mark
+from raycons.client.requests.pending import COORDINATION_TYPES
+from raycons.client.requests.recipients import Recipient, complete, range_result
 from raycons.client.settings import ClientSettings
-from raycons.client.sharing import SharedQuestions
+from raycons.client.shared_questions import SharedQuestions
 from raycons.client.timers import Alarm
+from raycons.limiters.loans import close_limits
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
 from raycons.machines.kv.formats import AnyOperation, Question

@@ -11,16 +11,17 @@ import msgspec
 
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient, MakeTransport
-from raycons.cluster.addresses import is_head_away
-from raycons.cluster.fleet import PAUSE_S, Charter, charter_of
+from raycons.cluster.member_actors import PAUSE_S, Charter, charter_of
 from raycons.cluster.naming import running_members
-from raycons.cluster.private_ray import in_private_ray, refuse_ended_ray
+from raycons.cluster.runtime.addresses import is_head_away
+from raycons.cluster.runtime.private_ray import in_private_ray, refuse_ended_ray
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
 from raycons.config import MemberSettings
 from raycons.endings import is_ending
 from raycons.errors import ClusterLost, Unavailable, Unreachable
 from raycons.member.codec import MemberCodec
-from raycons.member.lookup import (
+from raycons.member.protocol import GROUP
+from raycons.member.runtime.lookup import (
     actor_named,
     ask,
     connection,
@@ -28,9 +29,8 @@ from raycons.member.lookup import (
     resolver,
     started_here,
 )
-from raycons.member.naming import supervisor_name
-from raycons.member.protocol import GROUP
-from raycons.member.rediscovery import ANSWER_S, REST_S, Found, addresses, find_members
+from raycons.member.runtime.naming import supervisor_name
+from raycons.member.runtime.rediscovery import ANSWER_S, REST_S, Found, addresses, find_members
 from raycons.transport.actor import ActorClientTransport
 from raycons.transport.contract import (
     SPOKEN,

@@ -19,13 +19,13 @@ from typing import Any
 
 import msgspec
 
-from raycons.cluster import shipping
-from raycons.cluster.holders import Holder, end_orphan, holder_of, remove_hold
 from raycons.cluster.markers import Marker, can_mark, read_marker, remove_marker, write_marker
-from raycons.cluster.rays import in_worker, unwrap
+from raycons.cluster.runtime import shipping
+from raycons.cluster.runtime.connecting import in_worker, unwrap
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.store_holders import Holder, end_orphan, holder_of, remove_hold
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
-from raycons.member.lookup import actor_names, ask, connection
+from raycons.member.runtime.lookup import actor_names, ask, connection
 from raycons.store import directory
 from raycons.store.clones import is_occupied, place_of, renew_host_id
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from raycons.api.handle import AsyncCluster
 from raycons.client.settings import ClientSettings
 from raycons.cluster.deadline import within
-from raycons.cluster.fleet import PAUSE_S, charter_of, find_cluster
-from raycons.cluster.handle import AsyncCluster
+from raycons.cluster.member_actors import PAUSE_S, charter_of, find_cluster
 from raycons.cluster.naming import check_name, running_clusters
 from raycons.errors import ClusterNotFound, MembersMissing
-from raycons.member.lookup import ask
-from raycons.member.rediscovery import REST_S, Found
+from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.rediscovery import REST_S, Found
 from raycons.transport.contract import PeerId
 
 

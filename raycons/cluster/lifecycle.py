@@ -15,13 +15,12 @@ import warnings
 from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
+from raycons.api.handle import AsyncCluster, open_handles
+from raycons.autostart import end_programs
 from raycons.client.settings import ClientSettings
-from raycons.cluster import holders
+from raycons.cluster import store_holders
 from raycons.cluster.deadline import MARGIN_S, within
-from raycons.cluster.fleet import CALLS, PAUSE_S, Charter, Fleet, adopt, end_members
-from raycons.cluster.gateway_actor import end_gateways
-from raycons.cluster.gateways import Wish, too_old
-from raycons.cluster.handle import AsyncCluster, open_handles
+from raycons.cluster.host_count import wait_for_machines, warn_of_costly_hosts
 from raycons.cluster.hosts import (
     bring_raycons,
     destroy_everywhere,
@@ -30,15 +29,14 @@ from raycons.cluster.hosts import (
 )
 from raycons.cluster.joining import not_found
 from raycons.cluster.listing import stored
-from raycons.cluster.machines import wait_for_machines, warn_of_costly_hosts
+from raycons.cluster.member_actors import CALLS, PAUSE_S, Charter, Fleet, adopt, end_members
 from raycons.cluster.naming import check_name, running_clusters
-from raycons.cluster.opening import free_stores
-from raycons.cluster.rays import end_unused_ray, join_ray, unwrap
-from raycons.cluster.revival import end_programs
-from raycons.cluster.seed import Seed
+from raycons.cluster.runtime.connecting import end_unused_ray, join_ray, unwrap
+from raycons.cluster.runtime.shipping import environment, lacks_raycons
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.cluster.shipping import environment, lacks_raycons
-from raycons.cluster.supervisor import Supervisor
+from raycons.cluster.supervision.actor import Supervisor
+from raycons.cluster.supervision.initial_state import Seed
+from raycons.cluster.supervision.opening import free_stores
 from raycons.errors import (
     ClusterError,
     ClusterHeld,
@@ -47,10 +45,12 @@ from raycons.errors import (
     RayconsError,
     Unsupported,
 )
-from raycons.member.lookup import actor_named, ask, refusal
-from raycons.member.naming import NAMESPACE, supervisor_name
-from raycons.member.portable import portable
-from raycons.member.rediscovery import ANSWER_S
+from raycons.etcd.hosting.actor import end_gateways
+from raycons.etcd.hosting.service import Wish, too_old
+from raycons.member.runtime.lookup import actor_named, ask, refusal
+from raycons.member.runtime.naming import NAMESPACE, supervisor_name
+from raycons.member.runtime.portable import portable
+from raycons.member.runtime.rediscovery import ANSWER_S
 from raycons.store.host import expanded
 
 log = logging.getLogger(__name__)
@@ -298,7 +298,7 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
     else:
         return False
     if found.holder is not None and not found.holder.orphaned:
-        raise holders.refusal(name, "this host", found.holder)
+        raise store_holders.refusal(name, "this host", found.holder)
     if destroy and found.others:
         raise ClusterError(
             f"cluster {name!r} is stopped, and {found.others} other host(s) hold data of it, too: "

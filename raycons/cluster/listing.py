@@ -11,13 +11,13 @@ from pathlib import Path
 import msgspec
 
 from raycons.cluster.deadline import within
-from raycons.cluster.holders import Holder, holder_of, moment
 from raycons.cluster.hosts import on_every_node
 from raycons.cluster.markers import read_marker
 from raycons.cluster.naming import is_name, running_clusters, running_members
-from raycons.cluster.rays import join_ray
+from raycons.cluster.runtime.connecting import join_ray
+from raycons.cluster.store_holders import Holder, holder_of, moment
 from raycons.errors import ClusterNotFound
-from raycons.member.lookup import ask
+from raycons.member.runtime.lookup import ask
 from raycons.store import directory
 from raycons.store.failures import store_error
 

@@ -6,8 +6,8 @@ import re
 
 from raycons.errors import BadArgument
 from raycons.legible import brief
-from raycons.member.lookup import actor_names
-from raycons.member.naming import cluster_of, member_id
+from raycons.member.runtime.lookup import actor_names
+from raycons.member.runtime.naming import cluster_of, member_id
 
 MAX_NAME = 64
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")

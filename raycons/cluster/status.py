@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from raycons.cluster.gateway_orders import gateway_urls
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
-from raycons.member.report import ElectionWon, RoleChange
+from raycons.etcd.hosting.orders import gateway_urls
+from raycons.member.monitoring.report import ElectionWon, RoleChange
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
-    from raycons.cluster.fleet import Charter
+    from raycons.cluster.member_actors import Charter
 
 NOBODY = Configuration(peers=(), next_id=1)
 NEEDED = (Duty.PROPOSER, Duty.REPLICA)  # besides acceptors; a leader can work without proxies

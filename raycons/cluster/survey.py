@@ -20,7 +20,7 @@ from raycons.transport.contract import Address, PeerId
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
-    from raycons.cluster.fleet import Fleet
+    from raycons.cluster.member_actors import Fleet
 
 # Once one member has answered:
 SOON_S = 0.2  # for the others, before their hosts are tried

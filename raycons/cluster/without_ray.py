@@ -17,15 +17,15 @@ import msgspec
 
 from raycons.client.background import background
 from raycons.cluster.connection import client_settings, reopen_client
-from raycons.cluster.fleet import Charter
-from raycons.cluster.heads import is_alive, silent_head, takes_connections
-from raycons.cluster.holders import ray_of
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.markers import read_marker
+from raycons.cluster.member_actors import Charter
 from raycons.cluster.naming import is_name
+from raycons.cluster.runtime.heads import is_alive, silent_head, takes_connections
 from raycons.cluster.status import ClusterStatus, summarize, without_head
+from raycons.cluster.store_holders import ray_of
 from raycons.cluster.survey import survey
-from raycons.member.notices import Notice, notices
+from raycons.member.runtime.notices import Notice, notices
 from raycons.store import directory
 from raycons.transport.contract import Address, PeerId
 

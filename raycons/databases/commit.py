@@ -10,7 +10,6 @@ from itertools import chain
 from typing import TypeVar
 
 from raycons import errors
-from raycons.client.transactions import Condition, Step
 from raycons.consensus.commitment.coordinator import (
     Answer,
     CommitAlone,
@@ -34,6 +33,7 @@ from raycons.databases.participants import (
 )
 from raycons.databases.registration import Registration
 from raycons.databases.together import together
+from raycons.kv.transactions import Condition, Step
 
 log = logging.getLogger(__name__)
 

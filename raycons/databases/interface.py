@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from itertools import count
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, Conflict
 
 if TYPE_CHECKING:

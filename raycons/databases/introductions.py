@@ -16,11 +16,11 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, NamedTuple
 
-from raycons.client.pickles import dumps
 from raycons.databases.lockouts import Lockouts, warning
 from raycons.databases.participants import Participant
 from raycons.databases.records import Records, Stored, participant_of
 from raycons.errors import Unavailable
+from raycons.serialization.pickles import dumps
 
 AGAIN_S = 10.0  # between two offers to a resolver that is locked out
 

@@ -8,10 +8,10 @@ Other clusters take part like databases (`other_clusters`).
 from __future__ import annotations
 
 from raycons.client.blocking import Kv
-from raycons.client.entries import Entry, Key
-from raycons.client.kv import AsyncKv
 from raycons.client.names import key_bytes
-from raycons.client.transactions import Condition, Step
+from raycons.kv.entries import Entry, Key
+from raycons.kv.handle import AsyncKv
+from raycons.kv.transactions import Condition, Step
 
 
 class Writes:

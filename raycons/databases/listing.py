@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.client.coordinator import Owner
+from raycons.api.blocking import Cluster
+from raycons.autostart import NAMESPACE, ray_name
+from raycons.client.claims.coordinator import Owner
 from raycons.client.shell import AsyncClient
-from raycons.cluster.blocking import Cluster
-from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import began_at, coordinator_of
 from raycons.consensus.commitment.recovery import OpenTransaction

@@ -12,9 +12,9 @@ import logging
 from collections.abc import Container, Mapping
 from urllib.parse import quote, unquote
 
-from raycons.client.kv import AsyncKv
 from raycons.databases.records import UNREACHED
 from raycons.errors import RayconsError
+from raycons.kv.handle import AsyncKv
 
 log = logging.getLogger(__name__)
 

@@ -16,16 +16,16 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.entries import Key
-from raycons.client.kv import AsyncKv
+from raycons.api.handle import AsyncCluster
 from raycons.client.names import key_bytes
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Step, mark_freeing
-from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.joining import connect_cluster
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases.participants import Away, Participant
 from raycons.errors import NotApplied, OutcomeUnknown, RayconsError
+from raycons.kv.entries import Key
+from raycons.kv.handle import AsyncKv
+from raycons.kv.transactions import Step, mark_freeing
 
 ROOT = b"raycons/transactions/prepared/"
 

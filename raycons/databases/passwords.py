@@ -17,9 +17,9 @@ from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Any
 
-from raycons.client.pickles import dumps, loads
 from raycons.databases.participants import Away
 from raycons.errors import BadArgument
+from raycons.serialization.pickles import dumps, loads
 
 _fetching: dict[bytes, Future[str]] = {}  # by pickled function: its call in progress
 

@@ -25,19 +25,19 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from raycons.client.coordinator import Owner
-from raycons.client.entries import Entry
-from raycons.client.holding import Leased
-from raycons.client.kv import AsyncKv
-from raycons.client.pickles import dumps, loads
+from raycons.client.claims.coordinator import Owner
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Condition, Step, mark_freeing
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId
 from raycons.consensus.commitment.recovery import Mark, forgettable
 from raycons.databases.participants import Participant
 from raycons.errors import Conflict
+from raycons.kv.entries import Entry
+from raycons.kv.fencing import Leased
+from raycons.kv.handle import AsyncKv
+from raycons.kv.transactions import Condition, Step, mark_freeing
 from raycons.machines.kv.commands import Delete
+from raycons.serialization.pickles import dumps, loads
 
 ROOT = b"raycons/transactions/"
 DECIDED = ROOT + b"decided/"

@@ -12,13 +12,13 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 
-from raycons.client.holding import AsyncLease
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId, new_transaction
 from raycons.databases.introductions import Introductions, Reaches
 from raycons.databases.participants import Participant
 from raycons.databases.records import Records
 from raycons.errors import RayconsError
+from raycons.kv.fencing import AsyncLease
 
 TTL_S = 3.0  # how long a coordinator counts as alive after its whole host has become silent
 

@@ -15,11 +15,11 @@ from collections.abc import Coroutine, Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from raycons.autostart import NAMESPACE, ray_name, run_actor, start_program
 from raycons.client.shell import AsyncClient
-from raycons.cluster.addresses import is_node_gone
 from raycons.cluster.joining import connect_cluster
-from raycons.cluster.rays import join_ray
-from raycons.cluster.revival import NAMESPACE, ray_name, run_actor, start_program
+from raycons.cluster.runtime.addresses import is_node_gone
+from raycons.cluster.runtime.connecting import join_ray
 from raycons.consensus.commitment.attention import Attention
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.recovery import (
@@ -255,8 +255,8 @@ class Resolver:
 
     def __init__(self, cluster: str) -> None:
         from raycons.databases.resolver import Resolving
-        from raycons.member.logs import log_to_file
-        from raycons.member.raylet import end_with_raylet
+        from raycons.member.monitoring.logs import log_to_file
+        from raycons.member.runtime.raylet import end_with_raylet
 
         log_to_file(f"{cluster}-transactions")
         end_with_raylet()

@@ -23,9 +23,9 @@ from typing import Any, Self
 
 import psycopg
 
+from raycons.api.blocking import Cluster, connect
+from raycons.api.handle import AsyncCluster
 from raycons.client.shell import AsyncClient
-from raycons.cluster.blocking import Cluster, connect
-from raycons.cluster.handle import AsyncCluster
 from raycons.cluster.settings import check_seconds
 from raycons.consensus.commitment.names import check_participant
 from raycons.databases.commit import Commit

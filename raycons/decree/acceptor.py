@@ -21,8 +21,8 @@ from raycons.consensus.quorum import AcceptorId
 from raycons.decree.post import Post, synod_directory
 from raycons.decree.spec import AcceptorStatus, Letter, SynodSpec, acceptor_name
 from raycons.errors import StoreCorrupt, StoreError, StoreLocked
-from raycons.member.kernel_syncer import make_syncer
-from raycons.member.syncer import Syncer, end_process
+from raycons.member.storage.kernel_syncer import make_syncer
+from raycons.member.storage.syncer import Syncer, end_process
 from raycons.store import directory
 from raycons.store.contract import Batch, Space
 

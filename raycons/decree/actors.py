@@ -13,7 +13,7 @@ class AcceptorActor:
 
     def __init__(self, spec: SynodSpec, id: int) -> None:
         from raycons.decree.acceptor import AcceptorProcess
-        from raycons.member.logs import log_to_file
+        from raycons.member.monitoring.logs import log_to_file
         from raycons.store.privacy import close_new_files
 
         log_to_file(spec.actor(f"a{id}"))
@@ -42,7 +42,7 @@ class ProposerActor:
 
     def __init__(self, spec: SynodSpec, id: int, nonces: Nonces) -> None:
         from raycons.decree.proposer import ProposerProcess
-        from raycons.member.logs import log_to_file
+        from raycons.member.monitoring.logs import log_to_file
 
         log_to_file(spec.actor(spec.asker_name(id)))
         self._process = ProposerProcess(spec, id, nonces)
@@ -57,7 +57,7 @@ class LearnerActor:
 
     def __init__(self, spec: SynodSpec, id: int) -> None:
         from raycons.decree.learner import LearnerProcess
-        from raycons.member.logs import log_to_file
+        from raycons.member.monitoring.logs import log_to_file
 
         log_to_file(spec.actor(spec.asker_name(id)))
         self._process = LearnerProcess(spec, id)
@@ -79,8 +79,8 @@ def actor_class(kind: type, name: str, node: str | None = None) -> Any:
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    from raycons.cluster.shipping import environment
-    from raycons.member.naming import NAMESPACE
+    from raycons.cluster.runtime.shipping import environment
+    from raycons.member.runtime.naming import NAMESPACE
 
     options: dict[str, Any] = {
         "num_cpus": 0,

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.cluster.arguments import root_of
+from raycons.api.arguments import root_of
 from raycons.cluster.settings import check_seconds
 from raycons.consensus.quorum import (
     Flexible,

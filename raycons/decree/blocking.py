@@ -12,10 +12,9 @@ from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from raycons.charts.chart import Chart  # noqa: F401 - see `forward`
 from raycons.client.background import background
-from raycons.client.codecs import ValueCodec, codec_named
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
-from raycons.cluster.rays import join_or_start_ray, refuse_worker
+from raycons.cluster.runtime.connecting import join_or_start_ray, refuse_worker
 from raycons.consensus.quorum import QuorumSystem
 from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import (
@@ -29,6 +28,7 @@ from raycons.decree.handle import (
 from raycons.decree.lifecycle import start_synod
 from raycons.decree.spec import AcceptorStatus  # noqa: F401 - see `forward`
 from raycons.forks import refuse_fork
+from raycons.serialization.codecs import ValueCodec, codec_named
 
 T = TypeVar("T")
 V = TypeVar("V")

@@ -11,10 +11,9 @@ from typing import Any, Generic, Self, TypeVar
 
 from raycons.charts.chart import Chart
 from raycons.charts.events import ordered
-from raycons.client.codecs import ValueCodec
 from raycons.client.not_picklable import NotPicklable
 from raycons.cluster.deadline import MARGIN_S, within
-from raycons.cluster.rays import unwrap
+from raycons.cluster.runtime.connecting import unwrap
 from raycons.config import MemberSettings
 from raycons.consensus.paxos.synod import LearnerId, ProposerId
 from raycons.consensus.quorum import AcceptorId
@@ -25,7 +24,8 @@ from raycons.decree.spec import AcceptorStatus, Nonces, SynodSpec, acceptor_name
 from raycons.errors import BadArgument, Closed, OutcomeUnknown, Unavailable
 from raycons.forks import refuse_fork
 from raycons.member.clock import time_of_day
-from raycons.member.lookup import ask
+from raycons.member.runtime.lookup import ask
+from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
 T = TypeVar("T")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons.cluster.hosts import destroy_here, on_every_node
-from raycons.cluster.rays import unwrap
+from raycons.cluster.runtime.connecting import unwrap
 from raycons.decree.post import synod_directory
 from raycons.decree.recording import read_recordings
 from raycons.decree.spec import SynodSpec

@@ -10,17 +10,17 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Any, TypeVar
 
-from raycons.client.codecs import ValueCodec
 from raycons.cluster.hosts import bring_raycons, ray_nodes
-from raycons.cluster.rays import unwrap
-from raycons.cluster.shipping import environment, lacks_raycons
+from raycons.cluster.runtime.connecting import unwrap
+from raycons.cluster.runtime.shipping import environment, lacks_raycons
 from raycons.decree.actors import AcceptorActor, LearnerActor, ProposerActor, actor_class
 from raycons.decree.arguments import SynodSettings
 from raycons.decree.handle import AsyncSynod, end_actors
 from raycons.decree.hosts import remove_everywhere
 from raycons.decree.spec import SynodSpec, acceptor_name
 from raycons.errors import ClusterError
-from raycons.member.lookup import ask
+from raycons.member.runtime.lookup import ask
+from raycons.serialization.codecs import ValueCodec
 
 CLEAR_S = 10.0  # additional time to clean up after a failed start
 

@@ -12,7 +12,7 @@ from raycons.consensus.paxos.messages import describe, shortened
 from raycons.decree.recording import Recording
 from raycons.decree.spec import Letter, SynodSpec
 from raycons.errors import Unavailable
-from raycons.member.lookup import actor_named
+from raycons.member.runtime.lookup import actor_named
 from raycons.store.directory import default_root
 
 

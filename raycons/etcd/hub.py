@@ -34,7 +34,7 @@ from raycons.etcd.events import (
 )
 from raycons.etcd.spans import BySpan, Hull, hull_of
 from raycons.etcd.store import CompactedError, Store, new_asker
-from raycons.machines.kv.annals import Span, includes
+from raycons.machines.kv.mvcc.history_details import Span, includes
 
 RECENT_BYTES = 32 * 1024 * 1024
 _ASKING = 8  # lagging watchers that ask the leader at a time

@@ -20,7 +20,6 @@ from raycons.etcd.schema import Message, message
 from raycons.etcd.server.contract import Call, Status, StatusError
 from raycons.etcd.steps import writable
 from raycons.etcd.store import CompactedError, Store
-from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Relation
 from raycons.machines.kv.etcd.messages import (
     Condition,
@@ -33,6 +32,7 @@ from raycons.machines.kv.etcd.messages import (
     Transacted,
 )
 from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.mvcc.history_details import Span
 
 _SESSION_S = 60  # the time to live of the lease for a request without one, as in etcd
 _OUTAGE_S = 24 * 3600.0  # how long it tries to withdraw a key

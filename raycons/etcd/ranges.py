@@ -9,8 +9,8 @@ from typing import Any
 from raycons.etcd import statuses
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import StatusError
-from raycons.machines.kv.annals import Span
 from raycons.machines.kv.etcd.messages import HIDDEN, Pair, Show, Shown
+from raycons.machines.kv.mvcc.history_details import Span
 
 _DESCEND = 2
 _BY_VALUE = 4

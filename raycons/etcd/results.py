@@ -14,7 +14,7 @@ from raycons.etcd.server.contract import Code, StatusError
 from raycons.etcd.steps import removals_for
 from raycons.etcd.store import MOST_RANGE_BYTES, Store
 from raycons.machines.kv.etcd.messages import Postponed, Show, Shown, Transacted
-from raycons.machines.kv.ranges import pairs_bytes
+from raycons.machines.kv.mvcc.ranges import pairs_bytes
 
 
 class Results:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Generic, TypeVar
 
-from raycons.machines.kv.annals import Span, includes
 from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.mvcc.history_details import Span, includes
 
 T = TypeVar("T")
 

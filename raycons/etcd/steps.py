@@ -14,7 +14,6 @@ from raycons.etcd import statuses
 from raycons.etcd.ranges import query_for, span_of
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import Code, StatusError
-from raycons.machines.kv.annals import includes
 from raycons.machines.kv.commands import Relation
 from raycons.machines.kv.etcd.messages import (
     HIDDEN,
@@ -27,6 +26,7 @@ from raycons.machines.kv.etcd.messages import (
     Transact,
 )
 from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.mvcc.history_details import includes
 
 _RELATIONS = (Relation.EQUAL, Relation.GREATER, Relation.LESS, Relation.NOT_EQUAL)
 _OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by `Subject`

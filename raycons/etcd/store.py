@@ -11,20 +11,20 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from raycons import errors
-from raycons.client.calls import Pending
-from raycons.client.deferring import with_numbers
-from raycons.client.feed import Feed
-from raycons.client.nearby import SESSION, Bound
-from raycons.client.pages import FirstEntries, Pages
+from raycons.client.requests.calls import Pending
+from raycons.client.requests.follower_reads import SESSION, Bound
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.etcd import statuses
 from raycons.etcd.calls import first_of
 from raycons.etcd.server.contract import Code, StatusError
-from raycons.machines.kv.annals import Span
+from raycons.kv.deferred import with_numbers
+from raycons.kv.pages import FirstEntries, Pages
+from raycons.kv.watch_feed import Feed
 from raycons.machines.kv.commands import Erasing, Failed, Failure, Range, Sweep
 from raycons.machines.kv.etcd.messages import Event, Events, Hurry, Show, Shown, ShownPart
 from raycons.machines.kv.formats import AnyOperation
-from raycons.machines.kv.ranges import pairs_bytes
+from raycons.machines.kv.mvcc.history_details import Span
+from raycons.machines.kv.mvcc.ranges import pairs_bytes
 from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 

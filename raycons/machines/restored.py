@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterable, Iterator
 
 from raycons.machines.kv.keys import REVISIONS, SWEEP
-from raycons.machines.kv.quotas.table import CLOCK, without_leader
+from raycons.machines.kv.rate_limits.table import CLOCK, without_leader
 from raycons.machines.sessions.records import is_of_session
 
 # Programs and other systems may remember revisions and fencing tokens from after the backup, and

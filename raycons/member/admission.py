@@ -5,7 +5,7 @@ stores.
 from __future__ import annotations
 
 from raycons.consensus.configuration import Configuration
-from raycons.member.peers import PeerBook
+from raycons.member.storage.peers import PeerBook
 from raycons.transport.contract import Greeting
 
 

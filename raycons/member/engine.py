@@ -56,19 +56,19 @@ from raycons.consensus.contract import (
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.bystander import Bystander
 from raycons.machines.contract import VERSION, Machine, State
-from raycons.member.applier import MACHINE, Applier, OutdatedRelease
 from raycons.member.contract import Addresses
-from raycons.member.layout import bootstrap, identity_of
+from raycons.member.monitoring.report import RoleChange, RoleHistory, describe
 from raycons.member.ports import Ports
 from raycons.member.protocol import (
     Inspected,
 )
 from raycons.member.protocols import ANSWERS, PROTOCOLS
-from raycons.member.report import RoleChange, RoleHistory, describe
-from raycons.member.requests import Requests
-from raycons.member.separate_roles import PeersAsClients, ProposerService, ReplicaService
-from raycons.member.service import Service
-from raycons.member.streams import Streams
+from raycons.member.serving.applier import MACHINE, Applier, OutdatedRelease
+from raycons.member.serving.requests import Requests
+from raycons.member.serving.separate_roles import PeersAsClients, ProposerService, ReplicaService
+from raycons.member.serving.service import Service
+from raycons.member.serving.streams import Streams
+from raycons.member.storage.layout import bootstrap, identity_of
 from raycons.store.contract import Store
 from raycons.transport.contract import ClientId
 

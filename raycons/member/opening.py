@@ -14,10 +14,10 @@ from raycons.member.caspaxos.engine import RegisterEngine
 from raycons.member.caspaxos.ledger import bootstrap as bootstrap_registers
 from raycons.member.contract import GroupEngine
 from raycons.member.engine import Engine
-from raycons.member.layout import EMPTY, LogBase, identity_of
-from raycons.member.layout import bootstrap as bootstrap_log
 from raycons.member.ports import Ports
 from raycons.member.proxy_engine import ProxyEngine
+from raycons.member.storage.layout import EMPTY, LogBase, identity_of
+from raycons.member.storage.layout import bootstrap as bootstrap_log
 from raycons.store.contract import Store
 
 

@@ -9,8 +9,8 @@ import msgspec
 
 from raycons.consensus.configuration import Configuration
 from raycons.member.caspaxos.ledger import Ledger
-from raycons.member.layout import Keys, header_of, identity_of
 from raycons.member.protocol import GROUP
+from raycons.member.storage.layout import Keys, header_of, identity_of
 from raycons.store.contract import Space, Store
 
 

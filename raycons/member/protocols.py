@@ -13,9 +13,9 @@ from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId
 from raycons.consensus.raft import messages as raft
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.member.ledger import Ledger
-from raycons.member.raft_ledger import RaftLedger
-from raycons.member.slot_ledger import SlotLedger
+from raycons.member.storage.ledger import Ledger
+from raycons.member.storage.raft_ledger import RaftLedger
+from raycons.member.storage.slot_ledger import SlotLedger
 from raycons.store.contract import Store
 
 MakeReplica = Callable[[ReplicaId, Any, RaftSettings, Random, float, int], Replica]

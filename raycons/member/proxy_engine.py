@@ -17,10 +17,10 @@ from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import VERSION
 from raycons.member.contract import Addresses
-from raycons.member.layout import Keys, identity_of, restore_slots
 from raycons.member.ports import Ports
 from raycons.member.protocol import Inspect, Inspected, Leader
-from raycons.member.separate_roles import Redirector
+from raycons.member.serving.separate_roles import Redirector
+from raycons.member.storage.layout import Keys, identity_of, restore_slots
 from raycons.store.contract import Batch, Space, Store
 from raycons.transport.contract import ClientId
 

@@ -26,14 +26,14 @@ from raycons.machines.contract import Machine, State
 from raycons.member.admission import refusal
 from raycons.member.clock import boottime
 from raycons.member.contract import GroupEngine
-from raycons.member.kernel_syncer import make_syncer
-from raycons.member.metrics import Exporter, Meter
+from raycons.member.disk_space import GroupRoom
+from raycons.member.monitoring.metrics import Exporter, Meter
+from raycons.member.monitoring.trace_recorder import TraceRecorder
 from raycons.member.opening import open_engine
-from raycons.member.peers import PeerBook
 from raycons.member.protocol import GROUP, Answer, Cramped, Inspect, Inspected, Refused, Submit
-from raycons.member.room import GroupRoom
-from raycons.member.syncer import Syncer
-from raycons.member.trace_recorder import TraceRecorder
+from raycons.member.storage.kernel_syncer import make_syncer
+from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.syncer import Syncer
 from raycons.store.contract import Store
 from raycons.store.room import Left, Room
 from raycons.transport.contract import Address, ClientId, Greeting, MemberTransport, PeerId

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raycons.bench.suite.records import Environment
-from raycons.cluster.disks import ENOUGH
+from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
 from raycons.report.parts import Table
 from raycons.report.reading import Reading

@@ -17,11 +17,11 @@ from itertools import accumulate
 from typing import Any, Protocol
 
 from raycons import errors
-from raycons.client.calls import Pending
-from raycons.client.core import ClientCore, KeepConnected, Lagging, Search, Transmit
-from raycons.client.nearby import Bound
-from raycons.client.pages import FirstEntries
+from raycons.client.requests.calls import Pending
+from raycons.client.requests.core import ClientCore, KeepConnected, Lagging, Search, Transmit
+from raycons.client.requests.follower_reads import Bound
 from raycons.consensus.quorum import ReplicaId
+from raycons.kv.pages import FirstEntries
 from raycons.machines.kv.commands import (
     Append,
     Compare,

@@ -21,8 +21,8 @@ from raycons.consensus.contract import Effect, Entry, InstallSnapshot, StageChun
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.engine import Engine
-from raycons.member.layout import Keys, LogBase, StateHeader
-from raycons.member.regions import PREFIX_BYTES, SPACES, state_prefix
+from raycons.member.storage.layout import Keys, LogBase, StateHeader
+from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
 from raycons.simulation.world import Violation
 from raycons.store.contract import Batch, Space, Store, after
 

@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.core import Lagging
-from raycons.client.nearby import SESSION, Bound, newest_revision
+from raycons.client.requests.core import Lagging
+from raycons.client.requests.follower_reads import SESSION, Bound, newest_revision
 from raycons.errors import OutcomeUnknown
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.world import Violation

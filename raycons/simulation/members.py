@@ -20,8 +20,8 @@ from raycons.consensus.contract import (
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, Heartbeat
-from raycons.member.layout import Keys
 from raycons.member.protocol import Manage
+from raycons.member.storage.layout import Keys
 from raycons.simulation.images import Image
 from raycons.simulation.network import Network
 from raycons.simulation.process import GROUP, Counted, MakeMachine, Process

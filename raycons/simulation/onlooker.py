@@ -12,7 +12,7 @@ from typing import Any
 
 from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.trace_recorder import TraceRecorder, name_of
+from raycons.member.monitoring.trace_recorder import TraceRecorder, name_of
 from raycons.simulation.members import VirtualMember
 from raycons.simulation.network import EndpointId, Network
 from raycons.simulation.process import Process

@@ -18,7 +18,7 @@ from raycons.errors import StoreCorrupt, StoreError
 from raycons.machines.contract import Machine, State
 from raycons.member.admission import refusal
 from raycons.member.engine import Engine, bootstrap
-from raycons.member.peers import PeerBook
+from raycons.member.storage.peers import PeerBook
 from raycons.simulation.clock import Clock
 from raycons.simulation.disk import Disk
 from raycons.simulation.network import EndpointId, Network, replica_at

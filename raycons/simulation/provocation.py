@@ -20,10 +20,10 @@ from raycons.consensus.raft.progress import Mode, Progress
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.consensus.shapes import Majorities
 from raycons.machines.contract import Command
-from raycons.member.applier import Applier
 from raycons.member.engine import Engine
-from raycons.member.log_size import Cut, LogSize
-from raycons.member.state import WriteBehindState
+from raycons.member.serving.applier import Applier
+from raycons.member.storage.log_size import Cut, LogSize
+from raycons.member.storage.state import WriteBehindState
 from raycons.provocation import marks
 
 # The points, with the highest probability of a bend at each call.

@@ -19,7 +19,7 @@ from raycons.machines.kv.commands import Operation
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import Sessions
 from raycons.member.protocol import Inspect, Inspected
-from raycons.member.state import WriteBehindState
+from raycons.member.storage.state import WriteBehindState
 from raycons.simulation.clients import Caller, Worker
 from raycons.simulation.coordination.contenders import GRACE_S
 from raycons.simulation.coordination.sharers import Sharers

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from raycons.charts.events import Event, Kind
 from raycons.client.background import background
 from raycons.member.clock import time_of_day
-from raycons.member.trace_recorder import name_of
+from raycons.member.monitoring.trace_recorder import name_of
 from raycons.trace.pairing import told_by
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.cluster.blocking import Cluster
-    from raycons.cluster.handle import AsyncCluster
+    from raycons.api.blocking import Cluster
+    from raycons.api.handle import AsyncCluster
     from raycons.member.spec import Witnessed
     from raycons.transport.contract import PeerId
 
@@ -110,7 +110,7 @@ class Recording(Trace):
     async def _look(self) -> None:
         """Ask all current members."""
         from raycons.cluster.naming import running_members
-        from raycons.member.rediscovery import find_members
+        from raycons.member.runtime.rediscovery import find_members
 
         ids = await asyncio.to_thread(running_members, self._name)
         unknown = [id for id in ids if id not in self._members]

@@ -7,7 +7,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from raycons.charts.events import Event, Kind
-from raycons.member.wording import HEARTBEAT
+from raycons.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import timeline
 from raycons.trace.lives import outages, spans
 from raycons.trace.pace import Pace, pace

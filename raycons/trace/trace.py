@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
 from raycons.errors import BadArgument
-from raycons.member.wording import HEARTBEAT
+from raycons.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
 from raycons.trace.lives import state_at
 from raycons.trace.pace import pace

@@ -7,21 +7,21 @@ from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
-from raycons.batches.answers import decode_failure, decode_result
-from raycons.batches.catalogue import Batches
-from raycons.batches.description import Description
-from raycons.batches.functions import stored_function
-from raycons.batches.intake import Intake
-from raycons.batches.keys import Recognition
-from raycons.batches.planner import Planner
-from raycons.batches.records import BatchRecords, Pace
-from raycons.batches.selection import Selection
+from raycons.batches.code.functions import stored_function
+from raycons.batches.core.planner import Planner
+from raycons.batches.inputs.digests import Recognition
+from raycons.batches.inputs.intake import Intake
+from raycons.batches.running.worker import Worker
 from raycons.batches.starting import Starting
-from raycons.batches.worker import Worker
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.outcomes import decode_failure, decode_result
+from raycons.batches.storage.records import BatchRecords, Pace
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description
 from raycons.client.blocking import BlockingClient
-from raycons.client.holding import AsyncLease
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.kv.fencing import AsyncLease
 from tests.client.cluster import ADDRESSES, Cluster
 
 
@@ -50,7 +50,7 @@ def house(**settings: Any) -> Iterator[BlockingClient]:
 
 def stored(function: Callable[[Any], Any]) -> bytes:
     """A function without the text of all tests, which this process has imported."""
-    with mock.patch("raycons.batches.functions._own_modules", tuple):
+    with mock.patch("raycons.batches.code.functions._own_modules", tuple):
         return stored_function(function).data
 
 

@@ -11,11 +11,11 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 from typing import NamedTuple
 
-from raycons.batches.coverage import Coverage
-from raycons.batches.execution import Answer, Execute, Execution, Store
-from raycons.batches.planner import Planner, Report, Run
-from raycons.batches.selection import Selection
-from raycons.batches.unitsets import PAGE, spans
+from raycons.batches.core.bitmaps import PAGE, spans
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import Answer, Execute, Execution, Store
+from raycons.batches.core.planner import Planner, Report, Run
+from raycons.batches.storage.selection import Selection
 
 UNIT_S = 0.3
 

@@ -20,24 +20,24 @@ from unittest.mock import patch
 
 import msgspec
 
-from raycons.batches.answers import decode_failure, decode_result, encode_failure
-from raycons.batches.catalogue import Batches
-from raycons.batches.conductor import Conductor, WorkerDied
-from raycons.batches.description import Description
-from raycons.batches.execution import Answer, Execute, Execution, Store
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.execution import Answer, Execute, Execution, Store
+from raycons.batches.core.planner import Report, Run
 from raycons.batches.failures import failures, retry_failures
-from raycons.batches.planner import Report, Run
 from raycons.batches.provenance import Fence, IfChanged, Stale
 from raycons.batches.reading import AsTheyCome, InOrder, Reading
-from raycons.batches.records import DATA, DRAFTS, BatchRecords, inlined, with_inlined
+from raycons.batches.running.scheduler import Conductor, WorkerDied
 from raycons.batches.starting import Starting
-from raycons.batches.unitsets import PAGE
-from raycons.client.kv import AsyncKv
-from raycons.client.patience import served
-from raycons.client.pickles import dumps, loads
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.outcomes import decode_failure, decode_result, encode_failure
+from raycons.batches.storage.records import DATA, DRAFTS, BatchRecords, inlined, with_inlined
+from raycons.batches.storage.spec import Description
+from raycons.client.retrying import served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError
+from raycons.kv.handle import AsyncKv
+from raycons.serialization.pickles import dumps, loads
 from raycons.transport.contract import PeerId
 from tests.batches.house import take
 from tests.client.cluster import ADDRESSES, Cluster, FakeTransport

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raycons.batches.coroutines import SharedLoop
+from raycons.batches.running.coroutines import SharedLoop
 
 
 def test_coroutines_of_several_threads_run_concurrently_on_one_loop() -> None:

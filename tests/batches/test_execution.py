@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.batches.coverage import Coverage
-from raycons.batches.execution import (
+from raycons.batches.core.bitmaps import PAGE, span
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import (
     LONGEST_S,
     RECORD_BYTES,
     STORE_EVERY_S,
@@ -15,8 +16,7 @@ from raycons.batches.execution import (
     Record,
     Store,
 )
-from raycons.batches.planner import Report, Run
-from raycons.batches.unitsets import PAGE, span
+from raycons.batches.core.planner import Report, Run
 
 GOOD, BAD = Answer(b"good"), Answer(b"bad", failed=True)
 

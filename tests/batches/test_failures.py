@@ -9,18 +9,18 @@ from typing import Any
 import pytest
 
 from raycons.batches import failures as module
-from raycons.batches.catalogue import Batches
-from raycons.batches.conductor import Conductor
-from raycons.batches.coverage import Coverage
+from raycons.batches.core.bitmaps import span
+from raycons.batches.core.done_bitmap import Coverage
 from raycons.batches.failures import failures, release_failures, retry_failures
 from raycons.batches.reading import InOrder
-from raycons.batches.records import BatchRecords
-from raycons.batches.selection import Selection
-from raycons.batches.unitsets import span
+from raycons.batches.running.scheduler import Conductor
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from tests.batches.house import house, make, results, run_all
-from tests.batches.test_conductor import Killed, Threads, units_of
+from tests.batches.test_scheduler import Killed, Threads, units_of
 
 ran: Counter[int] = Counter()  # a global, so that the pickled function counts here
 bad: set[int] = set()

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from raycons.batches.fingerprint import data_fingerprint, fingerprint
+from raycons.batches.code.fingerprint import data_fingerprint, fingerprint
 
 # Each program defines `f`. `X` is replaced by 1, and by 2.
 CHANGES = {
@@ -205,7 +205,7 @@ def test_the_state_of_a_run_in_objects_of_packages_does_not_count(
 
 def test_the_class_of_many_objects_is_examined_once(monkeypatch: pytest.MonkeyPatch) -> None:
     examined: list[Any] = []
-    monkeypatch.setattr("raycons.batches.fingerprint.library_parts", examined.append)
+    monkeypatch.setattr("raycons.batches.code.fingerprint.library_parts", examined.append)
     fingerprint([date.fromordinal(day) for day in range(1, 100)])
     assert len(examined) == 1
 
@@ -215,7 +215,7 @@ import dataclasses, json, pathlib
 import jsonschema
 import helpers, tools.jobs
 from helpers import clean
-from raycons.batches.fingerprint import fingerprint
+from raycons.batches.code.fingerprint import fingerprint
 
 DATA = pathlib.Path(__file__).parent / "data"
 WORDS = {"a", "b", "c", "d", "e"}

@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from raycons.batches.planner import LEAST_DEATHS, RUN_S
-from raycons.batches.unitsets import PAGE
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.planner import LEAST_DEATHS, RUN_S
 from tests.batches.model import UNIT_S, Batch, World
 from tests.batches.processes import check_story
 

@@ -11,12 +11,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.batches.functions import load_function
-from raycons.batches.planner import Run
-from raycons.batches.worker import CannotRun, Worker
-from raycons.client import bytecode
-from raycons.client.pickles import dumps, dumps_any, loads
+from raycons.batches.code.functions import load_function
+from raycons.batches.core.planner import Run
+from raycons.batches.running.worker import CannotRun, Worker
 from raycons.errors import PythonMismatch
+from raycons.serialization import bytecode
+from raycons.serialization.pickles import dumps, dumps_any, loads
 from tests.batches.house import house, make, results, stored
 
 

@@ -6,7 +6,8 @@ from collections import Counter
 
 import pytest
 
-from raycons.batches.planner import (
+from raycons.batches.core.bitmaps import PAGE, span
+from raycons.batches.core.planner import (
     DRAIN_S,
     RUN_S,
     RUNS_PER_PAGE,
@@ -16,8 +17,7 @@ from raycons.batches.planner import (
     Report,
     Run,
 )
-from raycons.batches.selection import Selection
-from raycons.batches.unitsets import PAGE, span
+from raycons.batches.storage.selection import Selection
 from tests.work import counted_calls
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raycons.batches.catalogue import Batches
-from raycons.batches.description import Deleted
 from raycons.batches.progress import Progress, Speedometer, progress_of
-from raycons.batches.records import BatchRecords, Pace
-from raycons.batches.selection import Selection
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords, Pace
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
 from tests.batches.house import house, make, run_all

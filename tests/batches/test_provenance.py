@@ -11,22 +11,22 @@ import msgspec
 import pytest
 
 from raycons.batches import provenance
-from raycons.batches.catalogue import Batches
-from raycons.batches.description import Description
-from raycons.batches.execution import Answer, change_of
+from raycons.batches.bar import Bar
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.execution import Answer, change_of
 from raycons.batches.failures import retry_failures
 from raycons.batches.provenance import CodeChanged, Fence, IfChanged, Stale, Version, finish_change
 from raycons.batches.reading import InOrder
-from raycons.batches.records import DATA, BatchRecords
-from raycons.batches.selection import Selection
+from raycons.batches.results import Results
 from raycons.batches.starting import Starting
-from raycons.batches.unitsets import PAGE
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import DATA, BatchRecords
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description
 from raycons.client.blocking import BlockingClient
-from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
-from raycons.cluster.batch_bar import Bar
-from raycons.cluster.batch_results import Results
 from raycons.errors import BadArgument
+from raycons.kv.handle import AsyncKv
 from tests.batches.house import Killed, house, make, results, run_all, stored, take
 
 

@@ -7,17 +7,17 @@ import asyncio
 import msgspec
 import pytest
 
-from raycons.batches.catalogue import Batches
-from raycons.batches.description import Cancelled, Deleted, Description
-from raycons.batches.execution import Answer, change_of
+from raycons.batches.core.execution import Answer, change_of
 from raycons.batches.failures import release_failures
-from raycons.batches.outlook import Outlook
+from raycons.batches.liveness import Outlook
 from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.records import BatchRecords
-from raycons.batches.selection import Selection, encode
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection, encode
+from raycons.batches.storage.spec import Cancelled, Deleted, Description
 from raycons.client.shell import AsyncClient
 from tests.batches.house import house, make
-from tests.batches.test_conductor import square, units_of
+from tests.batches.test_scheduler import square, units_of
 
 TEN = Description("squares", 10)
 

@@ -9,17 +9,17 @@ from unittest.mock import ANY
 
 import pytest
 
-from raycons.batches import worker
-from raycons.batches.catalogue import Batches
-from raycons.batches.coverage import Coverage
-from raycons.batches.description import Deleted, Description
-from raycons.batches.execution import Answer, Record, Store
-from raycons.batches.records import DATA, ROOT, BatchRecords
-from raycons.batches.unitsets import PAGE
-from raycons.client.holding import AsyncLease
-from raycons.client.kv import AsyncKv
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import Answer, Record, Store
+from raycons.batches.running import worker
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import DATA, ROOT, BatchRecords
+from raycons.batches.storage.spec import Deleted, Description
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
+from raycons.kv.fencing import AsyncLease
+from raycons.kv.handle import AsyncKv
 from tests.batches.house import Killed, house, make, results, run_all
 
 

@@ -11,16 +11,16 @@ import pandas
 import pytest
 
 from raycons.batches import provenance
-from raycons.batches.description import Description
-from raycons.batches.keys import Recognition
-from raycons.batches.records import DATA
+from raycons.batches.inputs.digests import Recognition
 from raycons.batches.starting import Starting
-from raycons.client import bytecode
+from raycons.batches.storage.records import DATA
+from raycons.batches.storage.spec import Description
 from raycons.client.blocking import BlockingClient
-from raycons.client.kv import AsyncKv
-from raycons.client.pickles import loads
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
+from raycons.kv.handle import AsyncKv
+from raycons.serialization import bytecode
+from raycons.serialization.pickles import loads
 from tests.batches.house import house, results, run_all, stored, take
 
 

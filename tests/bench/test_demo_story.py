@@ -14,8 +14,8 @@ import pytest
 from raycons.bench.demo import story
 from raycons.bench.suite.records import Records
 from raycons.chaos.proofs import Proof
-from raycons.client.kv import AsyncKv
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from raycons.report.reading import read
 from raycons.report.verdict import completeness
 from tests.client.cluster import ADDRESSES, Cluster

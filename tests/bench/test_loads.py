@@ -20,8 +20,8 @@ from raycons.bench.suite.plan import Plan
 from raycons.bench.suite.records import Records
 from raycons.bench.suite.runner import begin, missing, take
 from raycons.bench.suite.summary import sum_up
-from raycons.client.kv import AsyncKv
 from raycons.config import Roles
+from raycons.kv.handle import AsyncKv
 from tests.safety.town import leave_ray_out, play, town
 
 ONE = Shape(replicas=1)

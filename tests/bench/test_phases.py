@@ -8,7 +8,7 @@ import pytest
 
 from raycons.bench.phases import Interruption, Phases, phases
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.member.report import RoleChange
+from raycons.member.monitoring.report import RoleChange
 
 OUTAGE = Interruption(10.0, 10.5)
 LOST = 1

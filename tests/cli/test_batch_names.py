@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import io
 
+from raycons.batches.bar import Bar, Log
 from raycons.batches.progress import Progress
 from raycons.cli.batch import Shown, _table
 from raycons.cli.output import Terminal
-from raycons.cluster.batch_bar import Bar, Log
 
 
 def test_a_newline_in_a_name_is_escaped() -> None:

@@ -12,9 +12,9 @@ import pytest
 
 import raycons
 from raycons.cli import clusters, keyvalue, main, members, session
-from raycons.client.entries import Entry
 from raycons.cluster.listing import ClusterSummary
 from raycons.errors import ClusterNotFound
+from raycons.kv.entries import Entry
 
 
 class Store:

@@ -14,9 +14,9 @@ import msgspec
 import pytest
 
 from raycons.cli import localray, main
-from raycons.cluster.ray_record import RECORD, LocalRay, recorded
+from raycons.cluster.runtime.ray_record import RECORD, LocalRay, recorded
 from raycons.errors import ClusterError, ClusterHeld
-from raycons.member.processes import start_time
+from raycons.member.runtime.processes import start_time
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 
@@ -143,7 +143,7 @@ def test_no_ray_is_started_for_a_cluster_that_a_program_runs(
     def refuse(name: str) -> None:
         raise ClusterHeld("a notebook runs it")
 
-    monkeypatch.setattr("raycons.cluster.holders.refuse_held", refuse)
+    monkeypatch.setattr("raycons.cluster.store_holders.refuse_held", refuse)
     assert main.run(["up"]) == 1
 
 

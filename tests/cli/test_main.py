@@ -15,8 +15,10 @@ import click
 import pytest
 import ray
 
+from raycons.api import handle
 from raycons.cli import main
-from raycons.cluster import connection, handle, joining, rays
+from raycons.cluster import connection, joining
+from raycons.cluster.runtime import connecting
 from raycons.errors import BadArgument, ClusterNotFound, NoSuchMember, Unavailable
 from raycons.store import filesystem
 
@@ -103,7 +105,7 @@ ADVICE = [
     (handle, "raycons.start({self.name!r}) makes one", "`raycons up --name prod` makes one"),
     (connection, "raycons.start({name!r})", "`raycons up --name prod`"),
     (filesystem, "start(path=...)", "`raycons up --path ...`"),
-    (rays, "ray.init(address=...), or raycons.start(...)", "`raycons up`"),
+    (connecting, "ray.init(address=...), or raycons.start(...)", "`raycons up`"),
 ]
 
 

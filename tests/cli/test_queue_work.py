@@ -18,11 +18,11 @@ import pytest
 from raycons.cli import children, locks, queue
 from raycons.cli.output import Terminal
 from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, work_off
-from raycons.client.claimants import Claimant
 from raycons.errors import BadArgument
+from raycons.locks.claimants import Claimant
 from raycons.machines.contract import Table
 from raycons.machines.kv.queues import schedules
-from tests.client.test_workers import Program, _without_a_handler, program  # noqa: F401
+from tests.queues.test_workers import Program, _without_a_handler, program  # noqa: F401
 
 # ruff: noqa: F811 - fixtures
 

@@ -16,6 +16,7 @@ import click
 import msgspec
 import pytest
 
+from raycons.actors.listing import DurableActorInfo
 from raycons.chaos.proofs import Proof
 from raycons.cli import (
     actors,
@@ -28,11 +29,10 @@ from raycons.cli import (
     transactions,
     watch,
 )
-from raycons.client.claimants import Claimant
-from raycons.client.watch import Change
 from raycons.cluster.listing import ClusterSummary
 from raycons.errors import RayconsError
-from raycons.programs.listing import DurableActorInfo
+from raycons.kv.watch import Change
+from raycons.locks.claimants import Claimant
 
 # Clear the screen in two ways (the second is one character, a C1 control), write backwards, go to
 # the beginning of the line, and a byte that is not UTF-8.

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.calls import Pending
-from raycons.client.core import ClientCore, KeepConnected, Output, Search, Transmit
-from raycons.client.nearby import Bound
+from raycons.client.requests.calls import Pending
+from raycons.client.requests.core import ClientCore, KeepConnected, Output, Search, Transmit
+from raycons.client.requests.follower_reads import Bound
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.contract import VERSION

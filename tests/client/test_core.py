@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client.calls import Frame
-from raycons.client.core import Lagging
+from raycons.client.requests.calls import Frame
+from raycons.client.requests.core import Lagging
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands

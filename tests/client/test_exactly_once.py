@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from raycons import errors
-from raycons.client.calls import Call, Pending
+from raycons.client.requests.calls import Call, Pending
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
 from raycons.member.protocol import Answer, Code, Read, ReadLevel, Submit

@@ -14,16 +14,16 @@ import msgspec
 import pytest
 
 from raycons.client.blocking import BlockingClient
-from raycons.client.blocking_locks import Lease, Lock
-from raycons.client.blocking_queues import Queue
-from raycons.client.codecs import codec_named
-from raycons.client.holding import AsyncLease
 from raycons.client.interrupts import starts_uninterrupted
-from raycons.client.locks import wanted
-from raycons.client.queues.builder import QueueBuilder
 from raycons.client.shell import AsyncClient
+from raycons.kv.fencing import AsyncLease
+from raycons.locks.blocking import Lease, Lock
+from raycons.locks.handles import wanted
 from raycons.machines.kv.coordination import Claimants, Lengths, LengthsDone, Who
 from raycons.machines.kv.formats import Replies
+from raycons.queues.blocking import Queue
+from raycons.queues.builder import QueueBuilder
+from raycons.serialization.codecs import codec_named
 
 from .cluster import ADDRESSES, Cluster
 

@@ -7,20 +7,20 @@ from typing import Any
 
 import pytest
 
-from raycons.client.codecs import codec_named
-from raycons.client.locks import AsyncLock
-from raycons.client.presence import LEARN_S
-from raycons.client.queues import AsyncItem, AsyncItems
-from raycons.client.queues.builder import QueueBuilder, wanted_item
-from raycons.client.queues.items import Taker
-from raycons.client.queues.taking import Taking
+from raycons.client.claims.presence import LEARN_S
+from raycons.client.claims.wanted import Wanted
 from raycons.client.settings import ClientSettings
-from raycons.client.wanted import Wanted
 from raycons.errors import LockLost, NotHeld, OutcomeUnknown, Unsupported
+from raycons.locks.handles import AsyncLock
 from raycons.machines.kv.coordination import Push, Release
 from raycons.machines.kv.formats import AnyOperation, first_format
-from tests.client.test_locks import Town, on_a_loop
+from raycons.queues import AsyncItem, AsyncItems
+from raycons.queues.builder import QueueBuilder, wanted_item
+from raycons.queues.items import Taker
+from raycons.queues.taking import Taking
+from raycons.serialization.codecs import codec_named
 from tests.client.test_presence import TTL_S, Client
+from tests.locks.test_locks import Town, on_a_loop
 
 AGAIN_S = 0.5
 

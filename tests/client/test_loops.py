@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from raycons import errors
-from raycons.client.holding import AsyncLease
-from raycons.client.kv import AsyncKv
-from raycons.client.locks import AsyncLock
 from raycons.client.shell import AsyncClient
+from raycons.kv.fencing import AsyncLease
+from raycons.kv.handle import AsyncKv
+from raycons.locks.handles import AsyncLock
 from raycons.member.protocol import Transfer
 
 from .cluster import ADDRESSES, Cluster

@@ -11,16 +11,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.client.codecs import codec_named
-from raycons.client.coordinator import Owner
-from raycons.client.kv import AsyncKv
-from raycons.client.locks import AsyncLock, wanted
-from raycons.client.queues import AsyncQueue
-from raycons.client.queues.builder import QueueBuilder
+from raycons.client.claims.coordinator import Owner
 from raycons.client.shell import AsyncClient
-from raycons.cluster.steps import AsyncOnce
 from raycons.errors import BadArgument, RayconsError
+from raycons.kv.handle import AsyncKv
+from raycons.locks.handles import AsyncLock, wanted
 from raycons.machines.kv.formats import COORDINATION
+from raycons.queues import AsyncQueue
+from raycons.queues.builder import QueueBuilder
+from raycons.serialization.codecs import codec_named
+from raycons.steps.handle import AsyncOnce
 
 from .cluster import ADDRESSES, Cluster
 

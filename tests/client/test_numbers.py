@@ -15,13 +15,13 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raycons.client.transactions import Steps
-from raycons.cluster.blocking import Cluster
-from raycons.cluster.limiters import AsyncReservation
+from raycons.api.blocking import Cluster
+from raycons.kv.transactions import Steps
+from raycons.limiters.handles import AsyncReservation
 from raycons.machines.contract import VERSION
+from tests.api.test_deadlines import HANDLES
+from tests.api.test_dropped_handles import handle_on
 from tests.client import cluster as fakes
-from tests.cluster.test_deadlines import HANDLES
-from tests.cluster.test_dropped_handles import handle_on
 
 Number = Callable[[int], Any]
 

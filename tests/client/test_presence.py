@@ -13,14 +13,14 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client.leases import RETRY_S, Lease, Leases
-from raycons.client.presence import Holder, Presence
-from raycons.client.wanted import Wanted
+from raycons.client.claims.leases import RETRY_S, Lease, Leases
+from raycons.client.claims.presence import Holder, Presence
+from raycons.client.claims.wanted import Wanted
 from raycons.machines.kv.commands import Put, PutDone
 from raycons.machines.kv.coordination import End, Holding
 from raycons.machines.kv.formats import AnyOperation, Question, Replies
 from raycons.member.protocol import AWAITED, Answer, Read
-from raycons.member.watches import HOLD_S, Watches
+from raycons.member.serving.watches import HOLD_S, Watches
 from tests.machines.test_leases import Group
 
 TTL_S = 10.0

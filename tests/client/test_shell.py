@@ -13,15 +13,16 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client import codecs, shell
-from raycons.client.kv import AsyncKv
+from raycons.client import shell
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
 from raycons.machines import sessions
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Who
 from raycons.member.clock import boottime
 from raycons.member.protocol import Answer, Submit
+from raycons.serialization import codecs
 from raycons.transport.contract import Address
 from tests.work import counted_calls
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
-from raycons.client.routing import NOBODY, Routing
+from raycons.client.requests.routing import NOBODY, Routing
 from raycons.client.settings import ClientSettings
 
 SETTINGS = ClientSettings(attempt_timeout_s=1.0)

@@ -21,25 +21,25 @@ import msgspec
 import pytest
 
 import raycons
-from raycons.batches.description import Description
+from raycons.api.handle import AsyncCluster
+from raycons.batches.handle import AsyncBatch, Reader
+from raycons.batches.storage.spec import Description
 from raycons.cli import session
-from raycons.client.holding import AsyncLease
-from raycons.client.kv import AsyncKv, AsyncTxn
-from raycons.client.locks import AsyncElection, AsyncLock
-from raycons.client.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster import connection, fleet, joining
-from raycons.cluster.batches import AsyncBatch, Reader
-from raycons.cluster.fleet import Charter
-from raycons.cluster.handle import AsyncCluster
-from raycons.cluster.limiters import AsyncLimiter
+from raycons.cluster import connection, joining, member_actors
+from raycons.cluster.member_actors import Charter
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.steps import AsyncOnce
 from raycons.errors import BadArgument, OutcomeUnknown, QueueEmpty, Unavailable
+from raycons.kv.fencing import AsyncLease
+from raycons.kv.handle import AsyncKv, AsyncTxn
+from raycons.limiters.handles import AsyncLimiter
+from raycons.locks.handles import AsyncElection, AsyncLock
 from raycons.machines.contract import VERSION
+from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
+from raycons.steps.handle import AsyncOnce
+from tests.api.test_deadlines import BOUNDED, HANDLES
 from tests.client import cluster as fakes
-from tests.cluster.test_deadlines import BOUNDED, HANDLES
 
 CHARTER = Charter(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
 SETTINGS = ClientSettings(timeout_s=0.5)  # of a request without a timeout of its own
@@ -214,7 +214,7 @@ def paused(monkeypatch: pytest.MonkeyPatch) -> dict[int, Any]:
     async def find_members(*_: object) -> dict[int, Any]:
         return dict(answering)
 
-    for module in (fleet, connection):
+    for module in (member_actors, connection):
         monkeypatch.setattr(module, "find_members", find_members)
         monkeypatch.setattr(module, "running_members", lambda name: [1])
     monkeypatch.setattr(connection, "is_head_away", lambda: False)
@@ -272,7 +272,7 @@ def test_connect_waits_for_a_member_that_is_paused(
     async def opened(charter: Charter, *_: object) -> Charter:
         return charter
 
-    monkeypatch.setattr(fleet, "running_members", running_members)
+    monkeypatch.setattr(member_actors, "running_members", running_members)
     monkeypatch.setattr(AsyncCluster, "open", opened)
     assert asyncio.run(joining.connect_cluster("prod", timeout_s=100)) == CHARTER
 

@@ -8,14 +8,14 @@ from collections.abc import Awaitable, Callable, Mapping
 import pytest
 
 from raycons import errors
-from raycons.client.codecs import codec_named
-from raycons.client.kv import AsyncKv
-from raycons.client.locks import AsyncLock, wanted
-from raycons.client.patience import served
-from raycons.client.queues import AsyncQueue
-from raycons.client.queues.builder import QueueBuilder
+from raycons.client.retrying import served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
+from raycons.kv.handle import AsyncKv
+from raycons.locks.handles import AsyncLock, wanted
+from raycons.queues import AsyncQueue
+from raycons.queues.builder import QueueBuilder
+from raycons.serialization.codecs import codec_named
 from raycons.transport.contract import Address, PeerId
 
 from .cluster import ADDRESSES, Cluster

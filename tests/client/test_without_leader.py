@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.outcome import failed as error_of
+from raycons.client.requests.outcome import failed as error_of
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands

@@ -15,11 +15,11 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from raycons.cluster import addresses, tokens
-from raycons.cluster.addresses import address_to_join, is_head_away
-from raycons.cluster.ray_record import RECORD, LocalRay
+from raycons.cluster.runtime import addresses, tokens
+from raycons.cluster.runtime.addresses import address_to_join, is_head_away
+from raycons.cluster.runtime.ray_record import RECORD, LocalRay
 from raycons.errors import ClusterError
-from raycons.member.processes import start_time
+from raycons.member.runtime.processes import start_time
 from tests.cluster.heads import closed_port, dashboard, head, serving, status
 
 Answers = Callable[[bytes], bytes]
@@ -217,7 +217,7 @@ import os
 import sys
 from ray._private import services
 from ray._raylet import get_authentication_mode
-from raycons.cluster.addresses import address_to_join, is_head_away
+from raycons.cluster.runtime.addresses import address_to_join, is_head_away
 
 services.find_node_ids = lambda: {"node"}
 modes = [int(get_authentication_mode())]

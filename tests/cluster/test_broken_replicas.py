@@ -9,7 +9,7 @@ import pytest
 import ray
 
 from raycons.cluster.settings import Storage
-from raycons.member.naming import NAMESPACE, member_name
+from raycons.member.runtime.naming import NAMESPACE, member_name
 from tests.cluster.yard import Yard, eventually, whole
 from tests.recording import Recordings
 
@@ -30,7 +30,7 @@ def test_a_broken_replica_says_why_and_goes_on_from_its_store(
         def tick(now: float) -> None:
             raise ZeroDivisionError("planted")
 
-        sys.modules["raycons.member.hosting"].BROKE_AGAIN_S = 4.0  # type: ignore[attr-defined]
+        sys.modules["raycons.member.process.hosting"].BROKE_AGAIN_S = 4.0  # type: ignore[attr-defined]
         member._hosting.shell.engine.tick = tick
 
     actor = ray.get_actor(member_name(cluster.name, victim.id), namespace=NAMESPACE)

@@ -13,9 +13,9 @@ import ray
 
 import raycons
 from raycons import errors
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
-from raycons.member.naming import NAMESPACE, supervisor_name
+from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from tests.cluster.writers import Writers
 from tests.cluster.yard import Yard, eventually, serving, whole
 from tests.recording import Recordings

@@ -10,9 +10,10 @@ import pytest
 import ray
 from ray._common.usage import usage_lib
 
-from raycons.cluster import machines, supervising
-from raycons.cluster.repair import Losses, Moves
+from raycons.cluster import host_count
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import supervising
+from raycons.cluster.supervision.repair import Losses, Moves
 from raycons.consensus.configuration import Configuration, Peer, Role
 
 
@@ -33,15 +34,15 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     worker = ray._private.worker.global_worker
     monkeypatch.setattr(worker, "gcs_client", None, raising=False)
     monkeypatch.setattr(usage_lib, "get_extra_usage_tags_to_report", tags)
-    monkeypatch.setattr(machines, "ray_nodes", lambda: [{"Alive": each} for each in alive])
-    assert asyncio.run(machines.notes_on_head()) == (machines.FORGETFUL,) * warned
+    monkeypatch.setattr(host_count, "ray_nodes", lambda: [{"Alive": each} for each in alive])
+    assert asyncio.run(host_count.notes_on_head()) == (host_count.FORGETFUL,) * warned
 
 
 def test_the_status_warns_when_hosts_have_joined_since_the_start(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     several = False
-    monkeypatch.setattr(machines, "_is_head_forgetful", lambda: several)
+    monkeypatch.setattr(host_count, "_is_head_forgetful", lambda: several)
     peer = Peer(id=1, nonce=1, role=Role.VOTER, host="a")
     configuration = Configuration(peers=(peer,), next_id=2)
     view = {"id": 1, "commit": 5, "configuration_index": 1, "state": "serving"}
@@ -67,4 +68,4 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
     keeper.gateways = SimpleNamespace(learn=lambda *_: None, notes=())
     for several in (False, True):
         assert asyncio.run(keeper._look_at_everyone(fleet))
-        assert keeper.notes() == (machines.FORGETFUL,) * several
+        assert keeper.notes() == (host_count.FORGETFUL,) * several

@@ -18,14 +18,15 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster import hosts, opening, upkeep
-from raycons.cluster.fleet import Charter, Fleet
-from raycons.cluster.holders import end_orphan, hold, holder_of, ray_of
+from raycons.cluster import hosts
 from raycons.cluster.markers import Marker, write_marker
+from raycons.cluster.member_actors import Charter, Fleet
 from raycons.cluster.settings import ClusterSettings, Storage
-from raycons.cluster.supervising import Supervising
+from raycons.cluster.store_holders import end_orphan, hold, holder_of, ray_of
+from raycons.cluster.supervision import membership, opening
+from raycons.cluster.supervision.supervising import Supervising
 from raycons.errors import ClusterExists, ClusterHeld, StoreLocked
-from raycons.member.raylet import RAYLET_PID
+from raycons.member.runtime.raylet import RAYLET_PID
 from raycons.store import directory
 
 Start = Callable[..., subprocess.Popen[bytes]]
@@ -36,7 +37,7 @@ HOLD += "held = d.open(pathlib.Path(sys.argv[1]), 'prod', 1); " + WAIT
 SUPERVISE = "import sys; from raycons.cluster import holders; holders.hold('prod'); " + WAIT
 WATCH = """
 import asyncio
-from raycons.member.raylet import end_with_raylet
+from raycons.member.runtime.raylet import end_with_raylet
 async def live():
     end_with_raylet()
     print(flush=True)
@@ -207,12 +208,12 @@ def test_only_a_cluster_on_disk_that_started_is_kept_from_other_rays(
         return None
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
-    monkeypatch.setattr(upkeep, "adopt", adopt)
-    monkeypatch.setattr(upkeep, "create_or_resume", create)
-    monkeypatch.setattr(upkeep, "look_everywhere", survey)
+    monkeypatch.setattr(membership, "adopt", adopt)
+    monkeypatch.setattr(membership, "create_or_resume", create)
+    monkeypatch.setattr(membership, "look_everywhere", survey)
 
     async def start() -> None:
-        keeper = upkeep.Upkeep("prod")
+        keeper = membership.Upkeep("prod")
         with contextlib.suppress(ClusterExists):
             await keeper._opened(ClusterSettings(storage=storage), deadline=0.0)
         other = hold("prod")  # None: the lock is taken

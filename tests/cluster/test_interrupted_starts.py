@@ -11,13 +11,14 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.cluster import creation, fleet, hosts, lost_settings, opening, unfinished
-from raycons.cluster.fleet import Charter, Fleet
+from raycons.cluster import hosts, member_actors
 from raycons.cluster.hosts import HostReport, StoreReport, look_everywhere
-from raycons.cluster.lost_settings import none_began
 from raycons.cluster.markers import Marker, write_marker
+from raycons.cluster.member_actors import Charter, Fleet
 from raycons.cluster.settings import ClusterSettings, Storage
-from raycons.cluster.unfinished import never_served
+from raycons.cluster.supervision import creation, interrupted_start, lost_settings, opening
+from raycons.cluster.supervision.interrupted_start import never_served
+from raycons.cluster.supervision.lost_settings import none_began
 from raycons.errors import ClusterError, MembersMissing
 from raycons.store import directory
 from tests.cluster.yard import Yard, serving
@@ -193,9 +194,9 @@ def test_members_that_begin_during_the_look_at_the_hosts_stay(
         pytest.fail("it was cleared away")
 
     monkeypatch.setattr(Fleet, "statuses", statuses)
-    monkeypatch.setattr(unfinished, "look_everywhere", look)
-    monkeypatch.setattr(unfinished, "clear_away", clear_away)
-    assert not asyncio.run(unfinished.clear_unfinished(Fleet(CHARTER)))
+    monkeypatch.setattr(interrupted_start, "look_everywhere", look)
+    monkeypatch.setattr(interrupted_start, "clear_away", clear_away)
+    assert not asyncio.run(interrupted_start.clear_unfinished(Fleet(CHARTER)))
 
 
 class _Killed(BaseException):
@@ -214,7 +215,9 @@ def found_until(step: str, yard: Yard, storage: Storage, patch: pytest.MonkeyPat
 
     async def story() -> None:
         hosts = await look_everywhere(yard.name, settings)
-        charter = Charter(name=yard.name, uuid=fleet.new_uuid(), secret=b"s", settings=settings)
+        charter = Charter(
+            name=yard.name, uuid=member_actors.new_uuid(), secret=b"s", settings=settings
+        )
         with pytest.raises(_Killed):
             await creation.found_cluster(charter, hosts)
 

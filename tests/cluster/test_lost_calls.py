@@ -10,9 +10,10 @@ import msgspec
 import pytest
 from ray.exceptions import ActorUnavailableError, RayTaskError
 
-from raycons.cluster import creation, fleet
-from raycons.cluster.fleet import Charter, Fleet
+from raycons.cluster import member_actors
+from raycons.cluster.member_actors import Charter, Fleet
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import creation
 from raycons.errors import ClusterError, StoreError
 from raycons.member.spec import Introduction, MemberState
 
@@ -75,7 +76,7 @@ class FakeMember:
 
 
 def made(member: FakeMember, monkeypatch: pytest.MonkeyPatch) -> Introduction:
-    monkeypatch.setattr(fleet, "PAUSE_S", 0.0)
+    monkeypatch.setattr(member_actors, "PAUSE_S", 0.0)
     one = Fleet(CHARTER)
     one._handles[1] = member
     return asyncio.run(one.make(1))

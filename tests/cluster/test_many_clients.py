@@ -7,7 +7,7 @@ import os
 import ray
 
 from raycons.cluster import connection
-from raycons.member.lookup import resolver
+from raycons.member.runtime.lookup import resolver
 from raycons.transport.greeting import encode_greeting
 from tests.cluster.yard import Yard
 

@@ -11,11 +11,11 @@ import pytest
 import ray
 
 import raycons
+from raycons.api.blocking import Cluster
 from raycons.client.background import background
-from raycons.cluster.blocking import Cluster
 from raycons.cluster.connection import find
-from raycons.cluster.disks import slow_disks
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision.slow_disks import slow_disks
 from raycons.config import RaftSettings
 from raycons.store.directory import FORMAT
 from tests.cluster.yard import Yard

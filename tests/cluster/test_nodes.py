@@ -32,7 +32,7 @@ import ray
 from ray.cluster_utils import Cluster
 
 import raycons
-from raycons.cluster.rays import _hush_death_notices
+from raycons.cluster.runtime.connecting import _hush_death_notices
 from raycons.verify import Operation, Recorder, encoded, read_history
 
 home = Path(sys.argv[1])

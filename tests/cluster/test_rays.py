@@ -17,7 +17,8 @@ import ray
 from ray._private import services, utils
 
 from raycons import errors
-from raycons.cluster import fleet, hosts, joining, lifecycle, listing, machines, rays, tokens
+from raycons.cluster import host_count, hosts, joining, lifecycle, listing, member_actors
+from raycons.cluster.runtime import connecting, tokens
 from raycons.cluster.settings import ClusterSettings
 
 
@@ -38,19 +39,19 @@ class Inits:
 def alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that no Ray has been connected to, on a machine without one."""
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
-    for name in rays.ENVIRONMENT | rays.OF_DRIVERS:
+    for name in connecting.ENVIRONMENT | connecting.OF_DRIVERS:
         monkeypatch.setenv(name, "7")
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: None)
-    monkeypatch.setattr(rays, "_hush_death_notices", lambda: None)
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: None)
+    monkeypatch.setattr(connecting, "_hush_death_notices", lambda: None)
 
 
 def test_notices_of_dead_workers_are_logged_and_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:
     from ray._private import worker
 
     shown: list[Any] = []
-    monkeypatch.setattr(rays, "_output", {})  # as before any command ran in this process
+    monkeypatch.setattr(connecting, "_output", {})  # as before any command ran in this process
     monkeypatch.setattr(worker, "print_to_stdstream", lambda data, *_: shown.append(data["lines"]))
-    rays._hush_death_notices()
+    connecting._hush_death_notices()
     died = "A worker died or was killed while executing a task"
     worker.print_to_stdstream({"pid": "raylet", "lines": [died]}, False)
     worker.print_to_stdstream({"pid": "raylet", "lines": ["Out of memory"]}, False)
@@ -62,10 +63,10 @@ def test_without_a_ray_a_local_one_is_started(alone: None, monkeypatch: pytest.M
     init = Inits()
     monkeypatch.setattr(ray, "init", init)
     monkeypatch.delenv("RAY_worker_niceness")
-    rays.join_or_start_ray()
+    connecting.join_or_start_ray()
     assert [call["address"] for call in init.calls] == ["local"]
-    assert rays.os.environ["RAY_worker_niceness"] == "0"
-    assert rays.os.environ["RAY_event_stats"] == "7"  # the user's own choice
+    assert connecting.os.environ["RAY_worker_niceness"] == "0"
+    assert connecting.os.environ["RAY_event_stats"] == "7"  # the user's own choice
 
 
 def test_output_appears_as_after_the_users_own_init(
@@ -73,14 +74,14 @@ def test_output_appears_as_after_the_users_own_init(
 ) -> None:
     logger = logging.getLogger("ray")
     monkeypatch.setattr(ray, "init", init := Inits())
-    monkeypatch.setattr(rays, "_output", {})  # a command in this process may have changed it
+    monkeypatch.setattr(connecting, "_output", {})  # a command in this process may have changed it
     for chosen, then in ((logging.NOTSET, logging.INFO), (logging.CRITICAL, logging.CRITICAL)):
         monkeypatch.setattr(logger, "level", chosen)
-        rays.join_or_start_ray()
+        connecting.join_or_start_ray()
         assert logger.level == then
     assert not any("log_to_driver" in call for call in init.calls)
-    rays.hide_output()
-    rays.join_or_start_ray()
+    connecting.hide_output()
+    connecting.join_or_start_ray()
     assert init.calls[-1]["log_to_driver"] is False
 
 
@@ -90,18 +91,18 @@ def test_a_ray_outlasts_the_event_loop_that_it_was_started_for(
     """Linux ends Ray's processes with the thread that started them."""
     threads: list[threading.Thread] = []
     monkeypatch.setattr(ray, "init", lambda **_: threads.append(threading.current_thread()))
-    asyncio.run(asyncio.to_thread(rays.join_or_start_ray))
+    asyncio.run(asyncio.to_thread(connecting.join_or_start_ray))
     assert [thread.is_alive() for thread in threads] == [True]
     monkeypatch.setattr(ray, "init", Inits(RuntimeError("no room")))
     with pytest.raises(errors.ClusterError, match="no room"):
-        asyncio.run(asyncio.to_thread(rays.join_or_start_ray))
+        asyncio.run(asyncio.to_thread(connecting.join_or_start_ray))
 
 
 def test_a_ray_that_runs_here_is_joined(alone: None, monkeypatch: pytest.MonkeyPatch) -> None:
     init = Inits()
     monkeypatch.setattr(ray, "init", init)
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: "127.0.0.1:6379")
-    rays.join_or_start_ray()
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
+    connecting.join_or_start_ray()
     assert [call["address"] for call in init.calls] == ["127.0.0.1:6379"]
 
 
@@ -115,9 +116,9 @@ class Started(Inits):
         monkeypatch.setattr(ray, "init", self)
         monkeypatch.setattr(ray, "is_initialized", lambda: self.number > 0)
         monkeypatch.setattr(ray, "shutdown", self.leave)
-        monkeypatch.setattr(rays, "connection", lambda: b"%d" % self.number)
-        monkeypatch.setattr(rays, "running_clusters", lambda: ["prod"])
-        monkeypatch.setattr(rays, "running_members", lambda name: self.members)
+        monkeypatch.setattr(connecting, "connection", lambda: b"%d" % self.number)
+        monkeypatch.setattr(connecting, "running_clusters", lambda: ["prod"])
+        monkeypatch.setattr(connecting, "running_members", lambda name: self.members)
 
     def __call__(self, **arguments: Any) -> None:
         super().__call__(**arguments)
@@ -133,20 +134,20 @@ def test_a_ray_ends_that_was_started_for_a_cluster_that_did_not_start(
     started = Started(monkeypatch)
 
     def goes_on() -> bool:
-        rays.end_unused_ray()
+        connecting.end_unused_ray()
         return ray.is_initialized()
 
-    rays.join_or_start_ray("prod")
+    connecting.join_or_start_ray("prod")
     assert not goes_on()
-    rays.join_or_start_ray("prod")
+    connecting.join_or_start_ray("prod")
     started.members = [1]  # it is late
     assert goes_on()
     started.members = []
-    rays.join_ray("other")  # another thread uses it, too
+    connecting.join_ray("other")  # another thread uses it, too
     assert goes_on()
     ray.shutdown()
     ray.init(address="the user's own")
-    rays.join_or_start_ray("prod")
+    connecting.join_or_start_ray("prod")
     assert goes_on()
 
 
@@ -179,11 +180,11 @@ def test_only_a_ray_that_was_started_to_last_is_for_several_hosts(
 ) -> None:
     node = SimpleNamespace(head=False, gcs_address="192.0.2.7:6379")
     monkeypatch.setattr(ray._private.worker, "_global_node", node)
-    monkeypatch.setattr(machines, "recorded", lambda: None)
+    monkeypatch.setattr(host_count, "recorded", lambda: None)
     monkeypatch.setattr(services, "find_bootstrap_address", lambda _: "192.0.2.7:6379")
-    assert not machines._keeps_to_itself()
+    assert not host_count._keeps_to_itself()
     node.gcs_address = "127.0.0.1:50007"  # of another program
-    assert machines._keeps_to_itself()
+    assert host_count._keeps_to_itself()
 
 
 def test_a_program_leaves_a_ray_that_has_ended(
@@ -191,20 +192,20 @@ def test_a_program_leaves_a_ray_that_has_ended(
 ) -> None:
     """As that of another program, which ends with it."""
     started = Started(monkeypatch)
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: "127.0.0.1:6379")
-    monkeypatch.setattr(rays, "is_node_gone", lambda: False)
-    rays.join_ray("prod")
-    rays.join_ray("prod")
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
+    monkeypatch.setattr(connecting, "is_node_gone", lambda: False)
+    connecting.join_ray("prod")
+    connecting.join_ray("prod")
     assert len(started.calls) == 1
-    monkeypatch.setattr(rays, "is_node_gone", lambda: True)
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: None)
-    monkeypatch.setattr(rays.os, "getppid", lambda: 1)  # Ray would end this program, too
+    monkeypatch.setattr(connecting, "is_node_gone", lambda: True)
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: None)
+    monkeypatch.setattr(connecting.os, "getppid", lambda: 1)  # Ray would end this program, too
     with pytest.raises(errors.ClusterError, match="Start the program, or the notebook's kernel"):
-        rays.join_or_start_ray("prod")
-    monkeypatch.setattr(rays.os, "getppid", lambda: 7)
-    rays.join_or_start_ray("prod")
+        connecting.join_or_start_ray("prod")
+    monkeypatch.setattr(connecting.os, "getppid", lambda: 7)
+    connecting.join_or_start_ray("prod")
     assert [call["address"] for call in started.calls] == ["127.0.0.1:6379", "local"]
-    rays.join_ray("prod")  # the user's own, or one that this process started, is never left
+    connecting.join_ray("prod")  # the user's own, or one that this process started, is never left
     assert len(started.calls) == 2
 
 
@@ -212,14 +213,16 @@ def test_a_program_that_joins_outlasts_an_absent_head(
     alone: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = "RAY_gcs_rpc_server_reconnect_timeout_s"
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: "127.0.0.1:6379")
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
     read: list[str] = []
-    monkeypatch.setattr(rays, "read_settings_again", lambda: read.append(rays.os.environ[name]))
+    monkeypatch.setattr(
+        connecting, "read_settings_again", lambda: read.append(connecting.os.environ[name])
+    )
     monkeypatch.setattr(ray, "init", Inits())
     monkeypatch.delenv(name, raising=False)
-    rays.join_or_start_ray()
+    connecting.join_or_start_ray()
     monkeypatch.setenv(name, "7")
-    rays.join_or_start_ray()
+    connecting.join_or_start_ray()
     assert read == ["1000000", "7"]
 
 
@@ -231,9 +234,9 @@ def test_a_command_line_that_is_no_text_does_not_keep_a_program_from_ray(
     arguments = ["raycons", "kv", "put", "k", "\udcff"]  # how Python writes the byte 0xff
     monkeypatch.setattr(sys, "orig_argv", arguments)
     monkeypatch.setattr(utils, "get_entrypoint_name", utils.get_entrypoint_name)  # restored later
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: "127.0.0.1:6379")
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
     monkeypatch.setattr(ray, "init", lambda **_: sent.append(utils.get_entrypoint_name().encode()))
-    rays.join_or_start_ray()
+    connecting.join_or_start_ray()
     assert sent == [rb"raycons kv put k \udcff"]
 
 
@@ -252,10 +255,10 @@ def test_threads_that_begin_together_join_once(
 
     def begin() -> None:
         together.wait()
-        rays.join_ray("prod")
+        connecting.join_ray("prod")
 
     monkeypatch.setattr(ray, "init", init)
-    monkeypatch.setattr(rays, "address_to_join", lambda *_: "127.0.0.1:6379")
+    monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
     with ThreadPoolExecutor(4) as threads:
         for done in [threads.submit(begin) for _ in range(4)]:
             done.result()
@@ -264,7 +267,7 @@ def test_threads_that_begin_together_join_once(
 
 def test_a_cluster_is_not_looked_for_without_a_ray(alone: None) -> None:
     with pytest.raises(errors.ClusterNotFound, match="no Ray runs here"):
-        rays.join_ray("prod")
+        connecting.join_ray("prod")
 
 
 def test_a_missing_token_is_named_with_its_remedy(
@@ -273,7 +276,7 @@ def test_a_missing_token_is_named_with_its_remedy(
     refused = RuntimeError("Token authentication is enabled, but no token was found")
     monkeypatch.setattr(ray, "init", Inits(refused))
     with pytest.raises(errors.ClusterError) as told:
-        rays.join_or_start_ray()
+        connecting.join_or_start_ray()
     for word in ("RAY_AUTH_TOKEN", "RAY_AUTH_TOKEN_PATH", "authentication is enabled"):
         assert word in str(told.value)
 
@@ -290,7 +293,7 @@ def test_a_home_that_cannot_hold_a_token_is_named_with_the_remedy(
     ):
         monkeypatch.setattr(ray, "init", Inits(refused))
         with pytest.raises(errors.ClusterError, match=r"Read-only.*as the token in RAY_AUTH_TOKEN"):
-            rays.join_or_start_ray()
+            connecting.join_or_start_ray()
 
 
 def test_a_ray_that_does_not_start_is_an_error_of_the_cluster(
@@ -299,9 +302,9 @@ def test_a_ray_that_does_not_start_is_an_error_of_the_cluster(
     """Ray raises a bare Exception where its own processes do not come up in time."""
     monkeypatch.setattr(ray, "init", Inits(Exception("The current node timed out")))
     for address in (None, "127.0.0.1:6379"):
-        monkeypatch.setattr(rays, "address_to_join", lambda *_, address=address: address)
+        monkeypatch.setattr(connecting, "address_to_join", lambda *_, address=address: address)
         with pytest.raises(errors.ClusterError, match="The current node timed out"):
-            rays.join_or_start_ray()
+            connecting.join_or_start_ray()
 
 
 def test_a_ray_that_keeps_silent_does_not_keep_a_program_from_ending(
@@ -314,12 +317,12 @@ def test_a_ray_that_keeps_silent_does_not_keep_a_program_from_ending(
         daemons.append(threading.current_thread().daemon)
         raise errors.Unavailable("Ray does not answer")
 
-    monkeypatch.setattr(fleet, "running_members", ask)
+    monkeypatch.setattr(member_actors, "running_members", ask)
     monkeypatch.setattr(hosts, "ray_nodes", ask)
     for module in (joining, listing):
         monkeypatch.setattr(module, "running_clusters", ask)
     for question in (
-        fleet.find_cluster("prod"),
+        member_actors.find_cluster("prod"),
         hosts.on_every_node(ask, ()),
         joining.not_found("prod", ""),
         listing.list_clusters(with_ray=True),

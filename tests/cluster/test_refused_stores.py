@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.cluster.status import ReplicaStatus
 from raycons.store.directory import FORMAT
 from tests.cluster.yard import Yard, eventually, whole

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 import raycons
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable, Unsupported
 from tests.cluster.yard import Yard, eventually, serving
 from tests.recording import Recordings

@@ -10,10 +10,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cluster import supervising, upkeep
 from raycons.cluster.hosts import HostReport
-from raycons.cluster.placement import home_for_addition, home_for_replacement, spread
-from raycons.cluster.repair import (
+from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import membership, supervising
+from raycons.cluster.supervision.placement import home_for_addition, home_for_replacement, spread
+from raycons.cluster.supervision.repair import (
     Discard,
     Losses,
     Moves,
@@ -24,8 +25,7 @@ from raycons.cluster.repair import (
     plan,
     spreading,
 )
-from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.supervising import Supervising
+from raycons.cluster.supervision.supervising import Supervising
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.consensus.shapes import Weights
 from raycons.member.clock import boottime
@@ -251,10 +251,10 @@ def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.Monkey
         looks.append(name)
         return []
 
-    monkeypatch.setattr(upkeep, "look_everywhere", look)
+    monkeypatch.setattr(membership, "look_everywhere", look)
     for there, looked in ((False, 0), (True, 1), (True, 1)):
         nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
-        monkeypatch.setattr(upkeep, "ray_nodes", lambda nodes=nodes: nodes)
+        monkeypatch.setattr(membership, "ray_nodes", lambda nodes=nodes: nodes)
         asyncio.run(keeper._survey_if_due(ClusterSettings()))
         assert len(looks) == looked
 

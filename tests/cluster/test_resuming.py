@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 import raycons
+from raycons.api.arguments import settings_of_start
 from raycons.cli.quorums import quorums_of
-from raycons.cluster import hosts, opening
-from raycons.cluster.arguments import settings_of_start
-from raycons.cluster.fleet import Fleet
+from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.markers import Marker, write_marker
+from raycons.cluster.member_actors import Fleet
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import opening
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import ClusterExists
 from raycons.store import directory

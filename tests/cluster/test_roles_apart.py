@@ -11,7 +11,7 @@ import pytest
 
 import raycons
 from raycons import errors
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from tests.cluster.writers import Writers
 from tests.cluster.yard import Yard, eventually
 from tests.recording import Recordings

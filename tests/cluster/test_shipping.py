@@ -16,7 +16,8 @@ from typing import Any
 import cloudpickle
 import pytest
 
-from raycons.cluster import hosts, shipping
+from raycons.cluster import hosts
+from raycons.cluster.runtime import shipping
 from raycons.decree import lifecycle as synods
 from raycons.errors import ClusterError
 
@@ -52,7 +53,7 @@ def test_what_is_sent_is_the_whole_package(tmp_path: Path) -> None:
     content = shipping._zipped()
     assert content == shipping._zipped()  # Ray keeps one of each
     zipfile.ZipFile(BytesIO(content)).extractall(tmp_path)
-    load = "import raycons.member.hosting as it; print(it.__file__)"
+    load = "import raycons.member.process.hosting as it; print(it.__file__)"
     assert run_bare(load, tmp_path) == str(tmp_path / "raycons" / "member" / "hosting.py")
     assert (tmp_path / "raycons" / "runtime-env.yaml").exists()
 

@@ -13,7 +13,7 @@ import psutil
 import pytest
 import ray
 
-from raycons.cluster import rays, sigterm
+from raycons.cluster.runtime import connecting, sigterm
 from raycons.endings import exit_on_sigterm, has_sigterm_handler
 from tests.cli.sandbox import Sandbox
 from tests.cluster.yard import Yard, eventually
@@ -159,7 +159,7 @@ def test_the_handler_is_restored_after_a_ray_that_cannot_be_told_to_leave_it(
     monkeypatch.setattr(ray, "init", replace)
     monkeypatch.setattr(ray, "shutdown", replace)
     with ThreadPoolExecutor(1) as thread:
-        for call in (lambda: rays._init("local"), rays._shutdown):
+        for call in (lambda: connecting._init("local"), connecting._shutdown):
             thread.submit(call).result()
             signal.raise_signal(signal.SIGTERM)
     assert received == [signal.SIGTERM] * 2

@@ -11,10 +11,10 @@ import ray
 
 import raycons
 from raycons import errors
-from raycons.cluster import fleet
+from raycons.cluster import member_actors
 from raycons.cluster.joining import connect_cluster
 from raycons.cluster.naming import running_members
-from raycons.member.naming import NAMESPACE, supervisor_name
+from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from tests.cluster.yard import Yard
 from tests.recording import Recordings
 
@@ -30,14 +30,14 @@ def test_silence_is_not_absence(monkeypatch: pytest.MonkeyPatch) -> None:
     async def silent(*_: object) -> dict[int, object]:
         return {}
 
-    monkeypatch.setattr(fleet, "find_members", silent)
-    monkeypatch.setattr(fleet, "running_members", lambda name: [1, 3])
+    monkeypatch.setattr(member_actors, "find_members", silent)
+    monkeypatch.setattr(member_actors, "running_members", lambda name: [1, 3])
     with pytest.raises(errors.MembersMissing, match=r"'prod' answers, though replicas \[1, 3\]"):
-        asyncio.run(fleet.adopt("prod"))
+        asyncio.run(member_actors.adopt("prod"))
     with pytest.raises(errors.Unavailable, match="starting, paused or overloaded"):
         asyncio.run(connect_cluster("prod", timeout_s=0.2))
-    monkeypatch.setattr(fleet, "running_members", lambda name: [])
-    assert asyncio.run(fleet.adopt("prod")) is None
+    monkeypatch.setattr(member_actors, "running_members", lambda name: [])
+    assert asyncio.run(member_actors.adopt("prod")) is None
 
 
 def test_a_start_finds_the_cluster_whose_members_are_starting_anew(

@@ -16,8 +16,8 @@ import pytest
 import ray
 
 import raycons
-from raycons.cluster.fleet import Charter
-from raycons.cluster.handle import AsyncCluster
+from raycons.api.handle import AsyncCluster
+from raycons.cluster.member_actors import Charter
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import (
     lost_with_memory,

@@ -10,9 +10,9 @@ import pytest
 
 import raycons
 from raycons.cluster import hosts, joining, lifecycle, listing
-from raycons.cluster.holders import Holder
 from raycons.cluster.listing import Stored, stored_here, summaries
 from raycons.cluster.markers import Marker, write_marker
+from raycons.cluster.store_holders import Holder
 from raycons.errors import ClusterError, ClusterHeld, ClusterNotFound
 from raycons.store import directory
 from raycons.store.host import host_id

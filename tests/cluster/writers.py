@@ -6,7 +6,7 @@ import contextlib
 import threading
 
 from raycons import errors
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from tests.cluster.yard import eventually
 from tests.recording import Recordings
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.cluster.status import ClusterStatus
 
 _numbers = itertools.count(1)

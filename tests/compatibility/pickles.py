@@ -18,8 +18,8 @@ from unittest import mock
 
 import ray
 from ray import cloudpickle
-
 from raycons.member.portable import portable
+
 from tests.compatibility.annotations import fields, is_ours
 
 Leaves = dict[str, str]  # the plain values in an object, by their paths

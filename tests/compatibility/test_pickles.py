@@ -11,7 +11,8 @@ import pytest
 import ray
 from ray import cloudpickle
 
-from raycons.cluster import batch_coordinator, batch_tasks
+from raycons.batches.running import coordinator as batch_coordinator
+from raycons.batches.running import tasks
 from tests import releases
 from tests.compatibility import pickles
 
@@ -45,7 +46,9 @@ def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
 
 
 def test_the_coordinator_of_the_release_does_not_inherit_the_mark() -> None:
-    released, *_ = pickle.loads(RELEASED["actor raycons.cluster.batch_coordinator:Coordinator"][0])
+    released, *_ = pickle.loads(
+        RELEASED["actor raycons.batches.running.coordinator:Coordinator"][0]
+    )
     assert issubclass(batch_coordinator.marked_coordinator(), released)
     assert not hasattr(released, "stores_deaths")
 
@@ -62,8 +65,8 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
             made[name] = cloudpickle.dumps(thing), RELEASED[name][1]
         elif "." not in thing[0].__qualname__:  # Ray's pickle of an actor's class has its methods
             made[name] = cloudpickle.dumps(thing), {}
-    for function in (batch_tasks.carry_out, batch_tasks.load):
-        task = batch_tasks._remote_task(function, 0)._function
+    for function in (tasks.carry_out, tasks.load):
+        task = tasks._remote_task(function, 0)._function
         made[f"task around {function.__name__}"] = pickles.references(task), {}
     coordinator = ray.remote(batch_coordinator.marked_coordinator())
     made["marked coordinator"] = pickles.references(coordinator.__ray_metadata__.modified_class), {}

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import raycons
+from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
-from raycons.cluster.blocking import Cluster
 from tests.databases.bank import Bank
 
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 import pytest
 
+from raycons.api.blocking import Cluster
 from raycons.cli.main import run
 from raycons.client.shell import AsyncClient
-from raycons.cluster.blocking import Cluster
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import Records

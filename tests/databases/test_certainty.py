@@ -14,7 +14,6 @@ import pytest
 from raycons import errors
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.client.transactions import Condition
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases import transaction
@@ -22,6 +21,7 @@ from raycons.databases.commit import Commit
 from raycons.databases.participants import Away, Participant
 from raycons.databases.records import Records
 from raycons.databases.registration import Registration
+from raycons.kv.transactions import Condition
 from raycons.transport.contract import Address
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.databases.interventions import add_database

@@ -25,7 +25,7 @@ from sqlalchemy.orm import (
 
 import raycons
 from raycons import aio
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.databases.conflicts import conflict_of
 from raycons.errors import BadArgument, Conflict, Refused
 from tests.databases.bank import START, Bank, move

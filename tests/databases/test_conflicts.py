@@ -16,7 +16,7 @@ import sqlalchemy
 
 import raycons
 from raycons import aio
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.databases import part
 from raycons.databases.conflicts import conflict_of
 from raycons.databases.interface import LONGEST_PAUSE_S, pauses

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import psycopg
 
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from tests.databases.bank import Bank
 
 PAGE = Path(__file__).parents[2] / "docs" / "guides" / "transactions.md"

@@ -14,9 +14,9 @@ from psycopg_pool import AsyncConnectionPool, ConnectionPool
 
 import raycons
 from raycons import aio
+from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
 from raycons.cli.main import run
-from raycons.cluster.blocking import Cluster
 from raycons.databases.interface import TIMEOUT_S
 from raycons.databases.listing import forget, transactions
 from raycons.databases.part import Part

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 import raycons
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.databases import resolver, sessions, transaction
 from raycons.errors import InsideForkedProcess
 from tests.databases.bank import START, Bank, move

@@ -18,9 +18,9 @@ import pytest
 import ray
 
 import raycons
+from raycons.api.blocking import Cluster
+from raycons.autostart import NAMESPACE, ray_name
 from raycons.bench.postgres import PostgresServer
-from raycons.cluster.blocking import Cluster
-from raycons.cluster.revival import NAMESPACE, ray_name
 from raycons.databases.commit import Commit
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished

@@ -13,8 +13,8 @@ import psycopg
 import pytest
 
 import raycons
+from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
-from raycons.cluster.blocking import Cluster
 from raycons.databases.conninfo import address_of
 from raycons.databases.listing import DatabaseInfo, forget, transactions
 from raycons.databases.records import DATABASES, Records, participant_of

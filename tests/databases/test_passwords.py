@@ -16,9 +16,8 @@ import pytest
 
 import raycons
 from raycons import aio
+from raycons.api.blocking import Cluster
 from raycons.cli.main import run
-from raycons.client.pickles import dumps
-from raycons.cluster.blocking import Cluster
 from raycons.databases.listing import forget, transactions
 from raycons.databases.participants import Away
 from raycons.databases.passwords import WithPassword, fetch
@@ -26,6 +25,7 @@ from raycons.databases.records import Records
 from raycons.databases.registration import Registration
 from raycons.databases.resolver import resolver_reaches
 from raycons.errors import BadArgument
+from raycons.serialization.pickles import dumps
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
 

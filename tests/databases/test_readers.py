@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 import raycons
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.databases.part import Part
 from raycons.errors import Refused
 from tests.databases.bank import START, Bank, move

@@ -6,8 +6,8 @@ import time
 
 import msgspec
 
+from raycons.api.blocking import Cluster
 from raycons.client.shell import AsyncClient
-from raycons.cluster.blocking import Cluster
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.recovery import KEEP_S, Mark
 from raycons.databases.records import FORGOTTEN, MARKS, Records

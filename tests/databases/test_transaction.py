@@ -14,8 +14,8 @@ import sqlalchemy
 
 import raycons
 from raycons import aio
+from raycons.api.blocking import Cluster
 from raycons.bench.transfers import TransferReport, transfer_report
-from raycons.cluster.blocking import Cluster
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.part import Part
 from raycons.databases.participants import Away

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 import raycons
-from raycons.cluster.blocking import Cluster
+from raycons.api.blocking import Cluster
 from raycons.member.engine import Engine
-from raycons.member.metrics import TOTALS
+from raycons.member.monitoring.metrics import TOTALS
 from raycons.member.spec import MemberState
 from raycons.transport.counters import NAMES
 from tests.cli.sandbox import Sandbox

@@ -14,10 +14,10 @@ import pytest
 
 import raycons
 from raycons import errors
+from raycons.api.blocking import Cluster
 from raycons.chaos import kinds
 from raycons.chaos.transactions import run as transactions
 from raycons.cli.main import cli
-from raycons.cluster.blocking import Cluster
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import formats
 from raycons.simulation.mutants import all_mutants

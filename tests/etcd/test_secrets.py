@@ -14,7 +14,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
 from raycons.client.names import INTERNAL
-from raycons.client.routing import Routing
+from raycons.client.requests.routing import Routing
 from raycons.machines.kv.commands import Delete, Put
 from raycons.machines.kv.etcd.messages import HIDDEN
 from tests.etcd.site import Etcd, Site, create, refused, site

@@ -11,12 +11,12 @@ import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
-from raycons.client.kv import AsyncKv
 from raycons.errors import BadArgument
 from raycons.etcd import leases
 from raycons.etcd.schema import METHODS
 from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 from raycons.etcd.users import read_users
+from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import Put, Txn
 from tests.etcd.site import Etcd, Site, create, refused
 from tests.safety.town import DEADLINE_S

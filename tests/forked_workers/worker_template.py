@@ -24,8 +24,8 @@ IMPORTED = (
     "ray._common.pydantic_compat",
     "ray._common.usage.usage_lib",
     "ray._private.arrow_serialization",
-    "raycons.member.actor",
-    "raycons.member.hosting",
+    "raycons.member.process.actor",
+    "raycons.member.process.hosting",
     "uvloop",
 )
 

@@ -10,8 +10,8 @@ import msgspec
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raycons.client import feed as feeds
-from raycons.client.feed import Feed
+from raycons.kv import watch_feed as feeds
+from raycons.kv.watch_feed import Feed
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Compact, Delete, Failed, Failure, Operation, Put, Txn

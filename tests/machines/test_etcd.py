@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from raycons.machines.contract import Table
-from raycons.machines.kv import KeyValueSettings, annals
+from raycons.machines.kv import KeyValueSettings
 from raycons.machines.kv.commands import Append, Compact, Failed, Failure, Put, Relation, Txn
 from raycons.machines.kv.coordination import Attach, Deferring, End
 from raycons.machines.kv.etcd import transactions
@@ -37,6 +37,7 @@ from raycons.machines.kv.etcd.messages import (
 )
 from raycons.machines.kv.formats import AnyResults, Replies
 from raycons.machines.kv.keys import SWEEP
+from raycons.machines.kv.mvcc import history_details
 
 from .dict_state import rows
 from .test_leases import SECOND_US, TTL_US, Group
@@ -144,7 +145,7 @@ def stored_annals(group: Group) -> list[tuple[bytes, bytes]]:
     return [
         row
         for row in group.state.scan(Table.HISTORY, b"", b"\xff")
-        if row[0][:1] in annals.PREFIXES
+        if row[0][:1] in history_details.PREFIXES
     ]
 
 

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Compact, Delete, Operation, Put, Range, Sweep, Txn
-from raycons.machines.kv.compaction import FAR_TOO_LARGE, GRACE_US
 from raycons.machines.kv.coordination import CarryOn, Changes, Deferring
 from raycons.machines.kv.formats import AnyOperation, AnyResults, Replies
 from raycons.machines.kv.keys import BULK, SIZES, after_prefix
+from raycons.machines.kv.mvcc.compaction import FAR_TOO_LARGE, GRACE_US
 from raycons.machines.kv.settings import KIB, MIB
 
 from .dict_state import DictState, live_rows

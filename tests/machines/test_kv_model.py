@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from raycons.client.pages import Pages
+from raycons.kv.pages import Pages
 from raycons.machines.contract import VERSION, Command, Table
-from raycons.machines.kv import KeyValueMachine, KeyValueSettings, keys, records, undo, versions
+from raycons.machines.kv import KeyValueMachine, KeyValueSettings, keys, records
 from raycons.machines.kv.commands import (
     Append,
     Compact,
@@ -48,6 +48,7 @@ from raycons.machines.kv.coordination import (
     Granted,
 )
 from raycons.machines.kv.formats import AnyOperation, AnyResults, Replies
+from raycons.machines.kv.mvcc import undo, versions
 
 from .dict_state import DictState, live_rows, rows
 from .reference import Reference

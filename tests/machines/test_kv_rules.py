@@ -9,7 +9,7 @@ import pytest
 
 from raycons.errors import StoreCorrupt
 from raycons.machines.contract import Command, Table
-from raycons.machines.kv import KeyValueMachine, KeyValueSettings, undo
+from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import (
     Append,
     Compact,
@@ -36,6 +36,7 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
+from raycons.machines.kv.mvcc import undo
 from raycons.machines.kv.records import MILESTONE
 
 from .dict_state import DictState, live_rows, rows

@@ -19,7 +19,7 @@ from raycons.machines.kv.queues.messages import (
     SettleSome,
     Stage,
 )
-from raycons.member.room import operation_adds
+from raycons.member.disk_space import operation_adds
 
 from .test_leases import SECOND_US
 from .test_queue_terms import Work

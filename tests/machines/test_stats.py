@@ -12,7 +12,7 @@ from raycons.machines.kv.commands import Put
 from raycons.machines.kv.coordination import Attach, End, Lengths, Push, Release, Settle, Take
 from raycons.machines.kv.formats import Question, Replies
 from raycons.machines.kv.queues.messages import Enqueue, TakeMany, Terms
-from raycons.machines.kv.quotas.messages import Draw, Place, Rule
+from raycons.machines.kv.rate_limits.messages import Draw, Place, Rule
 from raycons.machines.kv.stats.messages import (
     Counts,
     LimitRow,

@@ -24,7 +24,7 @@ from raycons.machines.kv.coordination import (
     Standing,
 )
 from raycons.machines.kv.formats import Question, Replies, Reply
-from raycons.machines.kv.recent import Recent
+from raycons.machines.kv.mvcc.recent import Recent
 from raycons.machines.kv.waiting import is_news
 
 from .test_kv_model import ends, user_keys

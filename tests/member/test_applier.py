@@ -18,11 +18,11 @@ from raycons.consensus.contract import (
     StageChunk,
 )
 from raycons.machines.contract import VERSION
-from raycons.member.applier import LONG_BYTES, PREPARED_BYTES, Applier
-from raycons.member.layout import bootstrap
 from raycons.member.protocol import Answer, Code, Refused
-from raycons.member.requests import Requests, Waiting
-from raycons.member.slot_ledger import SlotLedger
+from raycons.member.serving.applier import LONG_BYTES, PREPARED_BYTES, Applier
+from raycons.member.serving.requests import Requests, Waiting
+from raycons.member.storage.layout import bootstrap
+from raycons.member.storage.slot_ledger import SlotLedger
 from raycons.store.memory import MemoryStore
 
 from .harness import CLIENT, GROUP, Journal

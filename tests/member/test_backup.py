@@ -8,10 +8,10 @@ import pytest
 from raycons.cluster.settings import WINDOW
 from raycons.machines.contract import Table
 from raycons.member.engine import bootstrap
-from raycons.member.layout import LogBase
 from raycons.member.protocol import Copied, Inspect, Inspected
-from raycons.member.state_view import Staging
-from raycons.member.streams import COPY_IDLE_S
+from raycons.member.serving.streams import COPY_IDLE_S
+from raycons.member.storage.layout import LogBase
+from raycons.member.storage.state_view import Staging
 
 from .harness import CLIENT, GROUP, Recorder, World
 

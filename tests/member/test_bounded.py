@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from raycons.consensus.messages import ReadIndex, SnapshotChunk
-from raycons.member.bounded import WAIT_S, BoundedReads
 from raycons.member.protocol import BOUNDED, Answer, Read, Refused
+from raycons.member.serving.bounded_reads import WAIT_S, BoundedReads
 from tests.member.harness import CLIENT, World
 from tests.member.test_catching_up import behind_the_log, led, write
 

@@ -10,7 +10,7 @@ from raycons.config import MIB
 from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.raft.messages import Append
 from raycons.consensus.raft.progress import Mode
-from raycons.member.state_view import STAGED_AT_ONCE
+from raycons.member.storage.state_view import STAGED_AT_ONCE
 from raycons.store.contract import Space
 
 from .harness import Recorder, World

@@ -12,7 +12,6 @@ from raycons.consensus.contract import Refusal
 from raycons.errors import StoreCorrupt
 from raycons.member.codec import MemberCodec
 from raycons.member.engine import bootstrap
-from raycons.member.layout import Keys, restore
 from raycons.member.protocol import (
     AWAITED,
     Add,
@@ -30,8 +29,9 @@ from raycons.member.protocol import (
     Reserve,
     Transfer,
 )
-from raycons.member.requests import MAX_PREPARED_BYTES, Requests
-from raycons.member.state import CHUNK_BYTES
+from raycons.member.serving.requests import MAX_PREPARED_BYTES, Requests
+from raycons.member.storage.layout import Keys, restore
+from raycons.member.storage.state import CHUNK_BYTES
 from raycons.store.contract import Batch, Space
 
 from .harness import CLIENT, GROUP, Recorder, World

@@ -6,8 +6,8 @@ import pytest
 
 from raycons.consensus.contract import EntryId
 from raycons.machines.contract import VERSION
-from raycons.member.applier import UnreadableEntry
 from raycons.member.protocol import Code, Read, ReadLevel, Refused, Submit
+from raycons.member.serving.applier import UnreadableEntry
 
 from .harness import World
 

@@ -14,8 +14,8 @@ from raycons.machines.kv.coordination import Add, Deferring, Expiring, Push
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import Do, KeepAlive
+from raycons.member.disk_space import HEARD_S, Freeing, GroupRoom, is_freeing
 from raycons.member.protocol import Code, Cramped, Submit
-from raycons.member.room import HEARD_S, Freeing, GroupRoom, is_freeing
 from tests.machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from raycons.errors import StoreError, StoreFull
-from raycons.member import kernel_syncer
 from raycons.member.clock import boottime
-from raycons.member.kernel_syncer import KernelSyncer, make_syncer
-from raycons.member.syncer import LoopSyncer, ThreadSyncer
+from raycons.member.storage import kernel_syncer
+from raycons.member.storage.kernel_syncer import KernelSyncer, make_syncer
+from raycons.member.storage.syncer import LoopSyncer, ThreadSyncer
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore

@@ -6,8 +6,8 @@ from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, Persist
 from raycons.machines.contract import Table
-from raycons.member.layout import bootstrap, restore
-from raycons.member.raft_ledger import RaftLedger
+from raycons.member.storage.layout import bootstrap, restore
+from raycons.member.storage.raft_ledger import RaftLedger
 
 from .harness import GROUP, Recorder
 

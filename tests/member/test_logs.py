@@ -6,7 +6,7 @@ import logging
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from raycons.member.logs import LASTS_S, Once
+from raycons.member.monitoring.logs import LASTS_S, Once
 
 
 def test_a_condition_that_lasts_is_logged_once() -> None:

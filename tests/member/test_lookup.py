@@ -12,10 +12,10 @@ import ray
 from raycons import errors
 from raycons.cluster import connection, hosts, lifecycle
 from raycons.cluster.connection import Reach, find, has_supervisor
-from raycons.cluster.fleet import Charter, Fleet
 from raycons.cluster.joining import connect_cluster
+from raycons.cluster.member_actors import Charter, Fleet
 from raycons.cluster.settings import ClusterSettings
-from raycons.member.lookup import actor_named, actor_names, resolver
+from raycons.member.runtime.lookup import actor_named, actor_names, resolver
 
 CHARTER = Charter(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 REPLACED = ray.exceptions.RayError(

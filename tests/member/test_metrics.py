@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raycons.consensus.messages import SnapshotChunk
-from raycons.member.metrics import STATUS_EVERY, Exporter, Meter
+from raycons.member.monitoring.metrics import STATUS_EVERY, Exporter, Meter
 
 from .harness import World
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.member.peers import PeerBook
+from raycons.member.storage.peers import PeerBook
 from raycons.store.memory import MemoryStore
 from raycons.transport.contract import SPOKEN, Address, Greeting
 

@@ -8,8 +8,8 @@ import pytest
 import ray
 from ray import cloudpickle
 
-from raycons.member.actor import Member
-from raycons.member.portable import portable
+from raycons.member.process.actor import Member
+from raycons.member.runtime.portable import portable
 
 
 def test_the_class_of_a_member_loads_without_one_of_its_methods(

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from raycons.member import rediscovery
-from raycons.member.rediscovery import Found
+from raycons.member.runtime import rediscovery
+from raycons.member.runtime.rediscovery import Found
 from raycons.member.spec import Introduction, MemberState
 
 

@@ -9,8 +9,8 @@ from typing import Any
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
 from raycons.member.protocol import Manage, Placed, Refused, Submit, Transfer
-from raycons.member.requests import Requests
-from raycons.member.separate_roles import COMMAND_S, ReplicaService
+from raycons.member.serving.requests import Requests
+from raycons.member.serving.separate_roles import COMMAND_S, ReplicaService
 
 
 class Ports:

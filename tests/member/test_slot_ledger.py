@@ -18,9 +18,9 @@ from raycons.consensus.contract import (
     StageChunk,
 )
 from raycons.machines.contract import Table
-from raycons.member.layout import Keys, bootstrap, identity_of
 from raycons.member.protocols import PROTOCOLS
-from raycons.member.slot_ledger import SlotLedger
+from raycons.member.storage.layout import Keys, bootstrap, identity_of
+from raycons.member.storage.slot_ledger import SlotLedger
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
 

@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raycons.machines.contract import Table
-from raycons.member.state import Digest, Staging, WriteBehindState, state_prefix, sweep
-from raycons.member.state_view import SLICE_BYTES, SLICE_RECORDS, Pieces
+from raycons.member.storage.state import Digest, Staging, WriteBehindState, state_prefix, sweep
+from raycons.member.storage.state_view import SLICE_BYTES, SLICE_RECORDS, Pieces
 from raycons.store.contract import Batch, Space, Store, after
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore

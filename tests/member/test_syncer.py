@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from raycons.errors import StoreFull
-from raycons.member import syncer
 from raycons.member.clock import boottime
-from raycons.member.syncer import LoopSyncer, ThreadSyncer
+from raycons.member.storage import syncer
+from raycons.member.storage.syncer import LoopSyncer, ThreadSyncer
 
 
 class SlowDisk:

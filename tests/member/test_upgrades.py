@@ -14,12 +14,12 @@ from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.machines.contract import VERSION
-from raycons.member import hosting
-from raycons.member.applier import OutdatedRelease
-from raycons.member.hosting import Hosting
-from raycons.member.layout import bootstrap
+from raycons.member.process import hosting
+from raycons.member.process.hosting import Hosting
 from raycons.member.protocol import GROUP
+from raycons.member.serving.applier import OutdatedRelease
 from raycons.member.spec import MemberSpec, MemberState
+from raycons.member.storage.layout import bootstrap
 from raycons.store import directory
 
 from .harness import GROUP as GROUP_OF_NODES

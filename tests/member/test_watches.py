@@ -11,9 +11,9 @@ from raycons.consensus.contract import Refusal
 from raycons.machines.kv.commands import Put
 from raycons.machines.kv.coordination import Alive, Changes, ChangesDone, End, Ended, Renewed
 from raycons.machines.kv.formats import Question, Replies
-from raycons.member import watches
 from raycons.member.protocol import AWAITED, Answer, Code, Read, Refused
-from raycons.member.watches import HOLD_S, Watches, _Death
+from raycons.member.serving import watches
+from raycons.member.serving.watches import HOLD_S, Watches, _Death
 from tests.machines.test_leases import Group
 from tests.member.test_catching_up import led
 

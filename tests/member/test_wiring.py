@@ -11,8 +11,8 @@ import ray
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.errors import StoreFull
+from raycons.member.process.wiring import wire
 from raycons.member.spec import MemberSpec
-from raycons.member.wiring import wire
 from raycons.store.contract import Batch
 from raycons.store.memory import MemoryStore
 from raycons.transport.contract import SPOKEN, Address, Greeting

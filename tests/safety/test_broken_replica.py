@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from raycons.client.kv import AsyncKv
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.member import hosting
-from raycons.member.hosting import Hosting
+from raycons.kv.handle import AsyncKv
+from raycons.member.process import hosting
+from raycons.member.process.hosting import Hosting
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 import raycons
-from raycons.client.kv import AsyncKv
+from raycons.kv.handle import AsyncKv
 from raycons.machines.sessions import Sessions
 from raycons.member.clock import boottime
 from raycons.store.contract import Space

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreFull
-from raycons.member import hosting
-from raycons.member.hosting import Hosting
+from raycons.member.process import hosting
+from raycons.member.process.hosting import Hosting
 from raycons.member.spec import MemberState
-from raycons.member.syncer import ThreadSyncer
+from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
 from raycons.store.memory import MemoryStore
 
@@ -60,7 +60,7 @@ ENDS = """
     import pytest
     sys.path.insert(0, sys.argv[1])
     from safety import town
-    from raycons.client.kv import AsyncKv
+    from raycons.kv.handle import AsyncKv
     from raycons.errors import StoreFull
 
     class Full:

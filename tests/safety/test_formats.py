@@ -11,11 +11,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.client.kv import AsyncKv
 from raycons.config import RaftSettings
 from raycons.consensus.contract import EntryKind
 from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.raft import messages as raft
+from raycons.kv.handle import AsyncKv
 from raycons.member.codec import MemberCodec
 from raycons.member.protocol import Leader, Submit
 from raycons.store.contract import Space

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raycons.client.kv import AsyncKv
+from raycons.actors.storage import Batch, Head, Storage
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import TransactionId
 from raycons.databases.records import Records
 from raycons.errors import NoRoom
-from raycons.programs.storage import Batch, Head, Storage
+from raycons.kv.handle import AsyncKv
 from raycons.store.room import MIB, Reserve, Room
 from tests.conftest import mounted
 

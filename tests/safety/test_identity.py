@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raycons.client.kv import AsyncKv
 from raycons.consensus.configuration import Configuration
 from raycons.errors import StoreCorrupt, StoreError
-from raycons.member.hosting import Hosting
-from raycons.member.local_store import LocalStore
-from raycons.member.peers import PeerBook
+from raycons.kv.handle import AsyncKv
+from raycons.member.process.hosting import Hosting
+from raycons.member.process.local_store import LocalStore
 from raycons.member.spec import MemberState
+from raycons.member.storage.peers import PeerBook
 from raycons.simulation.mutants.patch import Patch
 from raycons.store import directory, openings
 from raycons.store.contract import Batch, OpenSync, Space

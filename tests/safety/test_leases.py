@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from raycons.client.kv import AsyncKv
 from raycons.config import RaftSettings
 from raycons.consensus.raft.replica import RaftReplica
+from raycons.kv.handle import AsyncKv
 from raycons.member.clock import boottime
 from tests.recording import Recordings
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from raycons.bench.scratch import scratch_directory
-from raycons.client.kv import AsyncKv
 from raycons.config import KIB, MIB
+from raycons.kv.handle import AsyncKv
 
 from .test_million_keys import Process, connect, found
 

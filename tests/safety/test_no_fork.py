@@ -8,10 +8,11 @@ from typing import Any
 
 import pytest
 
-from raycons.cluster import hosts, opening, upkeep
+from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.markers import Marker, read_marker, remove_marker, write_marker
 from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.supervision import membership, opening
 from raycons.errors import ClusterExists, MembersMissing
 from raycons.member.clock import boottime
 from raycons.store import directory
@@ -165,13 +166,13 @@ def test_a_start_looks_again_until_its_deadline(monkeypatch: pytest.MonkeyPatch)
 
     async def start(timeout_s: float) -> Any:
         looks.clear()
-        keeper = upkeep.Upkeep("prod")
+        keeper = membership.Upkeep("prod")
         return await keeper._opened(ClusterSettings(), boottime() + timeout_s)
 
-    monkeypatch.setattr(upkeep, "LOOK_S", 0.01)
-    monkeypatch.setattr(upkeep, "adopt", nothing)
-    monkeypatch.setattr(upkeep, "look_everywhere", nothing)
-    monkeypatch.setattr(upkeep, "create_or_resume", come_back_at_the_third_look)
+    monkeypatch.setattr(membership, "LOOK_S", 0.01)
+    monkeypatch.setattr(membership, "adopt", nothing)
+    monkeypatch.setattr(membership, "look_everywhere", nothing)
+    monkeypatch.setattr(membership, "create_or_resume", come_back_at_the_third_look)
     with pytest.raises(MembersMissing):
         asyncio.run(start(0.0))
     assert asyncio.run(start(30.0)) == "the fleet"

@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
-from raycons.client.kv import AsyncKv
 from raycons.cluster.hosts import encode_settings, look_here
-from raycons.cluster.lost_settings import origins_here, settings_of
 from raycons.cluster.markers import Marker, read_marker, write_marker
 from raycons.cluster.settings import BOUND_TO_DATA, ClusterSettings, differences
+from raycons.cluster.supervision.lost_settings import origins_here, settings_of
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Rows, Shape, Sizes
+from raycons.kv.handle import AsyncKv
 from raycons.member.opening import bootstrap
 from raycons.member.origin import Origin, origin_of
 from raycons.member.protocol import GROUP

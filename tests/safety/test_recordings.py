@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.client.kv import AsyncKv
+from raycons.kv.handle import AsyncKv
 from tests.recording import Recordings
 
 from .town import Town, play, town
@@ -111,25 +111,28 @@ UNRECORDED = {
     "client": "one machine that plays the members",
     "bench/test_demo_story.py::Handle": "the same",
     "batches": "the same",
-    "cluster/test_deadlines.py": "the same",
-    "cluster/test_dropped_handles.py": "the same",
+    "kv": "the same",
+    "serialization": "the same",
+    "queues/test_work_queues.py": "the same",
+    "api/test_deadlines.py": "the same",
+    "api/test_dropped_handles.py": "the same",
     "cli/test_commands.py::test_a_program_joins_without_any_setting": "a program of a user's own",
     "cli/test_ray_jobs.py::test_a_job_of_a_users_own_gets_raycons": "a program of a user's own",
     "cluster/test_ipv6.py::PROGRAM": "a program of a user's own",
     "cli/test_killed_programs.py::PROGRAM": "a program of a user's own",
     "test_promises.py": "programs of a user's own",
     "test_upgrade.py": "programs of a user's own",
-    "cluster/test_frameworks.py": "programs of a user's own",
-    "cluster/test_processes.py": "programs of a user's own",
+    "api/test_frameworks.py": "programs of a user's own",
+    "api/test_processes.py": "programs of a user's own",
     "cluster/test_two_programs.py::PROGRAM": "a program of a user's own",
-    "cluster/test_backup.py": "a restored key has a history that no recorder saw",
-    "cluster/test_coordination.py": "leases end keys, which no history holds",
-    "cluster/test_queues.py::test_an_item_that_is_taken_away_guards_its_writes": (
+    "backups/on_ray/test_backup.py": "a restored key has a history that no recorder saw",
+    "locks/on_ray/test_locks.py": "leases end keys, which no history holds",
+    "queues/on_ray/test_queues.py::test_an_item_that_is_taken_away_guards_its_writes": (
         "writes depend on a lease, which no history holds"
     ),
     "databases/test_transaction.py": "transactions over several stores, which no history holds",
     "etcd/test_services.py": "clients of etcd write the same key, which no recorder sees",
-    "cluster/test_gateways.py": "the same",
+    "etcd/on_ray/test_gateways.py": "the same",
     "safety/test_power_loss.py": "its history would be lost with the power",
     "safety/test_full_disk.py": "it deletes and compacts, which no history holds",
     "bench/test_loads.py::test_a_scan_is_one_question_for_the_records_that_were_drawn": (
@@ -146,14 +149,14 @@ UNRECORDED = {
     "cli/test_demo.py::LOSES_A_WRITE": "behind the recorder",
     "cluster/test_lifecycle.py::test_a_new_cluster_serves_the_whole_interface": "a transaction",
     "cluster/test_lifecycle.py::test_tasks_and_actors_connect_by_name": "recorded by who calls",
-    "cluster/test_misuse.py::test_values_up_to_the_bound_that_the_cluster_was_started_with": (
+    "api/test_misuse.py::test_values_up_to_the_bound_that_the_cluster_was_started_with": (
         "a transaction"
     ),
     "compatibility/pickles.py::handles_of": "its handles are only pickled",
-    "cluster/test_revival.py::test_programs_are_tried_until_they_start_or_are_deleted": (
+    "api/test_autostart.py::test_programs_are_tried_until_they_start_or_are_deleted": (
         "its cluster is a stand-in in the same process"
     ),
-    "cluster/test_passing.py": "its handles are passed on, to processes without a recorder",
+    "api/test_passing.py": "its handles are passed on, to processes without a recorder",
     "cluster/test_registers.py::"
     "test_what_registers_cannot_do_is_refused_and_members_come_and_go": "all it asks is refused",
     "cluster/test_nodes.py::test_everything_is_killed_and_ray_starts_anew": (

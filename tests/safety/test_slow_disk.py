@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from raycons.client.kv import AsyncKv
+from raycons.kv.handle import AsyncKv
 from raycons.member.clock import boottime
-from raycons.member.syncer import ThreadSyncer
+from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from tests.recording import Recordings

@@ -23,9 +23,9 @@ from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.member import hosting
 from raycons.member.codec import MemberCodec
-from raycons.member.hosting import Hosting
+from raycons.member.process import hosting
+from raycons.member.process.hosting import Hosting
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raycons.client.core import Lagging
-from raycons.client.nearby import SESSION, Bound
+from raycons.client.requests.core import Lagging
+from raycons.client.requests.follower_reads import SESSION, Bound
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.machines.kv.commands import PutDone, RangeDone
 from raycons.member.protocol import ReadLevel

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from raycons.api.arguments import root_of
 from raycons.cli import localray
-from raycons.cluster.arguments import root_of
 from raycons.errors import BadArgument, ClusterError
 from raycons.store.host import default_root, host_id
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from raycons.machines.contract import Table
-from raycons.member.state import WriteBehindState
+from raycons.member.storage.state import WriteBehindState
 from raycons.store import garbage
 from raycons.store.rocks import RocksStore
 from raycons.store.tuning import MIB

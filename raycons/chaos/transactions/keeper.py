@@ -7,11 +7,11 @@ import warnings
 from collections.abc import Callable
 from typing import Any
 
+from raycons.api.blocking import Cluster, start
+from raycons.autostart import NAMESPACE, ray_name
 from raycons.chaos.transactions.children import parent
 from raycons.chaos.transactions.teller import CLUSTER, FACTS
-from raycons.cluster.blocking import Cluster, start
-from raycons.cluster.rays import start_local_ray
-from raycons.cluster.revival import NAMESPACE, ray_name
+from raycons.cluster.runtime.connecting import start_local_ray
 from raycons.databases.listing import transactions
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import RayconsError

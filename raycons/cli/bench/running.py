@@ -61,7 +61,7 @@ def take_missing(plan: Plan, records: Records) -> None:
     from raycons.bench.suite.instruments import instruments
     from raycons.bench.suite.runner import begin, missing, take
     from raycons.cli.bench.showing import time_left
-    from raycons.cluster.rays import join_or_start_ray
+    from raycons.cluster.runtime.connecting import join_or_start_ray
 
     count = 1
     if click.get_current_context().obj:

@@ -8,6 +8,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from raycons.machines.kv.additions import Resume, TakeBeside
+from raycons.machines.kv.claim_records import Held
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Failed, Failure
 from raycons.machines.kv.coordination import (
@@ -25,8 +26,8 @@ from raycons.machines.kv.coordination import (
     TickedItem,
     Who,
 )
-from raycons.machines.kv.held import Held
 from raycons.machines.kv.leases import MOST_LAPSED, Leases, lease_ended
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.queues.messages import (
     LONGEST_US,
     MOST_DELAYS,
@@ -42,7 +43,6 @@ from raycons.machines.kv.queues.messages import (
 from raycons.machines.kv.queues.supply import too_many
 from raycons.machines.kv.queues.table import Queues
 from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
-from raycons.machines.kv.versions import Versions
 
 AnyClaim = Claim | Take | TakeBeside | Resume
 

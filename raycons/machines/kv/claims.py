@@ -23,8 +23,8 @@ from heapq import nsmallest
 import msgspec
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.bonds import NEVER_US
-from raycons.machines.kv.held import Held, Lapsed
+from raycons.machines.kv.attachments import NEVER_US
+from raycons.machines.kv.claim_records import Held, Lapsed
 from raycons.machines.kv.queues.table import Queues
 
 ClaimId = tuple[int, int]  # the lease, and the claim's number in it

@@ -100,7 +100,7 @@ from raycons.machines.kv.queues.messages import (
     Track,
     Unschedule,
 )
-from raycons.machines.kv.quotas.messages import Age, Draw, QuotaOperation, QuotaResult
+from raycons.machines.kv.rate_limits.messages import Age, Draw, QuotaOperation, QuotaResult
 from raycons.machines.kv.stats.messages import StatsQuestion, StatsReply
 
 COORDINATION = 2  # the first format with more than `commands`

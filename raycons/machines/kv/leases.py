@@ -19,7 +19,7 @@ from heapq import nsmallest
 import msgspec
 
 from raycons.machines.contract import Client, State, Table
-from raycons.machines.kv.bonds import NEVER_US, Bonds
+from raycons.machines.kv.attachments import NEVER_US, Bonds
 from raycons.machines.kv.claims import OVERDUE, ClaimId, Claims
 from raycons.machines.kv.commands import (
     Compare,
@@ -42,10 +42,10 @@ from raycons.machines.kv.coordination import (
     Renewed,
 )
 from raycons.machines.kv.etcd.names import LeaseNames
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.owners import Owners
 from raycons.machines.kv.queues.table import Queues
 from raycons.machines.kv.settings import KeyValueSettings, invalid
-from raycons.machines.kv.versions import Versions
 
 _CURRENT = Table.CURRENT
 _LEASE = b"\x06"

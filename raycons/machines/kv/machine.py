@@ -15,7 +15,7 @@ import msgspec
 
 from raycons.machines.contract import Client, Command, Live, State, Table, Tell, Ticket
 from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
-from raycons.machines.kv.bonds import NEVER_US
+from raycons.machines.kv.attachments import NEVER_US
 from raycons.machines.kv.checkpoints import TimeCheckpoints
 from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import (
@@ -33,7 +33,6 @@ from raycons.machines.kv.commands import (
     SweepDone,
     Txn,
 )
-from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import (
     Add,
     Attach,
@@ -57,6 +56,9 @@ from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyQueries, AnyResult
 from raycons.machines.kv.keys import PAIR
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.mvcc.compaction import Compaction
+from raycons.machines.kv.mvcc.ranges import pairs_bytes, read_range, refused_range
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.owners import LeaseIds
 from raycons.machines.kv.questions import Questions
 from raycons.machines.kv.queues.messages import Advance, QueueOperation, ids_needed
@@ -64,9 +66,8 @@ from raycons.machines.kv.queues.operations import QueueOperations, items_bytes
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.supply import Supply
 from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.quotas.messages import QuotaOperation
-from raycons.machines.kv.quotas.table import Quotas
-from raycons.machines.kv.ranges import pairs_bytes, read_range, refused_range
+from raycons.machines.kv.rate_limits.messages import QuotaOperation
+from raycons.machines.kv.rate_limits.table import Quotas
 from raycons.machines.kv.reading import MALFORMED, MOST_AT_ONCE, Reader
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import (
@@ -75,7 +76,6 @@ from raycons.machines.kv.settings import (
 )
 from raycons.machines.kv.stats.statistics import Statistics
 from raycons.machines.kv.transactions import transact
-from raycons.machines.kv.versions import Versions
 from raycons.machines.kv.writes import Writes
 
 # The most that one `CarryOn` changes. Part of the log's format.

@@ -12,7 +12,6 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.machines.contract import Ticket
-from raycons.machines.kv.changes import answered, refused_changes
 from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
@@ -34,13 +33,14 @@ from raycons.machines.kv.etcd.messages import Events, Hurried, Hurry
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.mvcc.changes import answered, refused_changes
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.queues.messages import Contents, ContentsDone, Schedules, Track, Tracked
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.supply import Supply
 from raycons.machines.kv.settings import KeyValueSettings, invalid
 from raycons.machines.kv.stats.messages import ListHolders, ListLimits, ListQueues, TimesToLive
 from raycons.machines.kv.stats.statistics import Statistics
-from raycons.machines.kv.versions import Versions
 from raycons.machines.kv.waiting import Waiting, is_news
 
 # msgspec raises these for invalid bytes; RecursionError is for deep nesting.

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from itertools import groupby, pairwise, repeat
 from typing import TypeGuard
 
-from raycons.machines.kv.bonds import Bond
+from raycons.machines.kv.attachments import Bond
 from raycons.machines.kv.commands import (
     Append,
     Compare,
@@ -33,7 +33,13 @@ from raycons.machines.kv.commands import (
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range, refused_range
+from raycons.machines.kv.mvcc.ranges import (
+    PAIR_OVERHEAD_BYTES,
+    pairs_bytes,
+    read_range,
+    refused_range,
+)
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.settings import (
     KeyValueSettings,
     invalid,
@@ -41,7 +47,6 @@ from raycons.machines.kv.settings import (
     refused_pair,
     refused_span,
 )
-from raycons.machines.kv.versions import Versions
 
 _RESULT_BYTES = 32  # the size of an operation's result in an answer, without pairs
 

@@ -28,6 +28,7 @@ from raycons.machines.kv.coordination import (
 from raycons.machines.kv.etcd.messages import Events, Hurried
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.keys import after_prefix
+from raycons.machines.kv.mvcc.recent import overlap
 from raycons.machines.kv.queues.messages import (
     ContentsDone,
     Schedules,
@@ -36,7 +37,6 @@ from raycons.machines.kv.queues.messages import (
     Track,
     Tracked,
 )
-from raycons.machines.kv.recent import overlap
 from raycons.machines.kv.stats.messages import HoldersListed, LimitsListed, QueuesListed, TimesLeft
 
 _Span = tuple[bytes, bytes]

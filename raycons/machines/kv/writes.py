@@ -16,6 +16,7 @@ from raycons.machines.kv.commands import (
 )
 from raycons.machines.kv.coordination import Add, Added, Attach, Expiring
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.settings import (
     KeyValueSettings,
     added,
@@ -24,7 +25,6 @@ from raycons.machines.kv.settings import (
     refused_pair,
     refused_span,
 )
-from raycons.machines.kv.versions import Versions
 
 
 class Writes:

@@ -23,7 +23,7 @@ from raycons.consensus.paxos.caspaxos.messages import Epoch, Key
 from raycons.consensus.paxos.caspaxos.rounds import ProposerState
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import StoreCorrupt
-from raycons.member.layout import Identity, Keys
+from raycons.member.storage.layout import Identity, Keys
 from raycons.store.contract import Batch, Space, Store, after
 
 T = TypeVar("T")

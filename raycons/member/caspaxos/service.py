@@ -17,14 +17,14 @@ from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.caspaxos.transition import Decided, GaveUp
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import DOUBTFUL, FORGOTTEN, Failed, Operations, Queries, Range
-from raycons.machines.kv.ranges import answered_at_once
+from raycons.machines.kv.mvcc.ranges import answered_at_once
 from raycons.machines.kv.settings import invalid
 from raycons.machines.register import Registry, Request
 from raycons.machines.sessions import commands as sessions
-from raycons.member.applier import MACHINE
 from raycons.member.contract import Addresses
 from raycons.member.ports import Ports
 from raycons.member.protocol import NO_LOG, Answer, Code, Leader, Read, Refused, Submit
+from raycons.member.serving.applier import MACHINE
 from raycons.transport.contract import ClientId
 
 MAX_WAITING = 100_000  # operations that wait at one member

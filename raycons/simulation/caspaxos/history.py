@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import Counter
 
 from raycons import errors
-from raycons.client.core import Lagging
+from raycons.client.requests.core import Lagging
 from raycons.machines.kv.commands import (
     Append,
     Delete,

@@ -15,8 +15,8 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.leases import Leases, Then
-from raycons.client.presence import Presence
+from raycons.client.claims.leases import Leases, Then
+from raycons.client.claims.presence import Presence
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import Range
 from raycons.machines.kv.coordination import End, Granted, Release, Renew, Renewed

@@ -10,9 +10,9 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.client.leases import Lease
-from raycons.client.presence import Holder
-from raycons.client.wanted import Wanted, WantedBeside, WantedItem
+from raycons.client.claims.leases import Lease
+from raycons.client.claims.presence import Holder
+from raycons.client.claims.wanted import Wanted, WantedBeside, WantedItem
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Put, Txn

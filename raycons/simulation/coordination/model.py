@@ -55,8 +55,8 @@ from raycons.machines.kv.coordination import (
     Who,
 )
 from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
+from raycons.machines.kv.mvcc.recent import within
 from raycons.machines.kv.queues.messages import Stage
-from raycons.machines.kv.recent import within
 from raycons.simulation.coordination.records import Claiming, Coordination, Leased
 from raycons.simulation.oracle import Oracle
 from raycons.simulation.world import Violation

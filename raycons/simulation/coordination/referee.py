@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Protocol
 
-from raycons.client.leases import RENEWALS
+from raycons.client.claims.leases import RENEWALS
 from raycons.machines.kv.claims import ClaimId
 from raycons.simulation.network import EndpointId, Network
 from raycons.simulation.scenario import Scenario

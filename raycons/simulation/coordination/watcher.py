@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raycons.client.feed import Feed
+from raycons.kv.watch_feed import Feed
 from raycons.machines.kv.commands import Failed, Failure, Range, RangeDone
 from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
 from raycons.simulation.coordination.model import CoordinationOracle

@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raycons.client.feed import Feed
-from raycons.client.leases import Leases as ClientLeases
-from raycons.client.presence import Presence
-from raycons.machines.kv import changes
+from raycons.client.claims.leases import Leases as ClientLeases
+from raycons.client.claims.presence import Presence
+from raycons.kv.watch_feed import Feed
 from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.claims import Claims
 from raycons.machines.kv.coordination import End, Lapse
 from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.mvcc import changes
 from raycons.machines.kv.queues.known import KnownKeys
 from raycons.machines.kv.queues.order import Order
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.table import Queues
-from raycons.member.service import Service
-from raycons.member.watches import Watches
+from raycons.member.serving.service import Service
+from raycons.member.serving.watches import Watches
 from raycons.simulation.mutants import shared_worlds as worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

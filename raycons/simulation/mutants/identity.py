@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from raycons.consensus import membership
-from raycons.member import admission, management
-from raycons.member.peers import PeerBook
+from raycons.member import admission
+from raycons.member.serving import management
+from raycons.member.storage.peers import PeerBook
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

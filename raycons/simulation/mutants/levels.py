@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raycons.client.core import ClientCore
-from raycons.member.bounded import BoundedReads
+from raycons.client.requests.core import ClientCore
+from raycons.member.serving.bounded_reads import BoundedReads
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

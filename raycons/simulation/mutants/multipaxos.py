@@ -14,7 +14,7 @@ from raycons.consensus.paxos.multipaxos.reads import Reads
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.shapes import Sizes
-from raycons.member.slot_ledger import SlotLedger
+from raycons.member.storage.slot_ledger import SlotLedger
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

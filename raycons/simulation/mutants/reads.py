@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raycons.consensus.raft.reads import Reads
 from raycons.consensus.reads import ReadRequests
-from raycons.member.requests import Requests
-from raycons.member.service import Service
+from raycons.member.serving.requests import Requests
+from raycons.member.serving.service import Service
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from raycons.client import outcome
-from raycons.client.routing import Routing
+from raycons.client.requests import outcome
+from raycons.client.requests.routing import Routing
 from raycons.consensus.raft.replication import Replication
 from raycons.machines.sessions.records import Session
 from raycons.machines.sessions.table import Sessions
-from raycons.member.applier import Applier
+from raycons.member.serving.applier import Applier
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from raycons.consensus.raft.snapshot import Snapshots
-from raycons.member.applier import Applier
-from raycons.member.ledger import Ledger
-from raycons.member.raft_ledger import RaftLedger
-from raycons.member.state_view import Pieces, Staging
+from raycons.member.serving.applier import Applier
+from raycons.member.storage.ledger import Ledger
+from raycons.member.storage.raft_ledger import RaftLedger
+from raycons.member.storage.state_view import Pieces, Staging
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

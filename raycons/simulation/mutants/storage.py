@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.machines.kv.drafts import Drafts
-from raycons.machines.kv.erasures import Erasures
-from raycons.machines.kv.versions import Versions
-from raycons.member import layout
-from raycons.member.ledger import Ledger
-from raycons.member.raft_ledger import RaftLedger
-from raycons.member.state import WriteBehindState
-from raycons.member.state_view import Staging
+from raycons.machines.kv.mvcc.deferred_puts import Drafts
+from raycons.machines.kv.mvcc.range_deletions import Erasures
+from raycons.machines.kv.mvcc.versions import Versions
+from raycons.member.storage import layout
+from raycons.member.storage.ledger import Ledger
+from raycons.member.storage.raft_ledger import RaftLedger
+from raycons.member.storage.state import WriteBehindState
+from raycons.member.storage.state_view import Staging
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant

@@ -16,7 +16,7 @@ import pytest
 
 from raycons import errors
 from raycons.machines.kv.commands import PutDone
-from raycons.member.applier import Applier
+from raycons.member.serving.applier import Applier
 from raycons.simulation.disk import Disk, Pairs
 from raycons.simulation.mutants import find
 from raycons.simulation.mutants.patch import Patch

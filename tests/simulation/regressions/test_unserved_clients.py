@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.client.searching import Searching
+from raycons.client.requests.searching import Searching
 from raycons.errors import Unavailable
 from raycons.machines.kv.commands import PutDone
 from raycons.simulation.mutants.patch import Patch

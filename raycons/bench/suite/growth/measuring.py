@@ -14,9 +14,9 @@ from raycons.bench.suite.records import Samples
 from raycons.bench.suite.runner import Measurement
 from raycons.bench.workload import closed_loop
 from raycons.chaos.faults import LOOK_S, until_whole
-from raycons.client.kv import AsyncKv
 from raycons.cluster.status import ClusterStatus
-from raycons.member.naming import NAMESPACE, member_name
+from raycons.kv.handle import AsyncKv
+from raycons.member.runtime.naming import NAMESPACE, member_name
 
 REPLICAS = 3
 WRITERS = 256  # clients that write the data

@@ -22,7 +22,7 @@ from raycons.bench.suite.loads.processes import Processes
 from raycons.bench.suite.loads.table import Table
 from raycons.bench.suite.runner import Measurement, reason
 from raycons.bench.workload import closed_loop, open_loop
-from raycons.cluster.rays import join_or_start_ray
+from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
 from raycons.errors import ClusterError
 

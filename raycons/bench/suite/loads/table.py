@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 import numpy as np
 
 from raycons.bench.suite.loads.ycsb import KINDS, Mix, draw
-from raycons.client.kv import AsyncKv
-from raycons.client.locks import AsyncLock
+from raycons.kv.handle import AsyncKv
+from raycons.locks.handles import AsyncLock
 
 RECORDS = 1000
 FILLERS = 64  # how many records are written concurrently before a load

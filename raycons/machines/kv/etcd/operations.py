@@ -6,7 +6,6 @@ from itertools import islice
 from typing import assert_never
 
 from raycons.machines.kv.commands import Compact, Failed, Failure
-from raycons.machines.kv.compaction import Compaction
 from raycons.machines.kv.coordination import End, Grant, Renew
 from raycons.machines.kv.etcd.messages import (
     Begin,
@@ -26,9 +25,10 @@ from raycons.machines.kv.etcd.messages import (
 from raycons.machines.kv.etcd.transactions import Transaction
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.ranges import PAIR_OVERHEAD_BYTES
+from raycons.machines.kv.mvcc.compaction import Compaction
+from raycons.machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.settings import KeyValueSettings, invalid
-from raycons.machines.kv.versions import Versions
 
 _LONGEST_US = 2**62  # so that the end of a lease fits 64 bits
 _MAX_RENEWED = 1000  # leases in one command of a new leader

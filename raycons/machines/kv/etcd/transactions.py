@@ -19,7 +19,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raycons.machines.kv.annals import includes
 from raycons.machines.kv.commands import (
     Delete,
     Erasing,
@@ -47,10 +46,11 @@ from raycons.machines.kv.etcd.messages import (
 )
 from raycons.machines.kv.etcd.views import Views
 from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range
+from raycons.machines.kv.mvcc.history_details import includes
+from raycons.machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_pair, refused_span
-from raycons.machines.kv.versions import Versions
 
 # Limit the work of one transaction. Part of the log's format.
 MOST_STEPS = 4096

@@ -7,7 +7,6 @@ from functools import cache
 from itertools import chain
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.annals import Span
 from raycons.machines.kv.commands import Failed, Failure, KeyValue, RangeDone, RangePart
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart
 from raycons.machines.kv.etcd.messages import (
@@ -20,10 +19,11 @@ from raycons.machines.kv.etcd.messages import (
     ShownPart,
 )
 from raycons.machines.kv.keys import FLOOR, PAIR
-from raycons.machines.kv.ranges import read_range, refused_range
+from raycons.machines.kv.mvcc.history_details import Span
+from raycons.machines.kv.mvcc.ranges import read_range, refused_range
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.records import HEADER_BYTES, pack_revision, unpack_numbers, unpack_revision
 from raycons.machines.kv.settings import KeyValueSettings
-from raycons.machines.kv.versions import Versions
 
 
 class Views:

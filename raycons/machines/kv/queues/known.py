@@ -16,7 +16,7 @@ from __future__ import annotations
 from itertools import islice
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.bonds import NEVER_US
+from raycons.machines.kv.attachments import NEVER_US
 
 KEPT_US = 7 * 86_400 * 1_000_000  # how long the key of an ended item is known
 

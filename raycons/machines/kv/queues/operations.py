@@ -9,6 +9,8 @@ from raycons.machines.kv.claiming import Claiming
 from raycons.machines.kv.commands import Failed, Txn, TxnDone
 from raycons.machines.kv.coordination import Claimed, Deferring, Ended, Holding, PlainItem, Settled
 from raycons.machines.kv.formats import AnyResult
+from raycons.machines.kv.mvcc.ranges import pairs_bytes
+from raycons.machines.kv.mvcc.versions import Versions
 from raycons.machines.kv.queues.messages import (
     MOST_ITEMS,
     Advance,
@@ -33,10 +35,8 @@ from raycons.machines.kv.queues.messages import (
 )
 from raycons.machines.kv.queues.schedules import Timetable
 from raycons.machines.kv.queues.supply import Supply, too_many
-from raycons.machines.kv.ranges import pairs_bytes
 from raycons.machines.kv.settings import invalid
 from raycons.machines.kv.transactions import succeeds
-from raycons.machines.kv.versions import Versions
 
 Transact = Callable[[Txn | Holding | Deferring, int, int], AnyResult]  # with an id and the time
 

@@ -20,7 +20,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.held import Held
+from raycons.machines.kv.claim_records import Held
 from raycons.machines.kv.queues.items import (
     ASIDE,
     ENDED,

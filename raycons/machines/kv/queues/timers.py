@@ -12,7 +12,7 @@ import struct
 from itertools import islice
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.bonds import NEVER_US
+from raycons.machines.kv.attachments import NEVER_US
 
 _CURRENT = Table.CURRENT
 _TIMER = b"\x32"

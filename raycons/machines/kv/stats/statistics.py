@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from itertools import islice
 
-from raycons.machines.kv.bonds import Bonds
+from raycons.machines.kv.attachments import Bonds
 from raycons.machines.kv.leases import Leases
 from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.quotas.table import Quotas
+from raycons.machines.kv.rate_limits.table import Quotas
 from raycons.machines.kv.stats.index import QueueIndex
 from raycons.machines.kv.stats.messages import (
     MAX_ROWS,

@@ -1,0 +1,95 @@
+"""Which classes can be durable, and what they say of their methods."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+from typing import Any
+
+from raycons.actors.attributes import assigned_outside, builtin_base
+from raycons.errors import BadArgument
+
+log = logging.getLogger(__name__)
+
+# What `@ray.method` notes at a method, and the name of the same option of a call.
+_OPTIONS = {
+    "__ray_num_returns__": "num_returns",
+    "__ray_max_task_retries__": "max_task_retries",
+    "__ray_retry_exceptions__": "retry_exceptions",
+    "__ray_enable_task_events__": "enable_task_events",
+}
+
+_IGNORED = ("__ray_concurrency_group__", "__ray_tensor_transport__")
+
+
+def check_class(kind: Any) -> None:
+    """Raise BadArgument if objects of this class cannot be durable actors."""
+    if hasattr(kind, "__ray_metadata__") or type(kind).__name__.startswith("ActorClass"):
+        raise BadArgument(
+            "the class is already a Ray actor: use @raycons.durable instead of @ray.remote"
+        )
+    if not isinstance(kind, type):
+        raise BadArgument(f"@raycons.durable decorates a class, not {kind!r}")
+    base = builtin_base(kind)
+    if base is not None:
+        raise BadArgument(
+            f"{kind.__name__} is a {base.__name__}, whose contents a durable actor cannot store: "
+            "inherit from nothing, and keep them in a field, or a large dict in a raycons.Map"
+        )
+    for name in methods(kind):
+        method = getattr(kind, name)
+        if inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method):
+            raise BadArgument(
+                f"{kind.__name__}.{name} is a generator, but a call of a durable actor has one "
+                "answer, which is stored: return a list, or one page in each call"
+            )
+        for note in _IGNORED:
+            if getattr(method, note, None) is not None:
+                log.warning(
+                    "event=option-ignored method=%s.%s option=%s reason=a durable actor runs one "
+                    "call after the other, and stores its answers",
+                    kind.__name__,
+                    name,
+                    note.removeprefix("__ray_").removesuffix("__"),
+                )
+    outside = assigned_outside(kind)
+    if outside:
+        log.warning(
+            "event=not-stored class=%s variables=%s reason=they are not fields of the object",
+            kind.__name__,
+            ",".join(outside),
+        )
+
+
+def check_option(name: str, value: object) -> None:
+    """Raise BadArgument for an option of a method that durable actors cannot have."""
+    if value is None:
+        return
+    if name == "concurrency_group":
+        raise BadArgument(
+            f"concurrency_group={value!r} is of no use: a durable actor runs one call after the "
+            "other; use several actors"
+        )
+    if name == "tensor_transport":
+        raise BadArgument(
+            f"tensor_transport={value!r} is of no use: a durable actor stores its answers"
+        )
+
+
+def methods(kind: type) -> list[str]:
+    """The methods that can be called."""
+    return [name for name, _ in inspect.getmembers(kind, callable) if not name.startswith("_")]
+
+
+def options_of_methods(kind: type) -> dict[str, dict[str, Any]]:
+    """The options that `@ray.method` gives to the calls of each method."""
+    found = {
+        name: {
+            option: getattr(method, note)
+            for note, option in _OPTIONS.items()
+            if hasattr(method, note)
+        }
+        for name in methods(kind)
+        for method in [getattr(kind, name)]
+    }
+    return {name: options for name, options in found.items() if options}

@@ -1,0 +1,107 @@
+"""Lists, restarts and deletes durable actors."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.actors.finding import find_host, running_host
+from raycons.actors.storage import Head, heads, prefix_of
+from raycons.api.blocking import Cluster, connect
+from raycons.autostart import end_program, key_of, running_programs
+from raycons.cluster.settings import check_seconds
+from raycons.errors import Unavailable
+
+ANSWER_S = 10.0  # how long a process may take to answer before it is killed
+
+
+class DurableActorInfo(NamedTuple):
+    """A durable actor."""
+
+    name: str
+    kind: str  # its class
+    running: bool  # or starting, in the current Ray
+    host: str  # where it runs or last ran
+    pid: int
+    epoch: int  # the number of starts
+    size_bytes: int  # of the stored state
+
+
+def actors(cluster: Cluster) -> list[DurableActorInfo]:
+    """All durable actors of a cluster, by name."""
+    running = running_programs(cluster.name)
+    kv = cluster.kv()
+    return [
+        DurableActorInfo(
+            name,
+            head.kind,
+            name in running,
+            head.host,
+            head.pid,
+            head.epoch,
+            sum(len(entry.key) + len(entry.value or b"") for entry in kv.scan(prefix_of(name))),
+        )
+        for name, head in heads(kv).items()
+    ]
+
+
+def restart_actor(name: str, *, cluster: str = "default", timeout: float = 60.0) -> bool:
+    """End the process of a durable actor, and start it again from its stored state.
+
+    This also frees an actor that hangs in a method: that call gets an error and changes nothing,
+    and those that wait behind it run. Returns whether the actor exists. Raises Unavailable if it
+    has not started after `timeout` seconds.
+    """
+    timeout = check_seconds("timeout", timeout)
+    deadline = time.monotonic() + timeout
+    with connect(cluster, timeout=timeout) as handle:
+        before = _starts(handle, name, deadline)
+        if not before:
+            return False
+        if not _has_left(cluster, name):
+            end_program(cluster, name)
+            _await(lambda: name not in running_programs(cluster), deadline, name)
+            find_host(cluster, name)
+        _await(lambda: _starts(handle, name, deadline) > before, deadline, name)
+    return True
+
+
+def _has_left(cluster: str, name: str) -> bool:
+    """Ask the actor's process to end; returns whether it does, so that Ray starts another."""
+    import ray
+
+    host = running_host(cluster, name)
+    if host is None:
+        return False
+    try:
+        ray.get(host.leave.options(max_task_retries=0).remote(), timeout=ANSWER_S)
+    except (AttributeError, ray.exceptions.RayError):  # an older release, or nothing runs in it
+        return False
+    return True
+
+
+def _await(condition: Callable[[], bool], deadline: float, name: str) -> None:
+    while not condition():
+        if time.monotonic() > deadline:
+            raise Unavailable.timed_out(f"durable actor {name!r} has not started again yet")
+        time.sleep(0.05)
+
+
+def _starts(cluster: Cluster, name: str, deadline: float) -> int:
+    """How often a durable actor has started; 0 if it does not exist."""
+    head = cluster.kv().get(
+        prefix_of(name) + b"head", timeout=max(0.001, deadline - time.monotonic())
+    )
+    return 0 if head is None else msgspec.msgpack.decode(head, type=Head).epoch
+
+
+def delete(cluster: Cluster, name: str) -> bool:
+    """End a durable actor and delete its state; returns whether it existed."""
+    end_program(cluster.name, name)  # a copy that survives this cannot commit without the head
+    kv = cluster.kv()
+    txn = kv.txn().then(kv.op.delete(key_of(name)))
+    deleted = txn.then(kv.op.delete_range(prefix=prefix_of(name))).commit().results[1]
+    return bool(deleted)

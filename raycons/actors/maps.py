@@ -1,0 +1,347 @@
+"""`Map`, the dictionary of a durable actor that is stored key by key.
+
+    class Accounts:
+        def __init__(self) -> None:
+            self.balances: raycons.Map[str, int] = raycons.Map()
+
+        def deposit(self, who: str, amount: int) -> int:
+            self.balances[who] = self.balances.get(who, 0) + amount
+            return self.balances[who]
+
+A call reads and writes only the entries that it uses, however large the map is. If it changes a
+value that it got from a map, the change is stored when the call ends. A later call must get the
+value again.
+
+Rules of this file
+- A `Map` holds only a name and a length. The process has one durable actor, and one `Shelf` with
+  the entries of all its maps.
+- The shelf keeps uncommitted changes, so that later calls see them.
+"""
+
+from __future__ import annotations
+
+import copy
+import secrets
+import threading
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from typing import Any, Generic, Protocol, TypeVar
+
+import msgspec
+
+from raycons.errors import BadArgument, RayconsError
+from raycons.serialization.pickles import dumps_here, loads
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+Changes = dict[bytes, bytes | None]  # new values by the place of the entry; None: deleted
+
+_GONE = object()
+_CACHED = 100_000  # entries
+_CACHED_BYTES = 16 << 20
+_FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # values that cannot change
+_LONGEST_NUMBER = 100  # bytes
+
+
+class Entries(Protocol):
+    """Reads committed entries."""
+
+    def get(self, place: bytes) -> bytes | None:
+        """The value at a place."""
+
+    def after(self, place: bytes, within: bytes) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """The next entries after `place` with the prefix `within`, and whether there are more."""
+
+
+class Shelf:
+    """The entries of all maps of the actor, as far as calls have used them."""
+
+    def __init__(self, entries: Entries, max_value_bytes: int) -> None:
+        self._entries = entries
+        self._max_value_bytes = max_value_bytes
+        self._touched: dict[bytes, Any] = {}  # the values that this call has used, as objects
+        # The stored form of the values, as the last call left them.
+        self._known: OrderedDict[bytes, bytes | None] = OrderedDict()
+        self._known_bytes = 0
+        self._uncommitted: dict[bytes, int] = {}  # place -> its number of unfinished commits
+        self.cleared: list[str] = []  # maps that this call has cleared
+        self._whole: set[bytes] = set()  # maps of which all entries are known
+
+    def begin(self, name: str) -> None:
+        """Add a new, empty map."""
+        self._whole.add(name.encode())
+
+    def get(self, place: bytes) -> Any:
+        """The value at a place, or _GONE."""
+        if place in self._touched:
+            return self._touched[place]
+        data = self._data(place)
+        value = _GONE if data is None else loads(data)
+        if type(value) not in _FIXED:
+            self._touched[place] = value
+        return value
+
+    def set(self, place: bytes, value: Any) -> None:
+        """Set the value at a place; _GONE deletes it."""
+        self._touched[place] = value
+
+    def has(self, place: bytes) -> bool:
+        """Whether there is a value at a place."""
+        if place in self._touched:
+            return self._touched[place] is not _GONE
+        return self._data(place) is not None
+
+    def places(self, within: bytes) -> Iterator[bytes]:
+        """The places with this prefix and a value, in order; values may change meanwhile."""
+        place, more = within, True
+        while more:
+            page, more = self._entries.after(place, within)
+            for each, data in page:
+                if each not in self._known:
+                    self._keep(each, data)
+            stored = {each for each, _ in page}
+            ours = {
+                each
+                for each in (*self._touched, *self._uncommitted)
+                if each.startswith(within) and place < each and (not more or each <= page[-1][0])
+            }
+            for each in sorted(stored | ours):
+                if each in self._touched or each in self._known:
+                    present = self.has(each)
+                else:
+                    present = each in stored
+                if present:
+                    yield each
+            if more:
+                place = page[-1][0]
+
+    def _data(self, place: bytes) -> bytes | None:
+        if place in self._known:
+            self._known.move_to_end(place)
+            return self._known[place]
+        if place.partition(b"/")[0] in self._whole:
+            return None
+        data = self._entries.get(place)
+        self._keep(place, data)
+        return data
+
+    # --- the end of a call ------------------------------------------------------------------------
+
+    def changes(self) -> Changes:
+        """The changes of this call. Raises BadArgument for a value that cannot be stored."""
+        changed: Changes = {}
+        for place, value in self._touched.items():
+            data = None if value is _GONE else self._encoded(place, value)
+            if data != self._data(place):
+                changed[place] = data
+        return changed
+
+    def keep(self, changes: Changes) -> None:
+        """The call has ended, and its changes will be committed."""
+        for place, data in changes.items():
+            self._uncommitted[place] = self._uncommitted.get(place, 0) + 1
+            self._keep(place, data)
+        self.forget()
+
+    def take_back(self) -> bool:
+        """Undo the changes of a failed call; returns whether there were any."""
+        try:
+            changed = bool(self.cleared or self.changes())
+        except RayconsError:  # there are changes, and they cannot be stored
+            changed = True
+        self.forget()
+        return changed
+
+    def forget(self) -> None:
+        """Drop what the call has used; the next one loads its own values."""
+        self._touched.clear()
+        self.cleared.clear()
+
+    def committed(self, changes: Iterable[bytes]) -> None:
+        """These changes are stored."""
+        for place in changes:
+            self._uncommitted[place] -= 1
+            if not self._uncommitted[place]:
+                del self._uncommitted[place]
+
+    def _keep(self, place: bytes, data: bytes | None) -> None:
+        self._known_bytes += len(data or b"") - len(self._known.pop(place, None) or b"")
+        self._known[place] = data
+        while len(self._known) > _CACHED or self._known_bytes > _CACHED_BYTES:
+            oldest, held = next(iter(self._known.items()))
+            if oldest in self._uncommitted:
+                return  # it must stay until it is committed; until then, exceed the limits
+            del self._known[oldest]
+            self._whole.discard(oldest.partition(b"/")[0])
+            self._known_bytes -= len(held or b"")
+
+    def _encoded(self, place: bytes, value: Any) -> bytes:
+        key = _key_at(place)
+        _pickling.into_map = True
+        try:
+            data = dumps_here(value)
+        except Exception as error:
+            raise BadArgument(
+                f"the value of {key!r} in a Map cannot be stored ({error}); nothing was changed"
+            ) from error
+        finally:
+            _pickling.into_map = False
+        if len(data) > self._max_value_bytes:
+            raise BadArgument(
+                f"the value of {key!r} in a Map has {len(data)} bytes; at most "
+                f"{self._max_value_bytes} are allowed, and nothing was changed"
+            )
+        return data
+
+
+_shelf: Shelf | None = None
+
+
+def install(shelf: Shelf) -> None:
+    """Use this shelf for all maps of this process."""
+    global _shelf
+    _shelf = shelf
+
+
+class Map(MutableMapping[K, V], Generic[K, V]):
+    """A dictionary of a durable actor, for any number of keys; see the docstring of this module.
+
+    Keys are strings, bytes, integers, or tuples of these. Iteration is in sorted order.
+    """
+
+    __slots__ = ("_length", "_name")
+
+    def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = ()) -> None:
+        self._begin()
+        if items:
+            self.update(items)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle the map without its entries, as it is stored in a field."""
+        if getattr(_pickling, "into_map", False):  # a restart would not find its entries
+            raise BadArgument("a Map cannot hold another: use tuples as keys, such as (user, day)")
+        return _stored, (self._name, self._length)
+
+    def __copy__(self) -> Map[K, V]:
+        return Map(self)
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Map[K, V]:
+        return Map(copy.deepcopy(dict(self), memo))
+
+    def __getitem__(self, key: K) -> V:
+        value = _here().get(self._place(key))
+        if value is _GONE:
+            raise KeyError(key)
+        return value  # type: ignore[no-any-return]
+
+    def __setitem__(self, key: K, value: V) -> None:
+        shelf, place = _here(), self._place(key)
+        self._length += not shelf.has(place)
+        shelf.set(place, value)
+
+    def __delitem__(self, key: K) -> None:
+        shelf, place = _here(), self._place(key)
+        if not shelf.has(place):
+            raise KeyError(key)
+        self._length -= 1
+        shelf.set(place, _GONE)
+
+    def __contains__(self, key: object) -> bool:
+        return _here().has(self._place(key))
+
+    def __iter__(self) -> Iterator[K]:
+        for place in _here().places(self._name.encode() + b"/"):
+            yield _key_at(place)
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __repr__(self) -> str:
+        return f"<Map with {self._length} entries>"
+
+    def clear(self) -> None:
+        """Delete all entries, which is as fast as deleting one."""
+        _here().cleared.append(self._name)
+        self._begin()
+
+    def _begin(self) -> None:
+        self._name = secrets.token_hex(6)
+        self._length = 0
+        if _shelf is not None:
+            _shelf.begin(self._name)
+
+    def _place(self, key: object) -> bytes:
+        return self._name.encode() + b"/" + encoded_key(key)
+
+
+_ELSEWHERE = (
+    "a Map works only inside its durable actor: return the values, or dict(...) of a small map"
+)
+
+
+def _here() -> Shelf:
+    if _shelf is None:
+        raise BadArgument(_ELSEWHERE)
+    return _shelf
+
+
+restored: set[str] = set()  # the maps in loaded fields
+_pickling = threading.local()
+
+
+def _stored(name: str, length: int) -> Map[Any, Any]:
+    """Create a Map from its stored form."""
+    restored.add(name)
+    made: Map[Any, Any] = Map.__new__(Map)
+    made._name, made._length = name, length
+    return made
+
+
+def encoded_key(key: object) -> bytes:
+    """Encode the key as bytes with the same order.
+
+    >>> sorted([300, -1, 2, -300], key=encoded_key)
+    [-300, -1, 2, 300]
+    """
+    match key:
+        case str():
+            return b"s" + key.encode("utf-8", "surrogateescape")
+        case bytes():
+            return b"b" + key
+        case int() if type(key) is int:
+            size = (key.bit_length() + 7) // 8
+            if size <= _LONGEST_NUMBER:
+                # Longer numbers come later if positive, and earlier if negative.
+                if key < 0:
+                    return b"i" + bytes([128 - size]) + (key + (1 << 8 * size)).to_bytes(size)
+                return b"i" + bytes([128 + size]) + key.to_bytes(size)
+        case tuple():
+            parts: bytes = msgspec.msgpack.encode([encoded_key(each) for each in key])
+            return b"t" + parts
+    raise BadArgument(
+        f"the key {key!r} of a Map is not a string, bytes, an integer, or a tuple of these"
+    )
+
+
+def decoded_key(data: bytes) -> Any:
+    """Decode a key.
+
+    >>> decoded_key(encoded_key(("a", b"b", (-70000, 0))))
+    ('a', b'b', (-70000, 0))
+    """
+    kind, rest = data[:1], data[1:]
+    match kind:
+        case b"s":
+            return rest.decode("utf-8", "surrogateescape")
+        case b"b":
+            return bytes(rest)
+        case b"i":
+            number = int.from_bytes(rest[1:])
+            return number if rest[0] >= 128 else number - (1 << 8 * (128 - rest[0]))
+        case _:
+            return tuple(map(decoded_key, msgspec.msgpack.decode(rest, type=list[bytes])))
+
+
+def _key_at(place: bytes) -> Any:
+    return decoded_key(place.partition(b"/")[2])

@@ -1,0 +1,288 @@
+"""Runs the calls of a durable actor. Three threads share the work:
+
+Ray's event loop     receives the calls, and sends the answers
+the loop of `Runner` puts the calls in order, commits the changes of all that ended since the last
+                     commit, and answers them
+the loop of `Methods` runs them one by one
+
+`core` has the rules. If a commit fails, the object differs from the stored state. So the process
+ends, and Ray restarts the actor, which loads that state. A repeated call then gets the committed
+answer, if there is one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import os
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine
+from typing import Any, NamedTuple
+
+import uvloop
+
+from raycons.actors.core import Actor, Call
+from raycons.actors.deadlock_detector import Lookout
+from raycons.actors.deadlocks import Circle, Step
+from raycons.actors.methods import Methods
+from raycons.actors.order import MISSING_S, STRANGER_S, Order
+from raycons.actors.results import CallId
+from raycons.actors.start import RunFirst
+from raycons.actors.storage import Storage, Superseded
+from raycons.errors import NotApplied
+from raycons.serialization.pickles import loads
+
+log = logging.getLogger(__name__)
+
+DISORDER_S = 60.0  # how long a call waits at most while older ones still arrive
+LAST_WORDS_S = 0.5  # for errors to reach the callers before the process ends
+
+
+class Request(NamedTuple):
+    """A call as it arrives."""
+
+    place: CallId  # among the calls of its caller
+    previous: int  # the number of the caller's previous call
+    call: Call
+    answer: asyncio.Future[Any]  # of Ray's event loop
+    context: contextvars.Context | None = None  # in which Ray knows the id of its task
+
+
+Answers = list[tuple[Request, Any, BaseException | None]]
+Opening = Callable[[RunFirst], Coroutine[Any, Any, tuple[Actor, Storage]]]
+
+
+class Runner:
+    """Runs the calls of a durable actor; see the docstring of this module."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._arrived: deque[Request] = deque()
+        self._woken = False  # whether the loop will look at the arrived requests
+        self._waiting: dict[CallId, list[Request]] = {}  # for the answer to each call
+        self._order: Order[Call | None]
+        self._last_arrival = 0.0
+        self._early_us = 0  # calls up to this number may have waited for the start
+        self._last_late = 0.0  # when one of these last arrived after a newer one of the same caller
+        self._loop = uvloop.new_event_loop()
+        self._methods = Methods(name, self._call_ended)
+        self._lookout = Lookout(name, self._methods, self._tasks, self._end_circle)
+        self._asked = False  # whether the loop will begin commits
+        self._leaves = False  # whether the process ends, and commits no more
+        self._commits: asyncio.Task[None] | None = None
+        self._actor: Actor
+        self._storage: Storage
+
+    def start(self, open_actor: Opening) -> None:
+        """Start the thread and open the actor. Raises the same as `open_actor`."""
+        threading.Thread(target=self._run_loop, name="raycons-runner", daemon=True).start()
+        opening = open_actor(self._methods.first)
+        self._actor, self._storage = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
+        self._order = Order(restarted=self._actor.restarted)
+        self._early_us = time.time_ns() // 1000 + int(MISSING_S * 1e6)
+        self._methods.sweep(self._actor)
+
+    def run(self, request: Request) -> None:
+        """Run a call once, and set its answer; for Ray's event loop."""
+        self._arrived.append(request)
+        if not self._woken:
+            self._woken = True
+            self._loop.call_soon_threadsafe(self._take_arrived)
+
+    # --- arrivals ---------------------------------------------------------------------------------
+
+    def _run_loop(self) -> None:
+        asyncio.set_event_loop(self._loop)
+        self._loop.run_forever()
+
+    def _take_arrived(self) -> None:
+        self._woken = False
+        if self._arrived:
+            self._last_arrival = self._loop.time()
+        while self._arrived:
+            self._take(self._arrived.popleft())
+
+    def _take(self, request: Request) -> None:
+        """Queue a new call. One that is repeated keeps its place in the order, but does not run."""
+        call: Call | None = request.call
+        id = request.call.id
+        if id in self._waiting:
+            self._waiting[id].append(request)
+            call = None
+        else:
+            try:
+                answer = self._actor.answers.find(id)
+                if answer is None:
+                    self._waiting[id] = [request]
+                else:
+                    call = None
+                    _answer([(request, loads(answer), None)])
+            except Exception as error:  # noqa: BLE001  also from the user's classes
+                call = None
+                _answer([(request, None, error)])
+        place, previous = request.place, request.previous
+        if self._actor.answers.has_run(CallId(place.caller, previous)):
+            previous = 0
+        if place.number < self._early_us and self._order.is_late(place):
+            self._last_late = self._last_arrival
+        ready, wait_s = self._order.arrived(place, previous, call)
+        self._run(ready)
+        if not ready:
+            arrived = self._last_arrival
+            self._loop.call_later(wait_s, self._release, place, previous, wait_s, arrived)
+
+    def _release(self, place: CallId, previous: int, wait_s: float, arrived: float) -> None:
+        """Run a call although the one before it is missing.
+
+        While Ray starts the calls that waited for the actor, in disorder, wait for the missing one.
+        After a restart, the one before the first has probably been answered, so the wait ends when
+        no calls arrive. But Ray still has to send those that are missing between others.
+        """
+        if not self._order.holds(place.caller, previous):
+            return
+        self._take_arrived()  # the missing call may be among them
+        now, recent = self._loop.time(), self._last_late
+        if wait_s == STRANGER_S and now < arrived + MISSING_S:
+            recent = self._last_arrival
+        wait_until = recent + wait_s
+        if wait_until <= now < max(arrived, self._last_late) + MISSING_S:
+            if self._order.has_gaps(place.caller):
+                wait_until = now + STRANGER_S
+        wait_until = min(arrived + DISORDER_S, wait_until)
+        if now < wait_until:
+            self._loop.call_at(wait_until, self._release, place, previous, wait_s, arrived)
+            return
+        self._run(self._order.release(place, previous))
+
+    def _run(self, calls: list[Call | None]) -> None:
+        new = [call for call in calls if call is not None]
+        if new:
+            self._methods.run(self._actor, new)
+            self._lookout.begin()
+
+    def _answer(self, calls: list[Call]) -> None:
+        _answer(
+            [
+                (request, call.result, call.error)
+                for call in calls
+                for request in self._waiting.pop(call.id, ())  # nobody waits for a sweep
+            ]
+        )
+
+    async def _fail(self, error: Exception) -> None:
+        """Fail all calls in progress, and end the process.
+
+        If a newer copy serves, `Host.call` ends this one: Ray would restart it after `os._exit`.
+        """
+        while True:
+            # They remain in `_waiting`: a repeated one must not find its uncommitted answer.
+            waiting = [request for requests in self._waiting.values() for request in requests]
+            _answer([(request, None, error) for request in waiting])
+            await asyncio.sleep(LAST_WORDS_S)
+            if not isinstance(error, Superseded):
+                os._exit(1)
+
+    # --- methods that cannot end ------------------------------------------------------------------
+
+    async def follow(self, task: str, steps: list[Step]) -> Circle | None:
+        """See Lookout; from any event loop."""
+        found = asyncio.run_coroutine_threadsafe(self._lookout.follow(task, steps), self._loop)
+        return await asyncio.wrap_future(found)
+
+    async def leave(self) -> None:
+        """End the process soon, so that Ray starts the actor again; from any event loop.
+
+        The method that runs, which may hang, is answered with an error, and changes nothing. Ray
+        repeats all other calls.
+        """
+        ended = asyncio.run_coroutine_threadsafe(self._leave(), self._loop)
+        await asyncio.wrap_future(ended)
+
+    async def _leave(self) -> None:
+        self._leaves = True
+        if self._commits is not None:
+            await asyncio.wait({self._commits})
+        running = self._methods.running  # even if it ends now, its changes are not committed
+        if running is not None:
+            error = NotApplied(
+                f"durable actor {self._name!r} was restarted while {running.method} ran, so this "
+                "call changed none of its fields"
+            )
+            requests = self._waiting.pop(running.id, [])
+            _answer([(request, None, error) for request in requests])
+        self._loop.call_later(LAST_WORDS_S, os._exit, 1)
+
+    def _tasks(self, call: Call) -> list[str]:
+        """The ids that Ray gave this call, once for each time that it arrived."""
+        return [_task_of(request) for request in self._waiting.get(call.id, [])]
+
+    def _end_circle(self, circle: Circle) -> None:
+        """Answer the call for which a circle of methods waits with an error, and do not run it."""
+        for call in self._methods.queue():
+            requests = self._waiting.get(call.id, [])
+            for request in requests:
+                if _task_of(request) != circle.task:
+                    continue
+                if len(requests) == 1:  # else others wait for the same call, by its key
+                    if not self._methods.withdraw(call):
+                        return
+                    del self._waiting[call.id]
+                requests.remove(request)
+                _answer([(request, None, circle.error(f"{self._name}.{call.method}"))])
+                return
+
+    # --- commits ----------------------------------------------------------------------------------
+
+    def _call_ended(self) -> None:
+        """Have the loop commit the call; from the methods' thread."""
+        if not self._asked:
+            self._asked = True
+            self._loop.call_soon_threadsafe(self._begin_commits)
+
+    def _begin_commits(self) -> None:
+        self._asked = False
+        if self._commits is None:
+            self._commits = self._loop.create_task(self._commit_all())
+
+    async def _commit_all(self) -> None:
+        while not self._leaves and (commit := self._actor.next_commit()) is not None:
+            try:
+                if commit.batch:
+                    await self._storage.commit(commit.batch)
+                else:
+                    await self._storage.check()
+            except Exception as error:  # noqa: BLE001  nothing in memory can be relied on
+                log.warning("event=actor-gives-up name=%s error=%r", self._name, error)
+                if not isinstance(error, NotApplied | Superseded):
+                    os._exit(1)  # the next incarnation knows the outcome, and answers
+                await self._fail(error)
+            self._methods.committed(commit)
+            self._answer(commit.calls)
+        self._commits = None
+
+
+def _task_of(request: Request) -> str:
+    """The id that Ray gave the call."""
+    import ray
+
+    read = ray.get_runtime_context().get_task_id
+    return (request.context.run(read) if request.context is not None else None) or ""
+
+
+def _answer(answers: Answers) -> None:
+    """Set the answers of some requests, on Ray's event loop."""
+    if answers:
+        answers[0][0].answer.get_loop().call_soon_threadsafe(_deliver, answers)
+
+
+def _deliver(answers: Answers) -> None:
+    for request, result, error in answers:
+        if request.answer.done():
+            continue  # the call was cancelled
+        if error is None:
+            request.answer.set_result(result)
+        else:
+            request.answer.set_exception(error)

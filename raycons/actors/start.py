@@ -1,0 +1,146 @@
+"""Starts a durable actor: loads its stored state, or creates the object and stores its fields."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import time
+import warnings
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+import msgspec
+
+import raycons
+from raycons.actors import maps
+from raycons.actors.core import Actor
+from raycons.actors.defaults import parameters
+from raycons.actors.storage import Batch, Head, MapEntries, Storage, class_origin, label
+from raycons.api.handle import AsyncCluster
+from raycons.autostart import end_program, key_of, running_programs
+from raycons.cluster.joining import connect_cluster
+from raycons.cluster.runtime.connecting import join_ray
+from raycons.errors import BadArgument, ClusterNotFound, NotApplied, RayconsError
+from raycons.serialization.origins import file_of
+
+RETRY_S = 0.2
+PATIENCE_S = 600.0  # how long a restarted actor waits for its cluster
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """Which actor to start, and with which class."""
+
+    cluster: str
+    name: str
+    kind: type
+    version: int  # of the class
+    revival: bytes  # a pickled function that starts this actor; see `cluster.revival`
+
+
+class RunFirst(Protocol):
+    """Runs the user's code in the thread that later runs the methods."""
+
+    async def __call__(self, code: Callable[[], Batch], /) -> Batch:
+        """Run this code."""
+
+
+async def start_actor(
+    plan: Plan, arguments: tuple[Any, ...], named: Mapping[str, Any], run_first: RunFirst
+) -> tuple[Actor, Storage]:
+    """Load the actor, or create it with these arguments."""
+    cluster = await _connected(plan.cluster)
+    limits = cluster.client.settings
+    storage = Storage(cluster.kv(), plan.name)
+    entries = MapEntries(lambda: raycons.connect(plan.cluster).kv(), storage.prefix)
+    shelf = maps.Shelf(entries, limits.max_value_bytes)
+    maps.install(shelf)
+    actor = Actor(plan.kind, storage.prefix, shelf, limits)
+    while True:
+        old = await storage.head()
+        state = old and (old.before or old)  # the head of the incarnation that stored the state
+        if old is not None and old.kind != label(plan.kind):
+            _check_class(old.kind, await storage.file(), plan)
+        is_abandoned = await asyncio.to_thread(_is_abandoned, old, plan)
+        head = _head_after(state if is_abandoned else old, plan)
+        is_upgrade = state is not None and state.made and state.version != plan.version
+        begun = msgspec.structs.replace(head, before=state) if is_upgrade else head
+        if await storage.begin(begun, old):
+            break
+    try:
+        if state is not None and state.made:
+            stored = await asyncio.gather(storage.fields(), storage.answers(), storage.maps())
+            batch = await run_first(lambda: actor.load(state, plan.version, *stored))
+        else:
+            batch = await run_first(lambda: actor.make(arguments, named))
+    except Exception:
+        with contextlib.suppress(RayconsError):
+            if is_upgrade:  # the old version can start again
+                await storage.commit(Batch(), state)
+            elif not head.made:  # another class can have the name
+                await storage.commit(Batch(deletes={storage.prefix + b"head"}))
+        raise
+    batch.change(key_of(plan.name), plan.revival)
+    batch.change(storage.prefix + b"file", file_of(plan.kind).encode())
+    await storage.commit(batch, msgspec.structs.replace(head, made=True))
+    if is_upgrade:
+        await asyncio.to_thread(end_program, plan.cluster, plan.name, before=plan.version)
+    return actor, storage
+
+
+def _is_abandoned(old: Head | None, plan: Plan) -> bool:
+    """Whether an upgrade to a newer version has ended half-way, and does not go on. May block."""
+    if old is None or old.before is None or old.version <= plan.version:
+        return False
+    return old.version not in running_programs(plan.cluster).get(plan.name, ())
+
+
+def _check_class(stored: str, file: str, plan: Plan) -> None:
+    """Raise BadArgument unless the stored class is that of the plan."""
+    if not class_origin(plan.kind).is_stored_as(stored, file):
+        raise BadArgument(
+            f"durable actor {plan.name!r} is stored as a {stored}{f' of {file}' if file else ''}, "
+            f"and this is a {label(plan.kind)}: choose another name for this one"
+        )
+
+
+def _head_after(old: Head | None, plan: Plan) -> Head:
+    """The head of this incarnation. Raises BadArgument if the stored version is newer."""
+    kind = label(plan.kind) if old is None else old.kind  # a host with an older release compares it
+    if old is not None and old.version > plan.version:
+        raise BadArgument(
+            f"durable actor {plan.name!r} was stored by version {old.version} of {kind}, and this "
+            f"is version {plan.version}: use the newer class"
+        )
+    return Head(
+        kind=kind,
+        version=plan.version,
+        parameters=parameters(plan.kind),
+        epoch=1 if old is None else old.epoch + 1,
+        made=False if old is None else old.made,
+        host=socket.gethostname(),
+        pid=os.getpid(),
+    )
+
+
+def is_restart() -> bool:
+    """Whether this process replaces one of the same Ray actor that died."""
+    import ray
+
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", DeprecationWarning)  # Ray warns of its own use of its API
+        return bool(ray.get_runtime_context().was_current_actor_reconstructed)
+
+
+async def _connected(cluster: str) -> AsyncCluster:
+    """Connect to the cluster, which may start later than a restarted actor."""
+    deadline = time.monotonic() + (PATIENCE_S if is_restart() else 0.0)
+    while True:
+        try:
+            await asyncio.to_thread(join_ray, cluster)
+            return await connect_cluster(cluster)
+        except (NotApplied, ClusterNotFound):
+            if time.monotonic() > deadline:
+                raise
+        await asyncio.sleep(RETRY_S)

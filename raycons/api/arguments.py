@@ -1,0 +1,157 @@
+"""Turns the arguments of `start` into settings, and checks them."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import msgspec
+
+from raycons.client.settings import ClientSettings
+from raycons.cluster.naming import check_name
+from raycons.cluster.settings import (
+    ClusterSettings,
+    Protocol,
+    Reads,
+    Storage,
+    TransportKind,
+    check_numbers,
+    check_seconds,
+    check_settings,
+)
+from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
+from raycons.consensus.quorum import QuorumSystem
+from raycons.consensus.shapes import shape_of
+from raycons.errors import BadArgument
+from raycons.etcd.hosting.service import Wish, without_log
+from raycons.etcd.settings import FILES, EtcdSettings, check_etcd_settings
+from raycons.numeric import whole_number
+from raycons.store.host import expanded
+
+# Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
+_ACTOR_PACE = RaftSettings(
+    election_timeout_s=0.6, heartbeat_interval_s=0.15, reconnect_stagger_s=0.02
+)
+
+
+def settings_of_start(
+    *,
+    replicas: int | None,
+    storage: Storage | None,
+    protocol: Protocol | None,
+    quorums: QuorumSystem | None,
+    roles: Roles | None,
+    transport: TransportKind | None,
+    reads: Reads | None,
+    path: str | os.PathLike[str] | None,
+    port_range: tuple[int, int] | None,
+    fault_injection: bool | None,
+    repair_grace: float | None,
+    raft: RaftSettings | None,
+    member: MemberSettings | None,
+) -> tuple[ClusterSettings, frozenset[str]]:
+    """The settings for the arguments of `start`, and the names of the arguments that were passed.
+
+    An existing cluster keeps its own value for each argument that is None. Raises BadArgument, with
+    the name of the argument.
+    """
+    arguments: dict[str, Any] = {
+        "replicas": replicas,
+        "storage": storage,
+        "protocol": protocol,
+        "quorums": shape_of(quorums) if quorums is not None else None,
+        "roles": roles,
+        "transport": transport,
+        "reads": reads,
+        "path": root_of(path),
+        "port_range": port_range,
+        "fault_injection": fault_injection,
+        "repair_grace_s": repair_grace,
+        "raft": raft,
+        "member": member,
+    }
+    if quorums is not None and replicas is None:
+        arguments["replicas"] = _members_of(quorums)
+    asked = {name: value for name, value in arguments.items() if value is not None}
+    settings = check_settings(ClusterSettings(**{"raft": _pace(transport)} | asked))
+    if quorums is not None and quorums.acceptors != frozenset(range(1, settings.replicas + 1)):
+        raise BadArgument(
+            f"quorums={type(quorums).__name__} has members {sorted(quorums.acceptors)}, and "
+            f"replicas={settings.replicas} are numbered 1 to {settings.replicas}: make both agree"
+        )
+    return settings, frozenset(asked)
+
+
+def _members_of(quorums: QuorumSystem) -> int | None:
+    """The number of replicas that the quorum system covers; None if it is the default number.
+
+    `replicas` then counts as not given, so that an existing cluster keeps its own number.
+    """
+    size = len(quorums.acceptors)
+    numbered = quorums.acceptors == frozenset(range(1, size + 1))
+    return size if numbered and size != ClusterSettings().replicas else None
+
+
+def _pace(transport: object) -> RaftSettings:
+    return _ACTOR_PACE if transport == "actor" else RaftSettings()
+
+
+def root_of(path: str | os.PathLike[str] | None) -> str | None:
+    """The absolute path of the data root `path`; None: the default root. Raises BadArgument."""
+    if path is None:
+        return None
+    try:
+        return os.path.abspath(expanded(os.fspath(path)))
+    except TypeError:
+        raise BadArgument(f"path={path!r}: expected a str or a pathlib.Path") from None
+
+
+def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
+    """What the argument `etcd` of `start` means, with absolute paths. Raises BadArgument."""
+    if etcd is None or etcd is False:
+        return etcd
+    if etcd is True:
+        etcd = EtcdSettings()
+    elif (port := whole_number(etcd)) is not None:
+        etcd = EtcdSettings(port=port)
+    if not isinstance(etcd, EtcdSettings):
+        raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
+    if settings.protocol not in WITH_A_LOG:
+        raise BadArgument(without_log(settings.protocol))
+    checked = check_etcd_settings(with_absolute_paths(etcd))
+    if not checked.port:
+        raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
+    # As members return it, so that equal settings compare equal: with a tuple in place of a list.
+    return msgspec.convert(msgspec.to_builtins(checked), EtcdSettings)
+
+
+def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:
+    """The same settings for a process with another directory or home. Raises BadArgument."""
+    files = {name: root_of(getattr(etcd, name)) for name in FILES if getattr(etcd, name)}
+    return msgspec.structs.replace(etcd, **files)
+
+
+def check_start(
+    timeout: float, client: ClientSettings | None
+) -> tuple[float, ClientSettings | None]:
+    """Return the arguments of a new handle, with plain numbers. Raises BadArgument."""
+    seconds = check_seconds("timeout", timeout)
+    return seconds, None if client is None else check_numbers("client", client, ClientSettings)
+
+
+def chosen_to_restore(
+    name: str | None,
+    replicas: int | None,
+    storage: Storage | None,
+    path: str | os.PathLike[str] | None,
+) -> dict[str, Any]:
+    """The settings of a restored cluster that differ from those of the old one.
+
+    Raises BadArgument.
+    """
+    if name is not None:
+        check_name(name)
+    arguments: dict[str, Any] = {"replicas": replicas, "storage": storage, "path": root_of(path)}
+    chosen = {name: value for name, value in arguments.items() if value is not None}
+    checked = check_settings(ClusterSettings(**chosen))
+    return {name: getattr(checked, name) for name in chosen}

@@ -1,0 +1,345 @@
+"""Starting, finding and stopping clusters, in blocking code.
+
+Each function does the same as in `raycons.aio`, on the background loop of the process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Coroutine
+from functools import partial
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self, TypeVar, overload
+
+from raycons.api.arguments import (
+    check_start,
+    chosen_to_restore,
+    root_of,
+    settings_of_start,
+    wish_for_etcd,
+)
+from raycons.api.blocking_features import Coordination
+from raycons.api.handle import AsyncCluster, open_handles
+from raycons.api.references import remaker
+from raycons.backups.restoring import restore_backup
+from raycons.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
+from raycons.client.background import background
+from raycons.client.blocking import BlockingClient, Kv
+from raycons.client.forwarding import forward
+from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.cluster import lifecycle
+from raycons.cluster.connection import reopen_client
+from raycons.cluster.host_count import check_machines
+from raycons.cluster.joining import connect_cluster
+from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
+from raycons.cluster.naming import check_name
+from raycons.cluster.runtime.connecting import join_or_start_ray, join_ray, refuse_worker
+from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
+from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
+from raycons.config import MemberSettings, RaftSettings, Roles
+from raycons.consensus.quorum import QuorumSystem
+from raycons.errors import Closed
+from raycons.etcd.settings import EtcdSettings
+from raycons.forks import forked, refuse_fork, without_ray
+from raycons.limiters.handles import Limiters
+from raycons.serialization.codecs import ValueCodec
+from raycons.serialization.unreadable import Tolerant
+from raycons.transport.contract import PeerId  # noqa: F401 - see `forward`
+
+T = TypeVar("T")
+V = TypeVar("V")
+
+
+class Cluster(Coordination, Limiters):
+    """A running cluster, made by `raycons.start` or `raycons.connect`. Threads can share it."""
+
+    def __init__(self, cluster: AsyncCluster) -> None:
+        self._cluster = cluster
+        # Not a method: the client would then reference this object, and keep it from being
+        # garbage-collected.
+        connect = partial(_client_of_this_process, cluster, os.getpid())
+        owns = cluster.owns_client or without_ray()
+        self._client = BlockingClient(connect, cluster.client_settings, cluster, owns=owns)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return remaker("arrived_cluster"), (self._cluster.passport(),)
+
+    @property
+    def name(self) -> str:
+        """The cluster's name."""
+        return self._cluster.name
+
+    @property
+    def uuid(self) -> str:
+        """The cluster's identity, which differs from that of any other cluster of the same name."""
+        return self._cluster.uuid
+
+    @overload
+    def kv(self) -> Kv[bytes]: ...
+    @overload
+    def kv(self, codec: ValueCodec[V]) -> Kv[V]: ...
+    @overload
+    def kv(self, codec: str | ValueCodec[Any], *, strict: bool = ...) -> Kv[Any]: ...
+    def kv(self, codec: Any = "bytes", *, strict: bool = True) -> Kv[Any]:
+        """The cluster's key-value store; with a codec, it stores Python objects instead of bytes.
+
+        Args:
+            codec: "bytes", "msgpack", "json", "cloudpickle", or a codec of your own. "cloudpickle"
+                runs code when it reads: use it only if you trust everyone who can write.
+            strict: raise BadArgument for a value that the codec cannot read. Otherwise it comes
+                back as a `raycons.Unreadable`.
+        """
+        self._cluster.check_open()
+        return Kv(self._client, codec if strict else Tolerant(codec))
+
+    status = forward(AsyncCluster.status)
+    digest = forward(AsyncCluster.digest)
+    transfer_leader = forward(AsyncCluster.transfer_leader)
+    members = forward(AsyncCluster.members)
+    backup = forward(AsyncCluster.backup)
+    add_member = forward(AsyncCluster.add_member)
+    remove_member = forward(AsyncCluster.remove_member)
+    fault = forward(AsyncCluster.fault)
+
+    def close(self) -> None:
+        """Release the handle; the cluster continues. Operations in progress end with an error."""
+        self._client.count_pages()
+        with contextlib.suppress(Closed):  # the interpreter is exiting
+            background().run(self._cluster.close())
+        self._client.close()
+
+    def _wait(self, call: Callable[[AsyncCluster], Coroutine[Any, Any, T]]) -> T:
+        return background().run(call(self._cluster))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"Cluster({self.name!r}, uuid={self.uuid!r})"
+
+
+async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncClient:
+    # A forked child does not have its parent's event loop, and must not use its parent's session.
+    if os.getpid() == process and not without_ray():
+        return cluster.client
+    # A handle that was sent, as to the processes of a pool, lacks the secret, but the child has
+    # inherited the handles of its parent.
+    inherited = (each for each in open_handles(cluster.name) if each.uuid == cluster.uuid)
+    known = next((each for each in (cluster, *inherited) if each.charter.secret), None)
+    if known is None:
+        raise forked("a handle that came from another process")
+    reopened = await reopen_client(known.charter, known.client.members, cluster.client_settings)
+    reopened.follow(cluster.passport().mark)
+    cluster.reopened = reopened
+    return reopened
+
+
+def start(
+    name: str,
+    *,
+    replicas: int | None = None,
+    storage: Storage | None = None,
+    protocol: Protocol | None = None,
+    quorums: QuorumSystem | None = None,
+    roles: Roles | None = None,
+    transport: TransportKind | None = None,
+    reads: Reads | None = None,
+    path: str | os.PathLike[str] | None = None,
+    port_range: tuple[int, int] | None = None,
+    fault_injection: bool | None = None,
+    repair_grace: float | None = None,
+    raft: RaftSettings | None = None,
+    member: MemberSettings | None = None,
+    etcd: int | EtcdSettings | None = None,
+    client: ClientSettings | None = None,
+    machines: int = 1,
+    timeout: float = 60.0,
+) -> Cluster:
+    """Create the cluster `name`, resume it from its stores, or find it running.
+
+    An existing cluster keeps every setting that is not given here. For arguments with several
+    values, the first is the default of a new cluster.
+
+    Joins the Ray cluster that this process is connected to, the one that RAY_ADDRESS names, or one
+    on this host: the one that runs `name`, also if another program started it for itself, or a
+    lasting one. If there is none, it starts a local one.
+
+    Args:
+        name: letters, digits, '.', '_', '-'; up to 64.
+        replicas: how many members hold the data. 3, the default, survive the loss of one, 5 of two.
+        storage: "disk": an acknowledged write is on the disks of a majority. "memory": in the
+            memory of a majority, and lost with it, or with the Ray cluster.
+        protocol: "raft", "multipaxos", or "caspaxos" (single keys only, without a leader). Part of
+            the data's format.
+        quorums: which of replicas 1 to n decide; by default more than half. "multipaxos" and
+            "caspaxos" also take Flexible, Grid and Weighted. Part of the data's format.
+        roles: with "multipaxos", how many actors play each role. Each actor then plays only one; by
+            default, each member plays all. Fixed for the life of the cluster.
+        transport: "tcp": sockets between the members. "actor": Ray actor calls, which are slower,
+            and need only Ray's own ports.
+        reads: "read-index": reads trust no clock. "lease": the leader answers at once, but a dead
+            leader is replaced only after its lease expires. Leases need clocks that keep running: a
+            leader in a virtual machine that its host paused, or migrated, may return old values for
+            a moment.
+        path: the data root on each host. Default: where the cluster's data is, or, for a new
+            cluster, RAYCONS_HOME, or else the user's data directory.
+        port_range: (first, last) for the members' ports; default: any free port.
+        fault_injection: allow `Cluster.fault`, for tests.
+        repair_grace: seconds that a member may be away before it is replaced; default: 30.
+        raft: timing and limits of the protocol.
+        member: limits of the members; part of the data's format, like `replicas` and `storage`.
+        etcd: every host with a member answers etcd's protocol: on this port of its loopback
+            address, or as these settings say. False: none does. This also changes a running
+            cluster, and replaces all earlier settings for the protocol.
+        client: limits and timing of this handle.
+        machines: how many hosts Ray must have before a new cluster is created. If there are fewer
+            than `replicas`, some members share a host, and move when others join Ray.
+        timeout: seconds until the cluster must have a leader, from when this process has a Ray.
+
+    Raises:
+        BadArgument: an argument is invalid.
+        ClusterExists: the name belongs to a cluster with other settings, or in another place.
+        MembersMissing: the cluster exists, but too few of its members started in time. Nothing was
+            created. Its subclass ClusterHeld: the cluster runs in another Ray.
+        InsideRayWorker: called in a task or actor.
+        Unsupported: `etcd` for a cluster with CASPaxos, or with members of an earlier release.
+        ClusterError: Ray or the hosts refuse; or the cluster runs, but a host cannot answer etcd's
+            protocol.
+    """
+    refuse_fork("raycons.start")
+    refuse_worker("raycons.start")
+    settings, asked = settings_of_start(
+        replicas=replicas,
+        storage=storage,
+        protocol=protocol,
+        quorums=quorums,
+        roles=roles,
+        transport=transport,
+        reads=reads,
+        path=path,
+        port_range=port_range,
+        fault_injection=fault_injection,
+        repair_grace=repair_grace,
+        raft=raft,
+        member=member,
+    )
+    wish = wish_for_etcd(etcd, settings)
+    timeout, client = check_start(timeout, client)
+    machines = check_machines(machines)
+    check_name(name)
+    join_or_start_ray(name, settings.path)
+    opening = lifecycle.start_cluster(
+        name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
+    )
+    return Cluster(background().run(opening))
+
+
+def restore(
+    file: str | os.PathLike[str],
+    name: str | None = None,
+    *,
+    replicas: int | None = None,
+    storage: Storage | None = None,
+    path: str | os.PathLike[str] | None = None,
+    machines: int = 1,
+    timeout: float = 60.0,
+    progress: Progress | None = None,
+) -> Cluster:
+    """Create a cluster with everything that is in a backup.
+
+    Revisions, fencing tokens and ids continue above those of the old cluster. Its locks end, and
+    the items that its workers had taken return to their queues. Under another name, batches and
+    schedules are paused, and durable actors start at their first use. etcd gateways are not
+    restored.
+
+    Args:
+        file: what `Cluster.backup` or `raycons backup` wrote, also with an earlier version.
+        name: the new cluster's name, which must not exist; default: that of the old one.
+        replicas: default: as many as before.
+        storage: default: as before.
+        path: the data root on each host; default: the one for new clusters.
+        machines: how many hosts Ray must have before the cluster is created.
+        timeout: seconds for the hosts, and for a leader once the data is loaded.
+        progress: called with the bytes that were restored, and how many there are.
+
+    Raises:
+        BadArgument, StoreCorrupt, StoreFormatMismatch: the file cannot be restored.
+        ClusterExists: there is a cluster of this name.
+        MembersMissing, InsideRayWorker, ClusterError: as for `start`.
+    """
+    refuse_fork("raycons.restore")
+    refuse_worker("raycons.restore")
+    chosen = chosen_to_restore(name, replicas, storage, path)
+    timeout, _ = check_start(timeout, None)
+    machines = check_machines(machines)
+    join_or_start_ray()
+    restoring = restore_backup(
+        Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
+    )
+    return Cluster(background().run(lifecycle.or_end_ray(restoring)))
+
+
+def connect(name: str, *, client: ClientSettings | None = None, timeout: float = 60.0) -> Cluster:
+    """Connect to the running cluster `name`, from any driver, task or actor.
+
+    Raises ClusterNotFound at once, with the known names; Unavailable if no member answers within
+    `timeout` seconds, from when this process has joined Ray.
+    """
+    refuse_fork("raycons.connect")
+    check_name(name)
+    timeout, client = check_start(timeout, client)
+    join_ray(name)
+    return Cluster(background().run(connect_cluster(name, client, timeout_s=timeout)))
+
+
+def stop(
+    name: str,
+    *,
+    destroy: bool = False,
+    path: str | os.PathLike[str] | None = None,
+    timeout: float = 600.0,
+) -> None:
+    """Stop the cluster's members; their data stays, and `start` resumes it.
+
+    Args:
+        name: the cluster's name.
+        destroy: also delete the data on all living hosts.
+        path: the data root of a cluster that is not running. Default: the one that the hosts have
+            recorded, or else the default root.
+        timeout: seconds, after which ClusterError says that the cluster may still be running.
+            Deleting data on hosts that have only Ray may take minutes.
+
+    Without a running Ray it works on this host, if no other host has data of the cluster.
+
+    Raises ClusterNotFound if there is no such cluster, ClusterHeld if another Ray runs it,
+    InsideRayWorker.
+    """
+    refuse_fork("raycons.stop")
+    refuse_worker("raycons.stop")
+    check_name(name)
+    root, timeout = root_of(path), check_seconds("timeout", timeout)
+    if lifecycle.stop_without_ray(name, destroy=destroy, path=root):
+        return
+    background().run(lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
+
+
+def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:
+    """The clusters that run in the present Ray, or whose data is on its hosts.
+
+    Without a running Ray, those whose data is on this host. Each summary has the name, the
+    state, the number of replicas, their size on disk, the place, and when the state began. Hosts
+    that do not answer are left out. Raises Unavailable after `timeout` seconds.
+    """
+    refuse_fork("raycons.clusters")
+    return background().run(list_in_time(timeout, with_ray=is_joined()))

@@ -1,0 +1,204 @@
+"""The locks, elections, leases, queues, steps and batches of a `Cluster`."""
+
+# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from raycons.api.features import AsyncCoordination, check_ttl
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.claims.wanted import Wanted
+from raycons.client.names import text_bytes
+from raycons.kv.fencing import AsyncLease
+from raycons.locks.blocking import Election, Lease, Lock, RwLock
+from raycons.locks.claimants import Claimant, claimants
+from raycons.locks.handles import EVERYTHING, OnLost, wanted
+from raycons.machines.kv.coordination import Who
+from raycons.queues import Length, Schedule, lengths
+from raycons.queues.blocking import Queue
+from raycons.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.queues.handle import schedules
+from raycons.serialization.codecs import ValueCodec, codec_named
+from raycons.steps.blocking import Once
+
+if TYPE_CHECKING:
+    from raycons.api.handle import AsyncCluster
+    from raycons.batches.blocking import Batch
+    from raycons.batches.provenance import IfChanged
+    from raycons.batches.results import Errors
+
+V = TypeVar("V")
+
+
+@documented_like(AsyncCoordination)
+class Coordination:
+    """Locks, semaphores, read-write locks, elections, leases and queues of a cluster.
+
+    All of them are released as soon as their process ends. A process that the cluster
+    cannot reach, for example because its host is down, loses them after 10 s.
+    """
+
+    _cluster: AsyncCluster
+    _client: BlockingClient
+
+    def lock(
+        self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
+    ) -> Lock:
+        return self._lock(name, wanted("lock", name, 1, 1, at_most), on_lost)
+
+    def semaphore(
+        self,
+        name: str,
+        capacity: int,
+        *,
+        at_most: float | None = None,
+        on_lost: OnLost | None = None,
+    ) -> Lock:
+        return self._lock(name, wanted("semaphore", name, 1, capacity, at_most), on_lost)
+
+    def rwlock(
+        self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
+    ) -> RwLock:
+        wanted("rwlock", name, 1, EVERYTHING, at_most)  # raises BadArgument for invalid arguments
+        return RwLock(
+            lambda units: self._lock(
+                name, wanted("rwlock", name, units, EVERYTHING, at_most), on_lost
+            )
+        )
+
+    def election(self, name: str, *, on_lost: OnLost | None = None) -> Election:
+        self._cluster.check_open()
+        wants = wanted("election", name, 1, 1, None)
+        return Election(self._client, name, wants, on_lost)
+
+    def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> Lease:
+        self._cluster.check_open()
+        ttl = check_ttl(ttl, self._cluster.charter.settings.raft.election_timeout_s)
+        return Lease(
+            self._client,
+            lambda client, lose: AsyncLease(client.coordinator.leases, ttl, lose),
+            on_lost,
+        )
+
+    @overload
+    def queue(
+        self,
+        name: str,
+        codec: str = ...,
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
+    ) -> Queue[Any]: ...
+    @overload
+    def queue(
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
+    ) -> Queue[V]: ...
+    def queue(
+        self,
+        name: str,
+        codec: Any = "cloudpickle",
+        *,
+        attempts: int = 5,
+        at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
+    ) -> Queue[Any]:
+        self._cluster.check_open()
+        builder: QueueBuilder[Any] = QueueBuilder(
+            name,
+            codec_named(codec),
+            self._client.settings,
+            attempts=attempts,
+            at_most=at_most,
+            delay=delay,
+            keep=keep,
+            cluster=self._cluster.charter.uuid,
+        )
+        return Queue(self._client, builder)
+
+    def queues(self, *, timeout: float | None = None) -> list[Length]:
+        return self._client.run(lambda client: lengths(client, timeout=timeout))
+
+    def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
+        return self._client.run(lambda client: schedules(client, timeout))
+
+    @property
+    def once(self) -> Once:
+        """Runs a step only once, even after restarts: `cluster.once("a", step)`.
+
+        `cluster.once.remote("a", step)` runs it as a Ray task.
+        """
+        self._cluster.check_open()
+        return Once(self._client, self._cluster.name, self._cluster.outer_steps)
+
+    def map(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        inputs: Iterable[Any],
+        *,
+        key: Callable[[Any], object] | None = None,
+        if_changed: IfChanged = "keep",
+        parallel: int | None = None,
+        attempts: int = 1,
+        delay: Delay = 0.0,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
+    ) -> Batch[Any]:
+        from raycons.batches.arguments import check_inputs, wanted_batch
+        from raycons.batches.blocking import Batch, start_batch
+        from raycons.batches.handle import Reader
+
+        self._cluster.check_open()
+        reader = Reader(ordered, errors, bar, timeout).checked()
+        check_inputs(inputs)
+        wanted, code = wanted_batch(name, function, parallel, attempts, delay)
+        found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
+        return Batch(self._client, self._cluster.name, *found, reader)
+
+    def batch(
+        self,
+        name: str,
+        *,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
+    ) -> Batch[Any]:
+        from raycons.batches.blocking import Batch
+        from raycons.batches.handle import Reader, find_batch
+
+        self._cluster.check_open()
+        reader = Reader(ordered, errors, bar, timeout).checked()
+        found = self._client.run(lambda client: find_batch(client, self._cluster.name, name))
+        return Batch(self._client, self._cluster.name, *found, reader)
+
+    def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
+        from raycons.batches.blocking import Batch
+        from raycons.batches.handle import Reader, all_batches
+
+        self._cluster.check_open()
+        found = self._client.run(lambda client: all_batches(client, timeout))
+        return [Batch(self._client, self._cluster.name, *each, Reader()) for each in found]
+
+    def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
+        return claimants(
+            self._client.run(lambda client: client.ask(Who(text_bytes("prefix", prefix)), timeout))
+        )
+
+    def _lock(self, name: str, wants: Wanted, on_lost: OnLost | None) -> Lock:
+        self._cluster.check_open()
+        return Lock(self._client, name, wants, on_lost)

@@ -1,0 +1,327 @@
+"""The locks, elections, leases, queues, steps and batches of an `AsyncCluster`."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterable, Callable, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+
+from raycons.client.claims.wanted import Wanted
+from raycons.client.names import text_bytes
+from raycons.cluster.settings import check_seconds
+from raycons.errors import BadArgument
+from raycons.kv.fencing import AsyncLease
+from raycons.locks.claimants import Claimant, claimants
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, OnLost, wanted
+from raycons.machines.kv.coordination import Who
+from raycons.queues import AsyncQueue, Length, Schedule, lengths
+from raycons.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.queues.handle import schedules
+from raycons.serialization.codecs import ValueCodec, codec_named
+from raycons.steps.handle import AsyncOnce
+from raycons.steps.nesting import Runs
+
+if TYPE_CHECKING:
+    from raycons.batches.handle import AsyncBatch
+    from raycons.batches.provenance import IfChanged
+    from raycons.batches.results import Errors
+    from raycons.client.not_picklable import Origin
+    from raycons.client.shell import AsyncClient
+    from raycons.cluster.member_actors import Charter
+
+V = TypeVar("V")
+H = TypeVar("H", AsyncLock, AsyncElection, AsyncLease)
+
+
+class AsyncRwLock:
+    """Many readers, or one writer; made by `cluster.rwlock(name)`.
+
+    First come, first served: readers queue behind a writer that waits.
+    """
+
+    def __init__(self, side: Callable[[int], AsyncLock]) -> None:
+        self._side = side
+
+    def read(self) -> AsyncLock:
+        """The lock for reading, which many can hold at a time."""
+        return self._side(1)
+
+    def write(self) -> AsyncLock:
+        """The lock for writing, which excludes all others."""
+        return self._side(EVERYTHING)
+
+
+class AsyncCoordination:
+    """Locks, semaphores, read-write locks, elections, leases and queues of a cluster.
+
+    All of them are released as soon as their process ends. A process that the cluster
+    cannot reach, for example because its host is down, loses them after 10 s.
+    """
+
+    charter: Charter
+    client: AsyncClient
+    outer_steps: Runs = ()  # from which this handle was passed on
+
+    def check_open(self) -> None:
+        """Raise Closed if the handle is closed."""
+        raise NotImplementedError
+
+    def lock(
+        self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
+    ) -> AsyncLock:
+        """A lock that one program in the whole cluster can hold at a time.
+
+        Args:
+            name: its name. Two objects with the same name exclude each other, even in one process.
+            at_most: the maximum seconds that a program can hold it; None: no limit.
+            on_lost: called with the reason if the lock is lost.
+        """
+        return self._lock(name, wanted("lock", name, 1, 1, at_most), on_lost)
+
+    def semaphore(
+        self,
+        name: str,
+        capacity: int,
+        *,
+        at_most: float | None = None,
+        on_lost: OnLost | None = None,
+    ) -> AsyncLock:
+        """A lock that `capacity` programs can hold at a time; see `lock`.
+
+        Acquiring it raises BadArgument while others hold it, or wait for it, with another capacity.
+        """
+        return self._lock(name, wanted("semaphore", name, 1, capacity, at_most), on_lost)
+
+    def rwlock(
+        self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
+    ) -> AsyncRwLock:
+        """A lock with two modes: `read()` for many at a time, `write()` for one; see `lock`."""
+        wanted("rwlock", name, 1, EVERYTHING, at_most)  # raises BadArgument for invalid arguments
+        return AsyncRwLock(
+            lambda units: self._lock(
+                name, wanted("rwlock", name, units, EVERYTHING, at_most), on_lost
+            )
+        )
+
+    def election(self, name: str, *, on_lost: OnLost | None = None) -> AsyncElection:
+        """A lock whose holder is the leader, which every program can look up; see `lock`."""
+        self.check_open()
+        presence = self.client.coordinator.presence
+        wants = wanted("election", name, 1, 1, None)
+        return self._kept(AsyncElection(presence, name, wants, on_lost))
+
+    def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> AsyncLease:
+        """A lease for keys that are deleted when this program ends: put them with `lease=`.
+
+        Args:
+            ttl: after this many seconds the keys of a silent program are deleted; those of an ended
+                one at once.
+            on_lost: called with the reason if the lease is lost.
+        """
+        self.check_open()
+        ttl = check_ttl(ttl, self.charter.settings.raft.election_timeout_s)
+        return self._kept(AsyncLease(self.client.coordinator.leases, ttl, on_lost))
+
+    @overload
+    def queue(
+        self,
+        name: str,
+        codec: str = ...,
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
+    ) -> AsyncQueue[Any]: ...
+    @overload
+    def queue(
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        *,
+        attempts: int = ...,
+        at_most: float | None = ...,
+        delay: Delay = ...,
+        keep: float = ...,
+    ) -> AsyncQueue[V]: ...
+    def queue(
+        self,
+        name: str,
+        codec: Any = "cloudpickle",
+        *,
+        attempts: int = 5,
+        at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
+    ) -> AsyncQueue[Any]:
+        """A queue that hands each item to one program at a time.
+
+        Args:
+            name: its name. A queue exists while it has items.
+            codec: the codec for items; as for `kv`.
+            attempts: how often to try an item before it has failed; 0: no limit.
+            at_most: the maximum seconds for a program to work on an item, which then goes to the
+                next; None: no limit.
+            delay: the seconds before the next attempt. With a list, one after each attempt; the
+                last one repeats.
+            keep: for how many seconds tickets return the results of items that this handle puts.
+
+        `attempts`, `at_most` and `delay` apply to the items that this handle takes.
+        """
+        self.check_open()
+        builder: QueueBuilder[Any] = QueueBuilder(
+            name,
+            codec_named(codec),
+            self.client.settings,
+            attempts=attempts,
+            at_most=at_most,
+            delay=delay,
+            keep=keep,
+            cluster=self.charter.uuid,
+        )
+        return AsyncQueue(self.client, builder, cast("Origin", self))
+
+    async def queues(self, *, timeout: float | None = None) -> list[Length]:
+        """The queues that have items, by name."""
+        self.check_open()
+        return await lengths(self.client, timeout=timeout)
+
+    async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
+        """The schedules of all queues, by queue and name."""
+        self.check_open()
+        return await schedules(self.client, timeout)
+
+    @property
+    def once(self) -> AsyncOnce:
+        """Runs a step only once, even after restarts: `await cluster.once("a", step)`."""
+        self.check_open()
+        once = AsyncOnce(self.client, self.outer_steps)
+        once.holder = self
+        return once
+
+    async def map(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        inputs: Iterable[Any] | AsyncIterable[Any],
+        *,
+        key: Callable[[Any], object] | None = None,
+        if_changed: IfChanged = "keep",
+        parallel: int | None = None,
+        attempts: int = 1,
+        delay: Delay = 0.0,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
+    ) -> AsyncBatch[Any]:
+        """Call `function` for each input on the Ray cluster, whatever ends in the meantime.
+
+        Iterating over the returned batch gives the results. The work goes on without this program,
+        and after all of Ray was stopped and started. A program that calls `map` again with the same
+        name and inputs gets the results that there are, and waits for the others.
+
+        Args:
+            name: the name of the batch.
+            function: a function, a Ray task with its options, or a class with `__call__`, also a
+                Ray actor class. Each worker makes one instance of a class, and calls it for each
+                input; `functools.partial` gives the class arguments.
+            inputs: one for each call; they are stored, so give the names of large files.
+            key: returns the key of an input, such as its path. The inputs may then change between
+                two runs: new and changed ones run, and the results are those of the present ones.
+            if_changed: what to do with stored results of other code, such as the function before an
+                edit or with other arguments. "keep" returns them and warns, "redo" runs their
+                inputs again, and "raise" refuses.
+            parallel: the number of workers; None: as many as the Ray cluster has room for, and one
+                for a class.
+            attempts: how often to try an input before it has failed; 0: no limit.
+            delay: the seconds before the next attempt. With a list, one after each attempt; the
+                last one repeats.
+            ordered: whether the results come in the order of the inputs, or as soon as they exist.
+            errors: "raise" raises what a call raised at its place, and the next result follows.
+                "return" returns the exception as the result.
+            bar: whether a terminal or notebook shows the progress while a loop waits for results.
+            timeout: a loop raises TimeoutError if the next result takes more seconds; the batch
+                goes on. None: no limit.
+
+        Raises:
+            BadArgument: without `key`, the name belongs to a batch with other inputs. The error
+                names the first difference. Or, with `if_changed="raise"`, it has results of other
+                code.
+        """
+        from raycons.batches.arguments import check_inputs, wanted_batch
+        from raycons.batches.handle import AsyncBatch, Reader, start_batch
+
+        self.check_open()
+        reader = Reader(ordered, errors, bar, timeout).checked()
+        check_inputs(inputs)
+        wanted, code = wanted_batch(name, function, parallel, attempts, delay)
+        found = await start_batch(
+            self.client, self.charter.name, wanted, code, inputs, key, if_changed
+        )
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
+        batch.holder = self
+        return batch
+
+    async def batch(
+        self,
+        name: str,
+        *,
+        ordered: bool = True,
+        errors: Errors = "raise",
+        bar: bool = True,
+        timeout: float | None = None,
+    ) -> AsyncBatch[Any]:
+        """The batch that a program has started with `map`, which explains the arguments.
+
+        Raises BadArgument if there is none.
+        """
+        from raycons.batches.handle import AsyncBatch, Reader, find_batch
+
+        self.check_open()
+        reader = Reader(ordered, errors, bar, timeout).checked()
+        found = await find_batch(self.client, self.charter.name, name)
+        batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
+        batch.holder = self
+        return batch
+
+    async def batches(self, *, timeout: float | None = None) -> list[AsyncBatch[Any]]:
+        """All batches, by name."""
+        from raycons.batches.handle import AsyncBatch, Reader, all_batches
+
+        self.check_open()
+        batches: list[AsyncBatch[Any]] = [
+            AsyncBatch(self.client, self.charter.name, *found, Reader())
+            for found in await all_batches(self.client, timeout)
+        ]
+        for batch in batches:
+            batch.holder = self
+        return batches
+
+    async def locks(
+        self, prefix: str = "", *, timeout: float | None = None
+    ) -> tuple[Claimant, ...]:
+        """The programs that hold a lock, or wait for one; `prefix` is that of its `kind/name`."""
+        self.check_open()
+        return claimants(await self.client.ask(Who(text_bytes("prefix", prefix)), timeout))
+
+    def _lock(self, name: str, wants: Wanted, on_lost: OnLost | None) -> AsyncLock:
+        self.check_open()
+        return self._kept(AsyncLock(self.client.coordinator.presence, name, wants, on_lost))
+
+    def _kept(self, made: H) -> H:
+        """Let `made` reference this handle, so that the client stays open while it is used."""
+        made.holder = self
+        return made
+
+
+def check_ttl(ttl: float, election_timeout_s: float) -> float:
+    """The seconds; raises BadArgument for a lease that would expire during an election."""
+    ttl = check_seconds("ttl", ttl)
+    if ttl <= election_timeout_s:
+        raise BadArgument(
+            f"ttl is {ttl:g} s; give more than the {election_timeout_s:g} s after which the members"
+            " elect another leader, or the lease would end with every leader"
+        )
+    return ttl

@@ -1,0 +1,427 @@
+"""A handle for a running cluster, for asyncio: its data, its status, its members."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import sys
+import warnings
+import weakref
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
+
+from raycons.api.features import AsyncCoordination
+from raycons.api.references import Passport, Remaker, remaker
+from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.cluster.connection import find, has_supervisor, open_client, wait_for_member
+from raycons.cluster.deadline import MARGIN_S, within
+from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.addresses import is_head_away
+from raycons.cluster.runtime.connecting import unwrap
+from raycons.cluster.runtime.heads import HEAD_S, joined_head
+from raycons.cluster.settings import check_seconds
+from raycons.cluster.status import (
+    NOBODY,
+    ClusterStatus,
+    configuration_of,
+    newest_configuration,
+    summarize,
+    without_head,
+)
+from raycons.cluster.survey import has_answered, survey
+from raycons.consensus.configuration import Configuration, Duty, Peer
+from raycons.errors import BadArgument, Closed, NoSuchMember, OutcomeUnknown, Unavailable
+from raycons.forks import refuse_fork
+from raycons.kv.handle import AsyncKv
+from raycons.limiters.handles import AsyncLimiters
+from raycons.member.protocol import Transfer
+from raycons.member.runtime.lookup import actor_named, ask
+from raycons.member.runtime.naming import supervisor_name
+from raycons.member.runtime.rediscovery import REST_S, Found
+from raycons.numeric import whole_number
+from raycons.serialization.codecs import ValueCodec
+from raycons.serialization.unreadable import Tolerant
+from raycons.transport.contract import PeerId
+
+if TYPE_CHECKING:
+    from raycons.backups.saving import Backup, Progress
+
+log = logging.getLogger(__name__)
+
+V = TypeVar("V")
+
+# The limits of `status`, which shows what is known within two seconds, even if a host is silent.
+MEMBERS_S = 1.2  # for the first answer of a member
+NOTES_S = 0.8  # for the supervisor
+SHARE = 0.3  # of the caller's timeout for each of these, if that is less
+
+_open: weakref.WeakSet[AsyncCluster] = weakref.WeakSet()
+
+
+def open_handles(name: str) -> list[AsyncCluster]:
+    """The open handles of this process for cluster `name`."""
+    return [handle for handle in list(_open) if handle.name == name]
+
+
+def _member_id(value: object) -> PeerId:
+    id = whole_number(value)
+    if id is None:
+        raise BadArgument(f"member {value!r}: expected the id of a member, as members() lists them")
+    return id
+
+
+class AsyncCluster(AsyncCoordination, AsyncLimiters):
+    """A running cluster, made by `raycons.aio.start` or `raycons.aio.connect`.
+
+    A handle that is garbage-collected without `close` closes its connections, with a
+    ResourceWarning.
+    """
+
+    _closed = True  # until the constructor has finished
+    owns_client = True  # no other handle uses it
+
+    def __init__(self, charter: Charter, client: AsyncClient | None) -> None:
+        """`client`: None if a subclass creates it later."""
+        self.charter = charter  # what all members share, including the secret
+        if client is not None:
+            self.client = client
+        self.reopened: AsyncClient | None = None  # the client of a forked child
+        self._fleet = Fleet(charter)
+        self._known = NOBODY  # the newest configuration of any status
+        self._closed = False
+        _open.add(self)
+
+    @classmethod
+    async def open(
+        cls,
+        charter: Charter,
+        settings: ClientSettings | None,
+        found: Mapping[PeerId, Found] | None = None,
+    ) -> AsyncCluster:
+        """Connect to the cluster that `charter` describes.
+
+        `found` are the members that answered just now; None: look for them.
+        """
+        if found is None:
+            found = await find(charter, REST_S)
+        cluster = cls(charter, await open_client(charter, settings, found))
+        cluster._fleet.take(found)
+        return cluster
+
+    @property
+    def client_settings(self) -> ClientSettings:
+        """The limits and timings of this handle."""
+        return self.client.settings
+
+    def passport(self) -> Passport:
+        """What a handle in another process needs to continue this one's session."""
+        client = self.reopened or self.client
+        return Passport.of(self.charter, self.client_settings, client.mark)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return remaker("ArrivedCluster"), (self.passport(),)
+
+    def remade_kv(
+        self, codec: Any, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """See `raycons.client.not_picklable.Origin`."""
+        return remaker("arrived_kv" if blocking else "ArrivedKv"), (self.passport(), codec)
+
+    def remade_ticket(
+        self, queue: str, id: int, codec: Any, *, blocking: bool
+    ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
+        """See `raycons.client.not_picklable.Origin`."""
+        name: Remaker = "arrived_ticket" if blocking else "arrived_async_ticket"
+        return remaker(name), (self.passport(), queue, id, codec)
+
+    @property
+    def name(self) -> str:
+        """The cluster's name."""
+        return self.charter.name
+
+    @property
+    def uuid(self) -> str:
+        """The cluster's identity, which differs from that of any other cluster of the same name."""
+        return self.charter.uuid
+
+    @overload
+    def kv(self) -> AsyncKv[bytes]: ...
+    @overload
+    def kv(self, codec: ValueCodec[V]) -> AsyncKv[V]: ...
+    @overload
+    def kv(self, codec: str | ValueCodec[Any], *, strict: bool = ...) -> AsyncKv[Any]: ...
+    def kv(self, codec: Any = "bytes", *, strict: bool = True) -> AsyncKv[Any]:
+        """The cluster's key-value store; with a codec, it stores Python objects instead of bytes.
+
+        Args:
+            codec: "bytes", "msgpack", "json", "cloudpickle", or a codec of your own. "cloudpickle"
+                runs code when it reads: use it only if you trust everyone who can write.
+            strict: raise BadArgument for a value that the codec cannot read. Otherwise it comes
+                back as a `raycons.Unreadable`.
+        """
+        self.check_open()
+        kv: AsyncKv[Any] = AsyncKv(self.client, codec if strict else Tolerant(codec))
+        kv.holder = self
+        return kv
+
+    # --- state ------------------------------------------------------------------------------------
+
+    async def status(self, *, timeout: float = 10.0) -> ClusterStatus:
+        """The current state of every replica and of the whole cluster.
+
+        It does not wait for silent members: after some seconds, it shows them as unreachable.
+
+        Raises Closed after `stop`; ClusterLost if the cluster is gone for good; Unavailable if it
+        was stopped elsewhere, if no member can be found, or after `timeout` seconds.
+        """
+        self._enter("status")
+        timeout = check_seconds("timeout", timeout)
+        silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
+        async with within(timeout, silent):
+            share_s = SHARE * timeout
+            self._fleet.forget_old_ray()
+            had_actors = bool(self._fleet.ids)
+            named, trouble = await self._named(min(HEAD_S, share_s))
+            answers, notes = await asyncio.gather(
+                survey(self.client, self._fleet, named, min(MEMBERS_S, share_s)),
+                self._notes(trouble, min(NOTES_S, share_s)),
+            )
+            if not any(map(has_answered, answers.values())) and not self._fleet.ids:
+                # A supervisor restores members that have just ended.
+                if trouble or not had_actors or not await has_supervisor(self.name):
+                    await find(self.charter)  # raises the reason
+            self._known = newest_configuration(answers) or self._known
+        return summarize(self.charter, answers, notes, self.client.leader, self._known)
+
+    async def _named(self, seconds: float) -> tuple[list[PeerId], str]:
+        """The members that have an actor, or the reason why Ray does not list them.
+
+        `seconds` are for a connection to Ray's head, and again for its answer.
+        """
+        try:
+            async with asyncio.timeout(seconds):
+                away = await ask(is_head_away)
+            if not away:
+                async with asyncio.timeout(seconds):
+                    return await ask(running_members, self.name), ""
+        except Unavailable as error:
+            return [], str(error)
+        except TimeoutError:
+            pass
+        return [], without_head(joined_head())
+
+    async def _notes(self, trouble: str, seconds: float) -> tuple[str, ...]:
+        """What the supervisor reports, or the reason why Ray cannot reach it."""
+        import ray
+
+        if trouble:
+            return (trouble,)
+        try:
+            async with asyncio.timeout(seconds):
+                supervisor = await self._supervisor()
+                notes: tuple[str, ...] = await supervisor.notes.remote()
+        except (Unavailable, TimeoutError, ray.exceptions.RayError):
+            return ("the supervisor does not answer; lost replicas are not replaced meanwhile",)
+        return notes
+
+    async def digest(self, member: PeerId, *, timeout: float = 60.0) -> tuple[int, str]:
+        """The applied index of a member, and the digest of its logical state at that index.
+
+        Equal replicas have equal digests at equal indexes. This reads the whole state, and is slow.
+        Raises NoSuchMember; BadArgument for a member without a state, with separate roles;
+        Unavailable if the member does not answer within `timeout` seconds.
+        """
+        self._enter("digest")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        async with within(timeout, f"member {member} of cluster {self.name!r} did not answer"):
+            peer = await self._check_member(member, timeout)
+            if not peer.duty.applies:
+                role = peer.duty.name.lower()
+                raise BadArgument(f"member {member} has no state: it is a {role}; ask a replica")
+            said = await self.client.inspect(member, digest=True, timeout_s=timeout)
+        return int(said["digest_at"]), str(said["digest"])
+
+    # --- members ----------------------------------------------------------------------------------
+
+    async def transfer_leader(self, to: PeerId = 0, *, timeout: float = 10.0) -> PeerId:
+        """Hand leadership to member `to` (0: the most caught-up one); returns the new leader.
+
+        Raises NoSuchMember; BadArgument for a member that cannot lead, with separate roles;
+        Unavailable if the member does not catch up within `timeout` seconds.
+        """
+        self._enter("transfer_leader")
+        to, timeout = _member_id(to), check_seconds("timeout", timeout)
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        duty = (await self._check_member(to, timeout)).duty if to else Duty.PROPOSER
+        if duty not in (Duty.ALL, Duty.PROPOSER):
+            role = duty.name.lower()
+            raise BadArgument(f"member {to} cannot lead: its role is {role}; name a proposer")
+        left_s = max(0.001, deadline - clock())
+        managed = await self.client.manage(Transfer(to), timeout_s=left_s)
+        return managed.value
+
+    async def backup(
+        self, file: str | os.PathLike[str], *, progress: Progress | None = None
+    ) -> Backup:
+        """Write everything that the cluster has at this moment into `file`; see `raycons.restore`.
+
+        The cluster serves meanwhile. `file` is replaced only when the backup is complete. It has
+        all keys, queues, steps and durable actors, without the history of the keys. `progress` is
+        called with the bytes that were copied, and about how many there are (0: not known yet).
+
+        Raises Unsupported for clusters without a log; Unavailable; OSError.
+        """
+        from raycons.backups.saving import save
+
+        self._enter("backup")
+        return await save(self.charter, self.client, Path(file), progress)
+
+    async def add_member(self, *, timeout: float = 60.0) -> PeerId:
+        """Add a voter on the host with the fewest members; returns its id once it votes.
+
+        Raises Unavailable if the change cannot begin within `timeout` seconds. Raises
+        OutcomeUnknown if it has not ended by then, or if the supervisor was lost meanwhile:
+        `members` shows the result.
+        """
+        self._enter("add_member")
+        id: PeerId = await self._ask_supervisor("add_member", timeout=timeout)
+        return id
+
+    async def remove_member(self, id: PeerId, *, timeout: float = 60.0) -> None:
+        """Remove a member from the cluster; its data stays on its host's disk.
+
+        Raises NoSuchMember; LastVoter for the only voter; the same as `add_member`.
+        """
+        self._enter("remove_member")
+        await self._ask_supervisor("remove_member", _member_id(id), timeout=timeout)
+
+    async def members(self, *, timeout: float | None = None) -> tuple[PeerId, ...]:
+        """The ids of the voters, and of members that are about to vote.
+
+        Raises Unavailable if no leader answers within `timeout` seconds; None: as for keys.
+        """
+        self._enter("members")
+        return tuple(sorted((await self._configuration(timeout)).ids))
+
+    async def fault(
+        self, member: PeerId, *, isolate: bool, clients: bool = True, timeout: float = 10.0
+    ) -> None:
+        """Disconnect a member from its peers and clients, or reconnect it; for tests.
+
+        With `clients=False`, only the other members cannot reach it, but clients can, as on its
+        side of a network partition. Raises BadArgument unless the cluster was started with
+        fault_injection=True; Unavailable or OutcomeUnknown if the member does not answer within
+        `timeout` seconds.
+        """
+        import ray
+
+        self._enter("fault")
+        member, timeout = _member_id(member), check_seconds("timeout", timeout)
+        silent = f"member {member} of cluster {self.name!r} did not answer; status() may say why"
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        async with within(timeout, silent):
+            found = await wait_for_member(self.charter, member)
+            if found is None:
+                await self._check_member(member, timeout)
+                raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")
+        try:
+            async with within(max(0.001, deadline - clock()), silent, OutcomeUnknown):
+                await found.handle.fault.remote(isolate, clients)
+        except ray.exceptions.RayTaskError as error:
+            raise unwrap(error) from None
+
+    async def _check_member(self, id: PeerId, timeout: float) -> Peer:
+        configuration = await self._configuration(timeout)
+        peer = configuration.peer(id)
+        if peer is None:
+            raise NoSuchMember(
+                f"cluster {self.name!r} has no member {id}; it has {sorted(configuration.ids)}"
+            )
+        return peer
+
+    async def _configuration(self, timeout: float | None) -> Configuration:
+        return configuration_of(await self.client.inspect(timeout_s=timeout))
+
+    async def _ask_supervisor(self, method: str, *arguments: Any, timeout: float) -> Any:
+        """Call the supervisor, which applies `timeout` itself."""
+        import ray
+
+        timeout = check_seconds("timeout", timeout)
+        silent = f"the supervisor of {self.name!r} did not answer; see status()"
+        try:
+            async with within(timeout, silent, OutcomeUnknown, MARGIN_S):
+                supervisor = await self._supervisor()
+                return await getattr(supervisor, method).remote(*arguments, timeout)
+        except ray.exceptions.RayTaskError as error:
+            raise unwrap(error) from None
+        except ray.exceptions.RayError as error:
+            raise OutcomeUnknown(
+                f"the supervisor of {self.name!r} ended, or Ray lost the call to it or the answer;"
+                f" see status(): {error}"
+            ) from error
+
+    async def _supervisor(self) -> Any:
+        supervisor = await ask(actor_named, supervisor_name(self.name))
+        if supervisor is None:
+            raise Unavailable(
+                f"cluster {self.name!r} has no supervisor; raycons.start({self.name!r}) makes one"
+            )
+        return supervisor
+
+    # --- end --------------------------------------------------------------------------------------
+
+    async def close(self) -> None:
+        """Release the handle; the cluster continues. Operations in progress end with an error."""
+        self._closed = True
+        _open.discard(self)
+        await self.client.close()
+
+    _is_ending = staticmethod(sys.is_finalizing)  # the name `sys` may be gone by then
+
+    def __del__(self) -> None:
+        # A program that exits closes everything: no reason to warn.
+        if not self._closed and not self._is_ending():
+            warnings.warn(
+                f"a handle on cluster {self.name!r} was dropped without close(); use it in a with "
+                "statement, or close it",
+                ResourceWarning,
+                source=self,
+                stacklevel=2,
+            )
+            self.client.drop()
+
+    def _enter(self, method: str) -> None:
+        """Raise InsideForkedProcess, or Closed, if `method` cannot run."""
+        refuse_fork(f"{method}()")
+        self.check_open()
+
+    def check_open(self) -> None:
+        """Raise Closed after `close`, and after a `stop` from this process."""
+        if self._closed:
+            raise Closed(
+                f"this handle on cluster {self.name!r} is closed, or the cluster was stopped; "
+                f"raycons.connect({self.name!r}) gives a new one"
+            )
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        await self.close()
+
+    def __repr__(self) -> str:
+        return f"AsyncCluster({self.name!r}, uuid={self.uuid!r})"

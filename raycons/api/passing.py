@@ -1,0 +1,126 @@
+"""Handles that can be passed to tasks and actors: `cluster`, `kv` and tickets, of both faces.
+
+sender     pickles the cluster's identity, and the newest revision that it has seen
+receiver   makes a handle that finds the members by name at its first use, and whose session
+           reads include that revision
+
+A handle also arrives where it cannot serve, and its first use raises the reason: a pool's process
+that fails to unpickle its arguments ends without one.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Any, TypeVar
+
+from raycons.api.blocking import Cluster
+from raycons.api.handle import AsyncCluster
+from raycons.api.references import Passport
+from raycons.api.shared_clients import SpareClient, client_for
+from raycons.client.blocking import Kv
+from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.cluster.runtime.connecting import join_ray
+from raycons.errors import ClusterError
+from raycons.forks import refuse_fork, without_ray
+from raycons.kv.builder import OperationBuilder
+from raycons.kv.handle import AsyncKv
+from raycons.kv.transactions import Steps
+from raycons.queues import AsyncTicket
+from raycons.queues.blocking import Ticket
+from raycons.serialization.codecs import ValueCodec
+from raycons.steps.nesting import runs
+
+V = TypeVar("V")
+
+
+class ArrivedCluster(AsyncCluster):
+    """A cluster's handle from another process.
+
+    The first use raises ClusterNotFound if no Ray runs here, and ClusterLost if the cluster is
+    gone.
+    """
+
+    owns_client = False
+
+    def __init__(self, passport: Passport) -> None:
+        self._passport = passport
+        self._refusal: ClusterError | None = None
+        self._used: SpareClient | None = None
+        if not without_ray():
+            try:
+                join_ray(passport.charter.name)
+            except ClusterError as error:
+                self._refusal = error
+        self.outer_steps = passport.steps
+        super().__init__(passport.charter, None)
+
+    @cached_property
+    def client(self) -> AsyncClient:  # type: ignore[override]  # nobody sets it
+        """The client, on the loop that uses this handle first."""
+        self.check_open()
+        if self._refusal is not None:
+            raise self._refusal
+        refuse_fork("a handle from another process")
+        self._used = client_for(self._passport)
+        self._used.client.follow(self._passport.mark)
+        return self._used.client
+
+    @property
+    def client_settings(self) -> ClientSettings:
+        """See AsyncCluster."""
+        return self._passport.settings
+
+    def passport(self) -> Passport:
+        """See AsyncCluster."""
+        unused = self._used is None and self.reopened is None
+        passport = self._passport if unused else super().passport()
+        return passport._replace(steps=(*self.outer_steps, *runs()))
+
+    async def close(self) -> None:
+        """Release the handle; the cluster continues."""
+        self._closed = True
+        if self._used is not None:
+            self._passport = self.passport()  # a closed handle can still be passed on
+            used, self._used = self._used, None
+            used.leave()
+
+    def __del__(self) -> None:
+        # A task cannot be expected to close its arguments, so there is no warning. The end of
+        # the process closes everything, and the modules that `leave` needs may be gone by then.
+        if not self._closed and self._used is not None and not self._is_ending():
+            self._used.leave()
+
+
+class ArrivedKv(AsyncKv[V]):
+    """A key-value handle for asyncio from another process."""
+
+    def __init__(self, passport: Passport, codec: ValueCodec[V]) -> None:
+        self.holder: ArrivedCluster = ArrivedCluster(passport)
+        self._builder = OperationBuilder(codec, passport.settings)
+        self.op = Steps(self._builder)
+
+    @cached_property
+    def _client(self) -> AsyncClient:  # type: ignore[override]  # nobody sets it
+        return self.holder.client
+
+
+def arrived_cluster(passport: Passport) -> Cluster:
+    """A blocking handle from another process."""
+    return Cluster(ArrivedCluster(passport))
+
+
+def arrived_kv(passport: Passport, codec: Any) -> Kv[Any]:
+    """A blocking key-value handle from another process."""
+    return arrived_cluster(passport).kv(codec)
+
+
+def arrived_ticket(passport: Passport, queue: str, id: int, codec: Any) -> Ticket:
+    """A blocking ticket from another process."""
+    return arrived_cluster(passport).queue(queue, codec).ticket(id)
+
+
+def arrived_async_ticket(passport: Passport, queue: str, id: int, codec: Any) -> AsyncTicket:
+    """A ticket for asyncio from another process."""
+    cluster = ArrivedCluster(passport)
+    return AsyncTicket(lambda: cluster.client, queue, id, codec, cluster)

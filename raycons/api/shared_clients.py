@@ -1,0 +1,128 @@
+"""Clients for handles that came from another process.
+
+Such a client begins without a connection. Its first search finds the members by the cluster's name,
+checks that they belong to the same cluster, and learns its secret.
+
+Each handle has a client of its own, and what it holds (locks, leases) ends with it. A Ray worker
+runs many tasks after each other, so there the client then waits for the next handle, connected.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Coroutine, Mapping
+from typing import Any
+
+from raycons.api.references import Passport
+from raycons.client.shell import AsyncClient
+from raycons.cluster.connection import Reach, home, is_there
+from raycons.cluster.runtime.connecting import in_worker
+from raycons.errors import ClusterLost, Unavailable
+from raycons.transport.contract import Address, PeerId
+
+KEEP_S = 60.0  # how long a worker keeps a client that has no handle
+
+
+class SpareClient:
+    """A client for one handle after the other; create it on the loop that will run it."""
+
+    def __init__(self, passport: Passport) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._reach = Reach(passport.charter)
+        self._settings = passport.settings
+        self._ending: asyncio.TimerHandle | None = None  # if no handle uses it
+        self._work: set[asyncio.Task[None]] = set()
+        self.client = AsyncClient(
+            self._reach.transport,
+            {},
+            self._find,
+            passport.settings,
+            cluster=passport.charter.uuid,
+            home=home(),
+        )
+
+    def fits(self, passport: Passport) -> bool:
+        """Whether a handle with this passport can use it on the running loop.
+
+        Without a connection it cannot tell whether the cluster is gone for good; a new client can.
+        """
+        return (
+            self._loop is asyncio.get_running_loop()
+            and bool(self.client.reachable)
+            and self._reach.charter.uuid == passport.charter.uuid
+            and self._settings == passport.settings
+            and not self.client.closed
+        )
+
+    @property
+    def stranded(self) -> bool:
+        """Whether its loop has ended, as after `asyncio.run`, so that it cannot end itself."""
+        return self._loop.is_closed()
+
+    def take(self) -> None:
+        """Another handle uses it."""
+        if self._ending is not None:
+            self._ending.cancel()
+            self._ending = None
+
+    def leave(self) -> None:
+        """The handle is closed or gone; from any thread."""
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self._left)
+
+    def _left(self) -> None:
+        if in_worker() and not self.client.closed:
+            self._begin(self.client.end_claims())
+            self._ending = self._loop.call_later(KEEP_S, self._end)
+            _spare.append(self)
+        else:
+            self._begin(self.client.close())
+
+    def _end(self) -> None:
+        _spare.remove(self)
+        self._begin(self.client.close())
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work)
+        self._work.add(task)
+        task.add_done_callback(self._work.discard)
+
+    # --- finding the members ----------------------------------------------------------------------
+
+    async def _find(self) -> Mapping[PeerId, Address]:
+        """The members' addresses."""
+        charter = self._reach.charter
+        try:
+            return await self._reach.search()
+        except ClusterLost:
+            raise
+        except Unavailable as error:
+            name = charter.name
+            if charter.secret or await is_there(name):
+                raise
+            raise ClusterLost(
+                f"cluster {name!r} of this handle ({charter.uuid}) does not run any more: it "
+                "was stopped or destroyed since the handle was sent; after "
+                f"raycons.start({name!r}), raycons.connect({name!r}) gives a new one"
+            ) from error
+
+
+_spare: list[SpareClient] = []
+
+
+def client_for(passport: Passport) -> SpareClient:
+    """The client for a new handle with this passport, on the running loop."""
+    for spare in [*_spare]:  # loops in other threads add and remove theirs meanwhile
+        if spare.stranded:
+            with contextlib.suppress(ValueError):  # another thread has removed it
+                _spare.remove(spare)
+        elif spare.fits(passport):
+            _spare.remove(spare)
+            spare.take()
+            return spare
+    return SpareClient(passport)
+
+
+os.register_at_fork(after_in_child=_spare.clear)  # their connections belong to the parent

@@ -1,0 +1,105 @@
+"""Makes a new cluster of a file that `backup` wrote."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from pathlib import Path
+from typing import Any
+
+from raycons.api.handle import AsyncCluster
+from raycons.backups.file import BackupReader
+from raycons.backups.saving import Progress
+from raycons.cluster import lifecycle
+from raycons.cluster.hosts import bring_raycons, decode_settings
+from raycons.cluster.runtime.shipping import environment, lacks_raycons
+from raycons.cluster.settings import restored
+from raycons.cluster.supervision.initial_state import BackupSource, Seed
+from raycons.errors import ClusterError
+from raycons.machines.restored import SKIPPED_INDEXES
+from raycons.member.storage.layout import LogBase
+
+LOOK_S = 0.1  # between two reports of a restore's progress
+
+
+async def restore_backup(
+    file: Path,
+    name: str | None,
+    chosen: dict[str, Any],
+    *,
+    machines: int,
+    timeout_s: float,
+    progress: Progress | None = None,
+) -> AsyncCluster:
+    """Create a cluster with the state in `file`. `chosen` are settings that replace the old ones.
+
+    Raises BadArgument, StoreCorrupt or StoreFormatMismatch for the file, ClusterExists if the name
+    is in use, and whatever a start raises.
+    """
+    import ray
+
+    reader = BackupReader(file)
+    try:
+        header, size_bytes = reader.header, reader.size_bytes
+        await asyncio.to_thread(reader.check)
+    finally:
+        reader.close()
+    settings = restored(decode_settings(header.settings.encode()), chosen)
+    base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
+    name = name or header.cluster
+    renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
+
+    async def load() -> AsyncCluster:
+        source = await asyncio.to_thread(_source_beside, file, *renamed)
+        beginning = asyncio.ensure_future(
+            lifecycle.restore_cluster(
+                name,
+                settings,
+                Seed(source, base),
+                timeout_s=timeout_s,
+                machines=machines,
+            )
+        )
+        try:
+            return await _watched(beginning, source, size_bytes, progress)
+        finally:
+            beginning.cancel()
+            ray.kill(source)  # if this was interrupted, the supervisor removes what there is
+
+    try:
+        return await load()
+    except ClusterError as error:
+        if not lacks_raycons(error):
+            raise
+    await bring_raycons()
+    return await load()
+
+
+async def _watched(
+    beginning: asyncio.Future[AsyncCluster],
+    source: Any,
+    size_bytes: int,
+    progress: Progress | None,
+) -> AsyncCluster:
+    """The result of `beginning`; reports meanwhile how much of the file `source` has read."""
+    import ray
+
+    while not beginning.done():
+        await asyncio.wait([beginning], timeout=LOOK_S)
+        if progress is not None:
+            with contextlib.suppress(ray.exceptions.RayError):  # `beginning` says what is wrong
+                progress(await source.position.remote(), size_bytes)
+    return beginning.result()
+
+
+def _source_beside(file: Path, *name: str) -> Any:
+    """An actor on this node that reads the file, until this process ends or drops it."""
+    import ray
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
+    actor = ray.remote(num_cpus=0)(BackupSource)
+    return actor.options(scheduling_strategy=here, runtime_env=environment() or {}).remote(
+        os.path.abspath(file), *name
+    )

@@ -1,0 +1,147 @@
+"""Writes a running cluster into a file; `restoring` makes a new cluster of it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from raycons.backups.file import BackupWriter, Header
+from raycons.client.shell import AsyncClient
+from raycons.cluster.hosts import encode_settings
+from raycons.cluster.member_actors import Charter
+from raycons.config import WITH_A_LOG
+from raycons.errors import Unavailable, Unsupported
+from raycons.kv.handle import AsyncKv
+from raycons.machines.restored import revision_in
+from raycons.member.protocol import Copied
+from raycons.member.storage.state_view import decode_piece
+from raycons.store.directory import FORMAT
+
+ATTEMPTS = 5  # to copy a member's state, each from its beginning
+PIECE_S = 30.0  # the timeout for one piece
+
+Progress = Callable[[int, int], None]  # the bytes done, and about all of them; 0: not known yet
+
+
+class Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """A backup that was made or restored."""
+
+    cluster: str
+    file: str
+    revision: int  # the cluster's at the moment of the backup
+    made_at: float  # seconds since 1970
+    size_bytes: int
+
+
+async def save(
+    charter: Charter, client: AsyncClient, file: Path, progress: Progress | None = None
+) -> Backup:
+    """Write the cluster's present state into `file`, which is replaced only when this is complete.
+
+    Raises Unsupported for clusters without a log, and while some members run an earlier release;
+    Unavailable if no member could be copied whole.
+    """
+    if charter.settings.protocol not in WITH_A_LOG:
+        raise Unsupported(
+            f"{charter.settings.protocol} has no moment that all keys share: copy the keys one by "
+            "one, or stop the cluster and copy its data root"
+        )
+    for left in reversed(range(ATTEMPTS)):
+        try:
+            with BackupWriter(file) as writer:
+                return await _copy(charter, client, writer, progress)
+        except Unavailable:
+            if not left:
+                raise
+    raise AssertionError("unreachable")
+
+
+async def _copy(
+    charter: Charter, client: AsyncClient, writer: BackupWriter, progress: Progress | None
+) -> Backup:
+    member, copy = await _spare_member(client), random.getrandbits(62) + 1
+    piece = await _piece(client, member, copy, 0)
+    made_at = time.time()
+    records = ((key, value) for _, key, value in decode_piece(piece.records))
+    header = Header(
+        cluster=charter.name,
+        uuid=charter.uuid,
+        settings=encode_settings(charter.settings).decode(),
+        made_at=made_at,
+        store_format=FORMAT,
+        version=piece.version,
+        revision=revision_in(records),
+        index=piece.index,
+        term=piece.term,
+        time_us=piece.time_us,
+    )
+    writer.begin(header)
+    gauge = None if progress is None else Gauge(client, progress)
+    try:
+        number = 0
+        while True:
+            if gauge is not None:
+                gauge.copied(piece.records)
+            await asyncio.to_thread(writer.add, piece.records)
+            if piece.final:
+                break
+            number += 1
+            piece = await _piece(client, member, copy, number)
+        size_bytes = await asyncio.to_thread(writer.finish)
+    finally:
+        if gauge is not None:
+            gauge.close()
+    return Backup(
+        cluster=charter.name,
+        file=str(writer.file),
+        revision=header.revision,
+        made_at=made_at,
+        size_bytes=size_bytes,
+    )
+
+
+class Gauge:
+    """Reports how far a backup is. It counts the keys meanwhile, to estimate the size of all."""
+
+    def __init__(self, client: AsyncClient, progress: Progress) -> None:
+        self._progress = progress
+        self._records = self._bytes = 0  # copied so far
+        self._counting = asyncio.ensure_future(AsyncKv(client).range(limit=1, keys_only=True))
+
+    def copied(self, piece: bytes) -> None:
+        """Report another piece."""
+        self._records += len(decode_piece(piece))
+        self._bytes += len(piece)
+        total_bytes = 0
+        if self._counting.done() and self._counting.exception() is None:
+            total = max(self._counting.result().count, self._records)
+            total_bytes = self._bytes * total // self._records
+        self._progress(self._bytes, total_bytes)
+
+    def close(self) -> None:
+        """Stop counting."""
+        self._counting.cancel()
+
+
+async def _spare_member(client: AsyncClient) -> int:
+    """A follower that answers its leader, which has more to do; else the leader."""
+    leader = await client.inspect(timeout_s=PIECE_S)
+    progress_of: dict[str, Any] = leader.get("followers", {})
+    followers = [int(id) for id, each in progress_of.items() if each["silent_s"] < 1]
+    return random.choice(followers) if followers else int(leader["id"])
+
+
+async def _piece(client: AsyncClient, member: int, copy: int, number: int) -> Copied:
+    said = await client.inspect(member, copy=(copy, number), timeout_s=PIECE_S)
+    if "records" not in said:
+        raise Unsupported(f"member {member} runs an earlier release, which cannot be copied")
+    piece = msgspec.convert(said, Copied)
+    if not piece.records:
+        raise Unavailable(f"member {member} restarted, or was away, while it was copied")
+    return piece

@@ -1,0 +1,139 @@
+"""Batches for blocking code: `cluster.map` and `cluster.batch`."""
+
+# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Coroutine, Iterable, Iterator
+from typing import Any, Generic, TypeVar
+
+from raycons.batches.handle import (
+    SEND_INSTEAD,
+    AsyncBatch,
+    FailedUnit,  # noqa: F401 - see `forward`
+    Reader,
+    Watching,
+    begun,
+    warn_of_change,
+)
+from raycons.batches.progress import Progress
+from raycons.batches.provenance import IfChanged
+from raycons.batches.results import Results
+from raycons.batches.storage.spec import Description
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.forwarding import forward
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.shell import AsyncClient
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+@documented_like(AsyncBatch)
+class Batch(NotPicklable, Generic[R]):
+    """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
+
+    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
+    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
+    None: the client's own limit applies to each request.
+    """
+
+    def __init__(
+        self,
+        client: BlockingClient,
+        cluster: str,
+        id: str,
+        description: Description,
+        reader: Reader,
+    ) -> None:
+        self.name = description.name
+        self.total = description.total
+        self._client = client
+        self._parts = cluster, id, description, reader
+        self._batch: AsyncBatch[R] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Batch {self.name!r} of {self.total:,} units>"
+
+    def __iter__(self) -> Iterator[R]:
+        return BlockingResults(self._client, self._wait(_results))
+
+    progress = forward(AsyncBatch[R].progress)
+
+    def watch(self, *, timeout: float | None = None) -> Progress:
+        watching = self._wait(lambda batch: _watching(batch, timeout))
+        with watching.bar as bar:
+            while not (progress := self._client.run(lambda _: watching.look())).finished:
+                bar.show(progress)
+            bar.end(progress)
+        return progress
+
+    failed = forward(AsyncBatch[R].failed)
+    retry = forward(AsyncBatch[R].retry)
+    cancel = forward(AsyncBatch[R].cancel)
+    delete = forward(AsyncBatch[R].delete)
+    forget = forward(AsyncBatch[R].delete)
+    """@private The former name."""
+
+    def _wait(self, call: Callable[[AsyncBatch[R]], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(lambda client: call(self._with(client)))
+
+    def _with(self, client: AsyncClient) -> AsyncBatch[R]:
+        if self._batch is None or self._batch._client is not client:  # as after a fork
+            self._batch = AsyncBatch(client, *self._parts)
+        return self._batch
+
+    def _named(self) -> str:
+        return SEND_INSTEAD
+
+
+async def _results(batch: AsyncBatch[R]) -> Results[R]:
+    return aiter(batch)
+
+
+async def _watching(batch: AsyncBatch[Any], timeout_s: float | None) -> Watching:
+    return Watching(batch, timeout_s)
+
+
+class BlockingResults(Iterator[R]):
+    """See `Results`. The caller's thread draws the bar: notebooks assign output by its thread."""
+
+    def __init__(self, client: BlockingClient, results: Results[R]) -> None:
+        self._client = client
+        self._results = results
+
+    def __next__(self) -> R:
+        results, bar = self._results, self._results.bar
+        if not results.is_ready:
+            with bar:
+                since = time.monotonic()
+                while progress := self._client.run(lambda _: results.wait(since)):
+                    bar.show(progress)
+        if results.is_ready:
+            return results.take()
+        if bar.was_shown:
+            bar.end(self._client.run(lambda _: results.last_progress()))
+        raise StopIteration
+
+
+def start_batch(
+    client: BlockingClient,
+    cluster: str,
+    wanted: Description,
+    code: bytes,
+    inputs: Iterable[Any],
+    key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
+) -> tuple[str, Description]:
+    """See `batches.start_batch`."""
+    starting = client.run(lambda client: begun(client, cluster, wanted, code, key, if_changed))
+    try:
+        for each in inputs:
+            if starting.add(each):
+                client.run(lambda _: starting.flush())
+        found = client.run(lambda _: starting.end())
+    finally:
+        client.run(lambda _: starting.close())
+    warn_of_change(starting, wanted.name)
+    return found

@@ -1,0 +1,172 @@
+"""The statements that define the variables of a program's own modules.
+
+Workers import these modules anew from their text. So what a variable holds in the program at the
+moment, such as a connection or the time of the import, has no effect on results.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import lru_cache
+from importlib.machinery import PathFinder
+from importlib.util import resolve_name
+from pathlib import Path
+from types import ModuleType
+from typing import Any, NamedTuple
+
+from raycons.batches.code.functions import is_own
+from raycons.serialization.classes import needs_definition
+from raycons.serialization.origins import MAIN, module_of
+
+
+class Definition(NamedTuple):
+    """How a module computes a variable."""
+
+    statements: list[Any]  # their text, or their value if it is a literal
+    uses: set[tuple[str, str]]  # other variables, each after the name of its module
+    attributes: set[str]  # that the statements name
+
+
+def is_own_module(module: object) -> bool:
+    """Whether this is a module of the program, and of no installed package."""
+    if not isinstance(module, ModuleType):
+        return False
+    variables = object.__getattribute__(module, "__dict__")  # without loading a lazy module
+    name, file = variables.get("__name__", ""), variables.get("__file__")
+    places = [file] if file else [*variables.get("__path__", ())]
+    return name == MAIN or (bool(places) and all(_is_own_place(name, each) for each in places))
+
+
+def is_own_class(kind: type) -> bool:
+    """Whether the program defines this class, and no installed package."""
+    module = module_of(kind)
+    if module not in sys.modules:
+        return needs_definition(kind)
+    return module == MAIN or is_own_module(sys.modules[module])
+
+
+@lru_cache(maxsize=4096)
+def _is_own_place(module: str, path: str) -> bool:
+    """Whether this file or folder of a module belongs to the program."""
+    package = module.partition(".")[0]
+    if package in ("raycons", "ray") or not is_own(path):
+        return False
+    folder, found, _ = path.rpartition(os.sep + package)
+    return not (found and package in _installed_in(folder))
+
+
+@lru_cache(maxsize=256)
+def _installed_in(folder: str) -> frozenset[str]:
+    """The packages that `pip install --target` has put into a folder."""
+    names = set()
+    for record in Path(folder).glob("*.dist-info/RECORD"):
+        with suppress(OSError):
+            lines = record.read_text(errors="replace").splitlines()
+            names |= {re.split("[/.,]", line, maxsplit=1)[0] for line in lines}
+    return frozenset(names)
+
+
+def definitions(module: ModuleType) -> dict[str, Definition]:
+    """The definitions of a module's variables, apart from `def` and `class`."""
+    return _definitions(module.__name__, module.__package__, _text(module.__spec__))
+
+
+@lru_cache(maxsize=256)
+def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Definition]:
+    found: defaultdict[str, Definition] = defaultdict(lambda: Definition([], set(), set()))
+    for statement in _statements(_parsed(text)):
+        nodes = [*ast.walk(statement)]
+        for node in nodes:
+            if isinstance(node, ast.ImportFrom):
+                with suppress(ImportError):
+                    origin = resolve_name("." * node.level + (node.module or ""), package)
+                    for alias in node.names:
+                        found[alias.asname or alias.name].uses.add((origin, alias.name))
+        read = {each.id for each in nodes if isinstance(each, ast.Name)}
+        attributes = {each.attr for each in nodes if isinstance(each, ast.Attribute)}
+        targets = {*_targets(nodes)}
+        value = _value_or_text(statement) if targets else None
+        for name in targets:
+            found[name].statements.append(value)
+            found[name].uses.update((module, each) for each in read - {name})
+            found[name].attributes.update(attributes)
+    return dict(found)
+
+
+def text_of_import(name: str, package: str | None) -> str:
+    """The code of the own module that `import name` would load in `package`; "" for any other."""
+    with suppress(ImportError):
+        name = resolve_name(name, package)
+    spec, folders, parts = None, None, name.split(".")
+    if parts[0] in sys.builtin_module_names:
+        return ""
+    for part in parts:
+        spec = PathFinder.find_spec(part, folders) if part else None
+        if spec is None or not _is_own_place(name, spec.origin or ""):
+            return ""
+        folders = [*(spec.submodule_search_locations or ())]
+    return _normalized(_text(spec))
+
+
+def _text(spec: Any) -> bytes:
+    with suppress(AttributeError, OSError):
+        if (spec.origin or "").endswith(".py"):
+            return bytes(spec.loader.get_data(spec.origin))
+    return b""
+
+
+@lru_cache(maxsize=256)
+def _normalized(text: bytes) -> str:
+    """The code without its comments and layout."""
+    return ast.unparse(_parsed(text))
+
+
+def _parsed(text: bytes) -> ast.Module:
+    try:
+        return ast.parse(text)
+    except (SyntaxError, ValueError):  # somebody is editing it
+        return ast.Module([], [])
+
+
+def _statements(module: ast.Module) -> Iterator[ast.stmt]:
+    """Those that an import runs."""
+    for statement in module.body:
+        if isinstance(statement, ast.If) and "__name__ ==" in ast.unparse(statement.test):
+            yield from statement.orelse
+        elif not isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield statement
+
+
+def _targets(nodes: list[ast.AST]) -> Iterator[str]:
+    """The variables that get a value, an item or an attribute, or whose method is a statement."""
+    local = {
+        id(name)
+        for node in nodes
+        if isinstance(node, ast.comprehension)
+        for name in ast.walk(node.target)
+    }
+    for node in nodes:
+        if isinstance(node, ast.Expr) and isinstance(node.value, ast.Call):
+            target: ast.AST = node.value.func
+        elif isinstance(getattr(node, "ctx", None), ast.Store) and id(node) not in local:
+            target = node
+        else:
+            continue
+        while isinstance(target, ast.Attribute | ast.Subscript):
+            target = target.value
+        if isinstance(target, ast.Name):
+            yield target.id
+
+
+def _value_or_text(statement: ast.stmt) -> Any:
+    match statement:
+        case ast.Assign([ast.Name()], value) | ast.AnnAssign(ast.Name(), _, ast.expr() as value):
+            with suppress(ValueError, TypeError):
+                return ast.literal_eval(value)
+    return ast.unparse(statement)

@@ -1,0 +1,121 @@
+"""Finds the variables, attributes and items that a function writes when it runs.
+
+These are counters, caches and models that the first call loads. Their values depend on what the
+program has called before, so they are no part of a fingerprint.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cached_property, partialmethod
+from numbers import Number
+from types import CellType, FunctionType
+from typing import Any
+
+from raycons.batches.code.instructions import Path, Write, analysis
+from raycons.batches.code.module_source import is_own_class
+
+METHODS = (FunctionType, staticmethod, classmethod, property, cached_property, partialmethod)
+
+_ALL = object()  # stands for every key of a container
+
+
+class Written:
+    """The variables, attributes and items that the code writes."""
+
+    def __init__(self) -> None:
+        # By the id of their holder, which stays alive so that no other object gets it.
+        self._written: dict[tuple[int, object], object] = {}
+        self._methods: dict[tuple[int, str], object] = {}  # that were added, likewise
+
+    def __bool__(self) -> bool:
+        return bool(self._written)
+
+    def has(self, holder: object, key: object = _ALL) -> bool:
+        """Whether the code writes this item or attribute; without a key, any of them."""
+        return (id(holder), key) in self._written
+
+    def without(self, holder: object, items: Mapping[Any, Any]) -> dict[Any, Any]:
+        """The items or attributes of `holder` that the code does not write."""
+        return {key: value for key, value in items.items() if not self.has(holder, key)}
+
+    def add_function(self, function: FunctionType) -> None:
+        """Note what a function writes outside itself."""
+        found, cells = analysis(function.__code__), cells_of(function)
+        for write in found.writes:
+            name = write.path[0]
+            if name in cells:
+                self._add(write, cells[name], _ALL, content_of(cells[name]))
+            elif name in found.globals:
+                self._add(write, function.__globals__, name, function.__globals__.get(name))
+        for path in found.reads:
+            if path[0] in cells:
+                self._add_call(content_of(cells[path[0]]), path[1:])
+            elif path[0] in found.globals:
+                self._add_call(function.__globals__.get(path[0]), path[1:])
+
+    def add_method(self, owner: Any, name: str) -> None:
+        """Note what a call of this method writes in its object, also through other methods."""
+        if (id(owner), name) in self._methods:
+            return
+        self._methods[id(owner), name] = owner
+        names = [name]
+        for each in names:  # the loop appends to it
+            member = inspect.getattr_static(owner, each, None)
+            first = _class_of(owner) if isinstance(member, classmethod) else owner
+            for function in functions_of(member):
+                code = getattr(inspect.unwrap(function), "__code__", function.__code__)
+                found = analysis(code)
+                names += sorted(found.attributes - {*names})
+                for write in found.writes:
+                    if len(write.path) > 1 and write.path[:1] == code.co_varnames[:1]:
+                        self._add(write, None, None, first)
+                for path in found.reads:
+                    if len(path) > 2 and path[:1] == code.co_varnames[:1]:
+                        self._add_call(first, path[1:])
+
+    def _add_call(self, value: Any, attributes: Path) -> None:
+        """Note what `value.a.b` writes, if it leads to a method of the program."""
+        for name in attributes:
+            member = inspect.getattr_static(value, name, None)
+            if issubclass(type(member), METHODS) and is_own_class(_class_of(value)):
+                self.add_method(value, name)
+            value = member
+
+    def _add(self, write: Write, holder: Any, key: object, value: Any) -> None:
+        for attribute in write.path[1:]:
+            holder, key, value = value, attribute, inspect.getattr_static(value, attribute, None)
+        if write.is_assignment:
+            # After `model = model.cuda()`, the model still decides the results.
+            if holder is not None and (not write.is_update or isinstance(value, Number | None)):
+                self._written[id(holder), key] = holder
+        elif isinstance(value, dict | list | set | deque):
+            has_key = isinstance(value, dict) and write.key is not None
+            self._written[id(value), write.key if has_key else _ALL] = value
+
+
+def _class_of(value: Any) -> type:
+    return value if issubclass(type(value), type) else type(value)
+
+
+def functions_of(member: Any) -> list[FunctionType]:
+    """The functions of a method or a property."""
+    if not isinstance(member, METHODS):
+        return []
+    inner = [getattr(member, name, None) for name in ("__func__", "func", "fget", "fset")]
+    return [each for each in (member, *inner) if isinstance(each, FunctionType)]
+
+
+def cells_of(function: FunctionType) -> dict[str, CellType]:
+    """The closure of a function, by name."""
+    return dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+
+
+def content_of(cell: CellType) -> Any:
+    """The value of a variable in a closure; None if it has none yet."""
+    with suppress(ValueError):
+        return cell.cell_contents
+    return None

@@ -1,0 +1,309 @@
+"""Batches: parallel maps that go on without their program.
+
+    batch = await cluster.map("embed", embed, pages)
+    async for result in batch: ...
+
+`raycons.batches` has the parts that work without Ray.
+"""
+
+# ruff: noqa: ASYNC109 - as all calls of a cluster, these raise errors that say what is certain
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+import warnings
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any, Generic, NamedTuple, TypeVar, get_args
+
+import msgspec
+
+from raycons.batches.bar import Bar, Log, find_screen
+from raycons.batches.failures import failures, retry_failures
+from raycons.batches.liveness import Outlook
+from raycons.batches.progress import Progress, progress_of
+from raycons.batches.provenance import IfChanged
+from raycons.batches.reading import AsTheyCome, InOrder
+from raycons.batches.results import Errors, Results, patiently, time_limit
+from raycons.batches.running.coordinator import ensure_coordinator, start_coordinator
+from raycons.batches.starting import Starting
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.outcomes import decode_failure
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.retrying import served
+from raycons.client.shell import AsyncClient
+from raycons.cluster.deadline import within
+from raycons.cluster.settings import check_seconds
+from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
+from raycons.serialization.pickles import loads
+from raycons.serialization.unreadable import Unreadable
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
+
+
+class Reader(NamedTuple):
+    """How a program wants the results; see `cluster.map`."""
+
+    ordered: bool = True
+    errors: Errors = "raise"
+    bar: bool = True
+    timeout_s: float | None = None
+
+    def checked(self) -> Reader:
+        """Itself, with a timeout that is a float; raises BadArgument if it is invalid."""
+        if self.errors not in ("raise", "return"):
+            raise BadArgument(f'errors is {self.errors!r}; give "raise" or "return"')
+        if self.timeout_s is None:
+            return self
+        return self._replace(timeout_s=check_seconds("timeout", self.timeout_s))
+
+
+class FailedUnit(NamedTuple):
+    """A unit that has failed in all its attempts."""
+
+    number: int  # in the order of the inputs, from 0
+    input: Any  # an `Unreadable` if this program lacks its class
+    error: BaseException
+
+
+class AsyncBatch(NotPicklable, Generic[R]):
+    """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
+
+    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
+    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
+    None: the client's own limit applies to each request.
+    """
+
+    holder: object = None  # the handle, which would close the client if nothing referred to it
+
+    def __init__(
+        self, client: AsyncClient, cluster: str, id: str, description: Description, reader: Reader
+    ) -> None:
+        self.name = description.name
+        self.total = description.total
+        self._client = client
+        self._cluster = cluster
+        self._records = BatchRecords(client, id)
+        self._description = description
+        self._reader = reader
+        self._selected: Selection | None = None
+
+    def __repr__(self) -> str:
+        return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
+
+    def __aiter__(self) -> Results[R]:
+        ordered, errors, has_bar, timeout_s = self._reader
+        reading = (InOrder if ordered else AsTheyCome)(self._records, self._description)
+        bar = Bar(self.name, find_screen() if has_bar else None)
+        return Results(reading, self._records, errors, bar, self.progress, timeout_s)
+
+    async def progress(self, *, timeout: float | None = None) -> Progress:
+        """How many units have a result or have failed, and how fast the others follow.
+
+        Raises:
+            BatchDeleted: the batch was deleted.
+        """
+        return await limited(self._progress, timeout)
+
+    async def watch(self, *, timeout: float | None = None) -> Progress:
+        """Show a progress bar until all units have a result or have failed; returns the end.
+
+        Without a terminal or a notebook, it writes lines to standard error.
+
+        Raises:
+            BatchCancelled: the batch was cancelled.
+            BatchDeleted: the batch was deleted.
+            BadArgument: the batch has other inputs now.
+            TimeoutError: it has not ended after `timeout` seconds, and goes on.
+        """
+        watching = Watching(self, timeout)
+        with watching.bar as bar:
+            while not (progress := await watching.look()).finished:
+                bar.show(progress)
+            bar.end(progress)
+        return progress
+
+    async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
+        """The units that have failed, in the order of the inputs."""
+        return await limited(self._failed, timeout)
+
+    async def retry(self, *, timeout: float | None = None) -> int:
+        """Run the failed units again, and go on after `cancel`; returns how many had failed."""
+        count = await limited(self._retry, timeout, OutcomeUnknown)
+        await ensure_coordinator(self._client, self._cluster)
+        return count
+
+    async def cancel(self, *, timeout: float | None = None) -> None:
+        """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
+        await limited(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
+
+    async def delete(self, *, timeout: float | None = None) -> bool:
+        """Delete the batch with its results; returns whether it existed."""
+        delete = partial(Batches(self._client).delete, self.name, self._records.id)
+        return await limited(delete, timeout, OutcomeUnknown)
+
+    forget = delete
+    """@private The former name."""
+
+    async def _progress(self) -> Progress:
+        return await progress_of(self._records, await self._selection())
+
+    async def _failed(self) -> list[FailedUnit]:
+        found = []
+        for place, unit, answer in await failures(self._records, await self._selection()):
+            (packed,) = await self._records.inputs(unit, unit + 1)
+            value = readable(await self._records.unpacked(packed))
+            error = decode_failure(await self._records.unpacked(answer.data))
+            found.append(FailedUnit(place, value, error))
+        return found
+
+    async def _retry(self) -> int:
+        count = await retry_failures(Batches(self._client), self._records, await self._selection())
+        await self._change(is_cancelled=False, paused="")
+        return count
+
+    async def _change(self, **fields: Any) -> None:
+        await Batches(self._client).change(
+            self._records.id, lambda before: msgspec.structs.replace(before, **fields)
+        )
+
+    async def _selection(self) -> Selection:
+        if self._selected is None:
+            self._selected = await self._records.selection(self._description)
+        return self._selected
+
+    def _named(self) -> str:
+        return SEND_INSTEAD
+
+
+class Watching:
+    """Looks at the progress of a batch as often as its bar wants."""
+
+    def __init__(self, batch: AsyncBatch[Any], timeout_s: float | None) -> None:
+        if timeout_s is not None:
+            timeout_s = check_seconds("timeout", timeout_s)
+        self._timeout_s, self._since = timeout_s, time.monotonic()
+        screen = find_screen() or Log(sys.stderr)
+        self.bar = Bar(batch.name, screen)
+        self._every_s = screen.every_s
+        self._batch = batch
+        self._outlook: Outlook | None = None
+
+    async def look(self) -> Progress:
+        """The next progress; raises BadArgument if the batch will not come to its end."""
+        async with time_limit(self._timeout_s, self._since, "its end"):
+            if self._outlook is None:
+                self._outlook = Outlook(self._batch._records, await self._batch._selection())
+            else:
+                await patiently(self._outlook.check)
+                await asyncio.sleep(self._every_s)
+            return await patiently(self._batch.progress)
+
+
+async def limited(
+    call: Callable[[], Awaitable[T]],
+    timeout_s: float | None,
+    error: type[RayconsError] = Unavailable,
+) -> T:
+    """Repeat `call` until the cluster answers or the time is over; None: call it once."""
+    if timeout_s is None:
+        return await call()
+    async with within(timeout_s, "the cluster did not answer: repeat the call", error):
+        return await served(call)
+
+
+def readable(pickled: bytes) -> Any:
+    """The value, or an `Unreadable` that says why this program cannot read it."""
+    try:
+        return loads(pickled)
+    except Exception as error:  # noqa: BLE001  a module is missing, or a user's class raises
+        return Unreadable(pickled, str(error))
+
+
+async def begun(
+    client: AsyncClient,
+    cluster: str,
+    wanted: Description,
+    code: bytes,
+    key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
+) -> Starting:
+    """Begin to store the inputs of a batch."""
+    if if_changed not in get_args(IfChanged):
+        raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
+    starting = Starting(client, wanted, code, key, if_changed)
+    await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
+    await starting.begin()
+    return starting
+
+
+def warn_of_change(starting: Starting, name: str) -> None:
+    """Say how many answers are of other code, at the line that has called `map`."""
+    if any(starting.stale):
+        caller = sys._getframe(3)
+        # Without a registry: `warnings.warn` shows a text only once for each line of a process.
+        warnings.warn_explicit(
+            f"{starting.stale.describe(name)}. They stay, and the present function runs for inputs "
+            'without one; if_changed="redo" runs them again',
+            RuntimeWarning,
+            caller.f_code.co_filename,
+            caller.f_lineno,
+            caller.f_globals.get("__name__", "<string>"),
+        )
+
+
+async def start_batch(
+    client: AsyncClient,
+    cluster: str,
+    wanted: Description,
+    code: bytes,
+    inputs: Iterable[Any] | AsyncIterable[Any],
+    key: Callable[[Any], object] | None,
+    if_changed: IfChanged,
+) -> tuple[str, Description]:
+    """Store a batch unless it exists, and have it run; returns its identity and description."""
+    starting = await begun(client, cluster, wanted, code, key, if_changed)
+    try:
+        if isinstance(inputs, AsyncIterable):
+            async for each in inputs:
+                if starting.add(each):
+                    await starting.flush()
+        else:
+            for each in inputs:
+                if starting.add(each):
+                    await starting.flush()
+        found = await starting.end()
+    finally:
+        await starting.close()
+    warn_of_change(starting, wanted.name)
+    return found
+
+
+async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, Description]:
+    """The identity and the description of a batch; raises BadArgument if there is none."""
+    found = await Batches(client).find(name)
+    if found is None:
+        raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
+    id, _ = found
+    records = BatchRecords(client, id)
+    description = await records.whole_description()
+    if not description.is_stopped:
+        if not (await progress_of(records, await records.selection(description))).finished:
+            await ensure_coordinator(client, cluster)
+    return id, description
+
+
+async def all_batches(
+    client: AsyncClient, timeout_s: float | None
+) -> list[tuple[str, Description]]:
+    """The identities and descriptions of all batches, by name."""
+    found = await limited(Batches(client).all, timeout_s)
+    return sorted(found.items(), key=lambda each: each[1].name)

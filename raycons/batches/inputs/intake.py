@@ -1,0 +1,186 @@
+"""Finds the unit of each input in a batch, and adds units for new inputs."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from typing import NamedTuple
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.inputs.digests import DIGEST_BYTES, Input, Marks, digests_of, split
+from raycons.batches.inputs.equality import difference, same
+from raycons.batches.storage.records import BatchRecords
+from raycons.legible import brief
+from raycons.serialization.bytecode import marked
+from raycons.serialization.pickles import loads
+
+HELD_BYTES = 4 << 20  # of inputs that wait in memory for the next write
+
+_THIS_PYTHON = marked(b"")
+
+
+class _New(NamedTuple):
+    """An input without a unit."""
+
+    place: int  # in the list
+    input: Input
+    packed: bytes
+
+
+async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterator[Input]:
+    """The inputs of all units of a batch."""
+    unit = 0
+    async for digests in records.marks(0):
+        _, inputs = await records.inputs_with(unit)
+        marks = split(digests, is_keyed=is_keyed)
+        for (content, key), packed in zip(marks, inputs, strict=True):
+            yield Input(key, content, await records.unpacked(packed))
+        unit += len(inputs)
+
+
+class Intake:
+    """Takes a list of inputs.
+
+    An input is known by its key, or else by its place, and by its content. So its unit has never
+    had another input, and no answer that belongs to one.
+    """
+
+    def __init__(
+        self,
+        records: BatchRecords,
+        *,
+        is_keyed: bool,
+        refuse: Callable[[str], Exception] | None = None,
+        has_other_python: bool = False,
+    ) -> None:
+        """`refuse` makes an error of the first new input; None: new inputs are stored.
+
+        With `has_other_python`, stored inputs may hold bytecode that the workers cannot load.
+        """
+        self._has_other_python = has_other_python
+        self._renewed: dict[int, bytes] = {}  # packed inputs with this Python's bytecode, by unit
+        self.units = array("Q")  # of the inputs so far
+        self._records = records
+        self._refuse = refuse
+        self._marks = Marks(is_keyed=is_keyed)
+        self._new: list[_New] = []
+        self._new_bytes = 0  # in their record
+        self._held_bytes = 0  # in memory, with those that are stored apart
+        self._read: tuple[int, list[bytes]] = 0, []  # the last inputs that were compared
+
+    async def begin(self) -> None:
+        """Learn which units the batch has; repeat this for those that other programs add."""
+        async for digests in self._records.marks(self._marks.total):
+            self._marks.add(digests)
+
+    async def take(self, inputs: Iterable[Input]) -> None:
+        """Take the next inputs."""
+        for each in inputs:
+            place = len(self.units)
+            unit = await self._find(each, place)
+            self.units.append(0 if unit is None else unit)
+            if unit is None:
+                if self._refuse is not None:
+                    raise self._refuse(await self._difference(each, place))
+                await self._add(each, place)
+            elif self._has_other_python:
+                await self._renew(unit, each.pickled)
+        await self._records.replace_inputs(self._renewed)
+        self._renewed = {}
+
+    async def end(self) -> None:
+        """All inputs were taken."""
+        while self._new:
+            first = self._marks.total
+            digests = digests_of([each.input for each in self._new])
+            packed = [each.packed for each in self._new]
+            if await self._records.add_inputs(first, packed, digests):
+                for unit, each in enumerate(self._new, first):
+                    self.units[each.place] = unit
+                self._marks.add(digests)
+                self._new = []
+            else:
+                await self._find_again()
+        self._new_bytes = self._held_bytes = 0
+
+    async def missing(self) -> str:
+        """The first input of the batch that is missing at the end of the list; "": none is."""
+        place = len(self.units)
+        if place == self._marks.total:
+            return ""
+        was = _shown(await self._pickled(place))
+        return f"it has {self._marks.total} inputs, and {was} is missing now"
+
+    async def _add(self, new: Input, place: int) -> None:
+        packed = await self._records.packed(new.pickled)
+        size_bytes = len(packed) + 2 * DIGEST_BYTES
+        is_full = self._new_bytes + size_bytes > self._records.record_bytes
+        if is_full or len(self._new) == PAGE or self._held_bytes > HELD_BYTES:
+            await self.end()
+        self._new.append(_New(place, new, packed))
+        self._new_bytes += size_bytes
+        self._held_bytes += len(new.pickled)
+
+    async def _renew(self, unit: int, pickled: bytes) -> None:
+        """Store an input again if another Python has pickled the classes in it."""
+        if _THIS_PYTHON in pickled and _THIS_PYTHON not in await self._pickled(unit):
+            self._renewed[unit] = await self._records.packed(pickled)
+
+    async def _find_again(self) -> None:
+        """Another program has added inputs, which may be the same."""
+        await self.begin()
+        left = []
+        for each in self._new:
+            unit = await self._find(each.input, each.place)
+            if unit is None:
+                left.append(each)
+            else:
+                self.units[each.place] = unit
+        self._new = left
+
+    async def _find(self, wanted: Input, place: int) -> int | None:
+        """The unit with this input."""
+        candidates = self._marks.candidates(wanted.key, place)
+        for unit in candidates:
+            if self._marks.has(unit, wanted.content):
+                return unit
+        for unit in reversed(candidates):  # the same content may have other bytes in another run
+            if _is_same(await self._pickled(unit), wanted.pickled):
+                return unit
+        return None
+
+    async def _pickled(self, unit: int) -> bytes:
+        """The input of a unit."""
+        first, inputs = self._read
+        if not first <= unit < first + len(inputs):
+            self._read = first, inputs = await self._records.inputs_with(unit)
+        return await self._records.unpacked(inputs[unit - first])
+
+    async def _difference(self, new: Input, place: int) -> str:
+        if place >= self._marks.total:
+            return f"it has {self._marks.total} inputs, and {_shown(new.pickled)} comes after them"
+        return f"its input {place} {_changed(await self._pickled(place), new.pickled)}"
+
+
+def _is_same(old: bytes, new: bytes) -> bool:
+    try:
+        return same(loads(old), loads(new))
+    except Exception:  # noqa: BLE001  its class has changed, for example
+        return False
+
+
+def _changed(old: bytes, new: bytes) -> str:
+    """How an input has changed, at the first place where it has."""
+    with suppress(Exception):  # as above
+        if found := difference(loads(old), loads(new)):
+            place = f"differs at {found.path}, which " if found.path else ""
+            return f"{place}was {found.left} and is {found.right}"
+    return f"was {_shown(old)} and is {_shown(new)}"
+
+
+def _shown(pickled: bytes) -> str:
+    try:
+        return brief(loads(pickled))
+    except Exception as error:  # noqa: BLE001  as above
+        return f"one that cannot be loaded any more ({error!r})"

@@ -1,0 +1,53 @@
+"""Whether the answers still come that a program waits for."""
+
+from __future__ import annotations
+
+import logging
+
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description, replaced
+from raycons.errors import BatchCancelled
+from raycons.legible import printable
+
+log = logging.getLogger(__name__)
+
+
+class Outlook:
+    """The outlook for the answers of some inputs."""
+
+    def __init__(self, records: BatchRecords, selection: Selection) -> None:
+        self._records = records
+        self._selection = selection
+        self._known = b""  # a selection that has all inputs without an answer
+        self._trouble = ""  # that was logged
+
+    async def check(self) -> None:
+        """Raise BatchDeleted, BatchCancelled or Replaced if some answer will not come.
+
+        Logs why no unit can run, if there is a reason.
+        """
+        _, description = await self._records.description()
+        if description.selection != self._known:
+            await self._compare(description)
+        if description.is_cancelled and await self._missing():
+            raise BatchCancelled(
+                f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
+            )
+        trouble = description.paused or (await self._records.pace()).trouble
+        if trouble and trouble != self._trouble:
+            log.warning(
+                "event=batch-waits batch=%s reason=%s", printable(description.name), trouble
+            )
+        self._trouble = trouble
+
+    async def _compare(self, description: Description) -> None:
+        present = await self._records.selection(description)
+        if any(units & ~present.pages[page] for page, units in (await self._missing()).items()):
+            raise replaced(description)
+        self._known = description.selection
+
+    async def _missing(self) -> dict[int, int]:
+        """The sets of the inputs' units without an answer, by page."""
+        pages = await self._records.pages()
+        return self._selection.without({page: each.recorded for page, each in pages.items()})

@@ -1,0 +1,154 @@
+"""The results of a batch, for a loop that waits for them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Literal, TypeVar
+
+from raycons.batches.bar import Bar
+from raycons.batches.core.execution import Answer
+from raycons.batches.progress import Progress
+from raycons.batches.reading import Reading
+from raycons.batches.storage.outcomes import decode_failure, decode_result, unreadable_result
+from raycons.batches.storage.records import BatchRecords, inlined, with_inlined
+from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+RETRY_S = 0.5
+
+Errors = Literal["raise", "return"]
+
+
+class Results(AsyncIterator[R]):
+    """The results of a batch. After the exception of a unit, the next result follows."""
+
+    def __init__(
+        self,
+        reading: Reading,
+        records: BatchRecords,
+        errors: Errors,
+        bar: Bar,
+        progress: Callable[[], Awaitable[Progress]],
+        timeout_s: float | None = None,
+    ) -> None:
+        """`timeout_s` limits each wait for a result."""
+        self._timeout_s = timeout_s
+        self.bar = bar
+        self._reading = reading
+        self._records = records
+        self._raises = errors == "raise"
+        self._progress = progress
+        self._answers: deque[tuple[int, Answer]] = deque()  # that were read, by unit
+        self._fetching: asyncio.Task[None] | None = None
+
+    async def __anext__(self) -> R:
+        if not self.is_ready:
+            with self.bar:
+                since = time.monotonic()
+                while progress := await self.wait(since):
+                    self.bar.show(progress)
+        if self.is_ready:
+            return self.take()
+        if self.bar.was_shown:
+            self.bar.end(await self.last_progress())
+        raise StopAsyncIteration
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether `take` has the next result."""
+        return bool(self._answers) and inlined(self._answers[0][1].data) is not None
+
+    async def wait(self, since: float) -> Progress | None:
+        """Wait for the next result, or the end. Returns the progress if the bar is due before.
+
+        Raises TimeoutError if the caller, who has waited `since` then, has no more time.
+        """
+        async with time_limit(self._timeout_s, since, "its next result"):
+            return await self._wait()
+
+    async def _wait(self) -> Progress | None:
+        if self.bar.due_at is None:
+            await self._fetch()
+            return None
+        # The fetch goes on meanwhile: it may take longer than the time between two looks.
+        fetching = self._fetching = self._fetching or asyncio.create_task(self._fetch())
+        try:
+            left_s = self.bar.due_at - time.monotonic()
+            if left_s <= 0 or not (await asyncio.wait([fetching], timeout=left_s))[0]:
+                return await self.progress()
+        except BaseException:
+            self._fetching = None
+            if not fetching.cancel() and not fetching.cancelled():
+                fetching.exception()  # the next fetch raises it again
+            raise
+        self._fetching = None
+        fetching.result()
+        return None
+
+    async def progress(self) -> Progress:
+        """The progress of the batch, as soon as the cluster answers."""
+        return await patiently(self._progress)
+
+    async def last_progress(self) -> Progress:
+        """The progress after the last result."""
+        async with time_limit(self._timeout_s, time.monotonic(), "its last progress"):
+            return await self.progress()
+
+    def take(self) -> R:
+        """The next result; raises what the unit raised, unless the user wants it as a result."""
+        unit, answer = self._answers.popleft()
+        data = inlined(answer.data) or b""
+        if answer.failed:
+            error = decode_failure(data)
+        else:
+            try:
+                return decode_result(data)  # type: ignore[no-any-return]
+            except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
+                error = unreadable_result(self._reading.number_of(unit), self._reading.name, cause)
+        if self._raises:
+            raise error
+        return error  # type: ignore[return-value]
+
+    async def _fetch(self) -> None:
+        if not self._answers:
+            self._answers.extend(await patiently(self._reading.next))
+        while self._answers and not self.is_ready:
+            unit, answer = self._answers[0]
+            try:
+                data = await patiently(partial(self._records.long, answer.data))
+                self._answers[0] = unit, Answer(with_inlined(data), answer.failed)
+            except BatchDeleted:  # the batch, or only this answer: another program has it run again
+                present = await patiently(partial(self._reading.again, unit))
+                if present == answer:
+                    raise
+                self._answers[0] = unit, present
+
+
+@asynccontextmanager
+async def time_limit(timeout_s: float | None, since: float, what: str) -> AsyncIterator[None]:
+    """Raise TimeoutError, as `concurrent.futures` does, if a batch keeps a program waiting."""
+    try:
+        async with asyncio.timeout(timeout_s and since + timeout_s - time.monotonic()) as limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise TimeoutError(f"the batch goes on, but {what} took over {timeout_s:g} s") from None
+
+
+async def patiently(call: Callable[[], Awaitable[T]]) -> T:
+    """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
+    while True:
+        try:
+            return await call()
+        except Unreachable:
+            raise
+        except (Unavailable, Overloaded):
+            await asyncio.sleep(RETRY_S)

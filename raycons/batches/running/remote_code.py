@@ -1,0 +1,129 @@
+"""What the options of `ray.remote` mean for a batch. Each has its effect, or is refused.
+
+Ray applies most of them to the batch's workers. Those about retries apply to each unit instead,
+because one task of Ray runs many units.
+"""
+
+from __future__ import annotations
+
+import inspect
+import reprlib
+from typing import Any, NamedTuple
+
+from raycons.batches.code.functions import makes_function
+from raycons.batches.core.planner import NEVER
+from raycons.errors import BadArgument
+
+RAY_RETRIES = 3  # Ray's default for `max_retries`
+
+_OF_WORKERS = frozenset(
+    {
+        "_labels",
+        "_metadata",
+        "accelerator_type",
+        "allow_out_of_order_execution",
+        "enable_task_events",
+        "fallback_strategy",
+        "label_selector",
+        "max_calls",
+        "max_concurrency",
+        "max_pending_calls",
+        "memory",
+        "name",
+        "namespace",
+        "num_cpus",
+        "num_gpus",
+        "object_store_memory",
+        "placement_group",
+        "placement_group_bundle_index",
+        "placement_group_capture_child_tasks",
+        "resources",
+        "runtime_env",
+        "scheduling_strategy",
+    }
+)
+_OF_UNITS = ("max_retries", "max_task_retries", "max_restarts", "retry_exceptions")
+_OF_METHODS = ("max_task_retries", "retry_exceptions", "num_returns", "concurrency_group")
+
+
+class RemoteCode(NamedTuple):
+    """A function or class without its `ray.remote`, and what the options ask for."""
+
+    code: Any
+    options: dict[str, Any]  # of the workers
+    attempts: int = 1  # of a unit that raises
+    retry_on: tuple[type[BaseException], ...] = ()  # only these get more attempts; (): all
+    max_deaths: int = 0  # see `Description`
+
+    def with_attempts(self, attempts: int) -> RemoteCode:
+        """With the argument of `map`, which takes precedence unless it is the default."""
+        if attempts == 1:
+            return self
+        max_deaths = self.max_deaths and max(self.max_deaths, attempts)
+        return self._replace(attempts=attempts, retry_on=(), max_deaths=max_deaths)
+
+
+def unwrap_remote(function: Any) -> RemoteCode:
+    """Take apart a function, a class, a Ray task or a Ray actor class; raises BadArgument."""
+    code, given = _code_and_options(function)
+    given = {name: value for name, value in given.items() if value is not None}
+    is_class = makes_function(code)
+    for name, value in given.items():
+        if reason := _refusal(name, value, given, is_class=is_class):
+            raise BadArgument(f"a batch cannot have Ray's option {name}={value!r}: {reason}")
+    options = {name: value for name, value in given.items() if name in _OF_WORKERS}
+    if is_class:
+        options.pop("max_calls", None)  # of a class that was wrapped as a task
+    retries = given.get("max_retries", given.get("max_task_retries"))
+    limits = [each for each in (retries, given.get("max_restarts")) if each not in (None, -1)]
+    max_deaths = min(limits) + 1 if limits else NEVER if retries == -1 else 0
+    retry_on = given.get("retry_exceptions")
+    if not retry_on:
+        return RemoteCode(code, options, max_deaths=max_deaths)
+    if retries is None:
+        retries = 0 if is_class else RAY_RETRIES
+    attempts = NEVER if retries == -1 else retries + 1
+    return RemoteCode(code, options, attempts, () if retry_on is True else (*retry_on,), max_deaths)
+
+
+def _refusal(name: str, value: Any, given: dict[str, Any], *, is_class: bool) -> str:
+    """Why an option cannot have its effect; "": it has it."""
+    match name:
+        case "name" | "get_if_exists" if is_class and value:
+            return "the batch makes and replaces its instances itself, and has the name"
+        case "lifetime":
+            return "" if value == "detached" else "the batch goes on without its program"
+        case "num_returns":  # several values are one tuple
+            return "" if isinstance(value, int) and value > 0 else "each unit has one result"
+        case "max_pending_calls" if 0 <= value < given.get("max_concurrency", 1):
+            return "it is less than max_concurrency"
+    is_known = name in _OF_WORKERS or name in _OF_UNITS
+    return "" if is_known or not value else "leave it out"
+
+
+def _code_and_options(function: Any) -> tuple[Any, dict[str, Any]]:
+    if type(function).__name__ in ("FuncWrapper", "ActorOptionWrapper"):  # what `options` returns
+        node = function.bind()
+        code, options = node._body, node.get_options()
+        # Ray leaves this one out of them, and still applies that of the decorator.
+        for task in inspect.getclosurevars(function.remote).nonlocals.values():
+            if max_calls := getattr(task, "_max_calls", None):
+                options = options | {"max_calls": max_calls}
+    elif hasattr(function, "__ray_metadata__"):
+        code, options = function.__ray_metadata__.modified_class, function._default_options
+    elif hasattr(function, "_default_options"):
+        code, options = function._function, function._default_options
+    else:
+        code, options = function, {}
+    if hasattr(code, "__ray_actor_class__"):
+        code = code.__ray_actor_class__
+        if not makes_function(code):
+            raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
+        marks = {name: getattr(code.__call__, f"__ray_{name}__", None) for name in _OF_METHODS}
+        options = options | {name: value for name, value in marks.items() if value is not None}
+    if not callable(code):
+        raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
+    call = code.__call__ if makes_function(code) and isinstance(code, type) else code
+    if inspect.isgeneratorfunction(call) or inspect.isasyncgenfunction(call):
+        raise BadArgument("the function of a batch cannot yield: return a list")
+    return code, options

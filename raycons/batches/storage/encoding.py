@@ -1,0 +1,49 @@
+"""The stored form of a batch's inputs and answers."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Sequence
+
+import msgspec
+
+from raycons.batches.core.execution import Answer, Record
+from raycons.kv.entries import Entry
+from raycons.serialization.pickles import has_definitions
+
+
+def unit_of(key: bytes) -> int:
+    """The number of the unit or page at the end of a key."""
+    return int(key.rpartition(b"/")[2])
+
+
+def encode_list(values: Sequence[object]) -> bytes:
+    """The stored form of a list, compressed if its values repeat the definitions of classes."""
+    data = msgspec.msgpack.encode(values)
+    return zlib.compress(data, 1) if len(values) > 1 and has_definitions(data) else data
+
+
+def _decompressed(stored: bytes) -> bytes:
+    """Undo the compression of `encode_list`. No list in msgpack begins as compressed data does."""
+    return zlib.decompress(stored) if stored[:1] == b"x" else stored
+
+
+def decode_inputs(entry: Entry[bytes]) -> list[bytes]:
+    """The inputs in an entry, still packed."""
+    return msgspec.msgpack.decode(_decompressed(entry.value or b""), type=list[bytes])
+
+
+def encode_record(record: Record) -> bytes:
+    """The stored form of a record's answers."""
+    return encode_list([(answer.data, answer.failed) for answer in record.answers])
+
+
+def decode_record(entry: Entry[bytes]) -> Record:
+    """The record in an entry."""
+    return Record(unit_of(entry.key), decode_answers(entry.value or b""))
+
+
+def decode_answers(data: bytes) -> list[Answer]:
+    """The inverse of `encode_record`."""
+    answers = msgspec.msgpack.decode(_decompressed(data), type=list[tuple[bytes, bool]])
+    return [Answer(*each) for each in answers]

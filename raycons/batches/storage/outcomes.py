@@ -1,0 +1,95 @@
+"""What a unit has returned or raised, as bytes."""
+
+from __future__ import annotations
+
+import pickle
+import traceback
+from typing import Any
+
+from raycons.errors import UnitFailed
+from raycons.serialization.pickles import dumps, loads
+
+
+class _RemoteTraceback(Exception):
+    """The cause of a unit's exception: the traceback of its worker, as text."""
+
+    def __str__(self) -> str:
+        return f'\n"""\n{self.args[0]}"""'
+
+
+def encode_failure(error: BaseException) -> bytes:
+    """The stored form of what a unit raised: the exception, and the same as text.
+
+    >>> decode_failure(encode_failure(KeyError("page")))
+    KeyError('page')
+    """
+    text = "".join(traceback.format_exception(error))
+    return pickle.dumps((_pickled(error), _in_words(error), text))
+
+
+def decode_failure(data: bytes) -> Exception:
+    """The exception, whose cause has the traceback of the worker.
+
+    It is a UnitFailed with the same message if this process cannot read the unit's own.
+    """
+    pickled, words, text = pickle.loads(data)
+    error = _read(pickled) or UnitFailed(words)
+    error.__cause__ = _RemoteTraceback(text)
+    return error
+
+
+def described(error: BaseException) -> tuple[str, str]:
+    """What `decode_failure` has returned, in one line, and its traceback in the worker."""
+    cause = error.__cause__
+    return _in_words(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
+
+
+def _pickled(error: BaseException) -> bytes:
+    """The exception in bytes that can be read again; b"" if there are none."""
+    try:
+        data = dumps(error)
+    except Exception:  # noqa: BLE001  the user's classes may raise anything
+        return b""
+    # It fails if the exception's class has other arguments than the exception.
+    return data if _read(data) else b""
+
+
+def _read(pickled: bytes) -> Exception | None:
+    try:
+        error = loads(pickled)
+    except Exception:  # noqa: BLE001  a module is missing, or the user's classes raise anything
+        return None
+    # Any other one would end the reader's loop, or its program, instead of telling of a failure.
+    is_error = isinstance(error, Exception) and not isinstance(
+        error, StopIteration | StopAsyncIteration
+    )
+    return error if is_error else None
+
+
+def _in_words(error: BaseException) -> str:
+    """The name of the exception's class, and its message.
+
+    >>> _in_words(SystemExit(2)), _in_words(KeyboardInterrupt())
+    ('SystemExit: 2', 'KeyboardInterrupt')
+    """
+    name = type(error).__name__
+    try:
+        message = str(error)
+    except Exception:  # noqa: BLE001  the user's classes may raise anything
+        message = ""
+    return f"{name}: {message}" if message else name
+
+
+def unreadable_result(number: int, batch: str, error: Exception) -> UnitFailed:
+    """What stands for a result on which `decode_result` has raised this error."""
+    failure = UnitFailed(
+        f"unit {number} of batch {batch!r} has a result that this program cannot unpickle: "
+        f"{_in_words(error)}"
+    )
+    failure.__cause__ = error
+    return failure
+
+
+def decode_result(data: bytes) -> Any:
+    """What the unit returned."""
+    return loads(data)

@@ -1,0 +1,457 @@
+"""The data of a batch, in the cluster's key-value store.
+
+raycons/batches/made/ID              the description; see `catalogue`
+raycons/batches/data/ID/in/UNIT      the inputs from this unit on
+raycons/batches/data/ID/marks/UNIT   their digests; see `keys`
+raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `coverage`
+raycons/batches/data/ID/out/UNIT     the answers from this unit on
+raycons/batches/data/ID/code         the versions of the function; see `provenance`
+raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
+raycons/batches/data/ID/deaths/PAGE  the units of a page whose workers have died; see `deaths`
+raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
+
+Each write of data requires the draft or the description in the same transaction. So nothing arrives
+late for a batch that was deleted, and another one of the same name has another identity.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.done_bitmap import Coverage
+from raycons.batches.core.execution import RECORD_BYTES, Record, Store
+from raycons.batches.storage.encoding import (
+    decode_inputs,
+    decode_record,
+    encode_list,
+    encode_record,
+    unit_of,
+)
+from raycons.batches.storage.result_feed import News
+from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.spec import Description, replaced
+from raycons.client.shell import AsyncClient
+from raycons.errors import BatchDeleted, Compacted, NoRoom
+from raycons.kv.entries import Entries, Entry
+from raycons.kv.handle import AsyncKv
+from raycons.kv.transactions import Condition, Step
+
+ROOT = b"raycons/batches/"
+MADE = ROOT + b"made/"
+DRAFTS = ROOT + b"drafts/"
+DATA = ROOT + b"data/"
+
+RECORDS_AT_ONCE = 8  # that a reader fetches, each with some hundred KB
+SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the description
+MARKS_AT_ONCE = 50  # with up to 32 KB each
+CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
+
+
+class Pace(msgspec.Struct, frozen=True):
+    """How fast a batch runs."""
+
+    units_per_s: float = 0.0
+    trouble: str = ""  # why no unit can run
+
+
+FULL_DISKS = Pace(trouble="the disks of the cluster are full: enlarge them, or delete data")
+
+
+class PageState(NamedTuple):
+    """The coverage of a page, and the revision of the store that wrote it; 0: none has."""
+
+    revision: int
+    coverage: Coverage
+
+
+class BatchRecords:
+    """The data of one batch."""
+
+    def __init__(self, client: AsyncClient, id: str, *, is_draft: bool = False) -> None:
+        self.id = id
+        self._kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
+        self._data = DATA + id.encode() + b"/"
+        self._owner = (DRAFTS if is_draft else MADE) + id.encode()
+        self._part_bytes = client.settings.max_value_bytes
+        # Inputs and answers are stored together as soon as they have so many bytes. A longer one is
+        # stored in parts, so that the record stays within the limit.
+        self.record_bytes = min(RECORD_BYTES, self._part_bytes // 4)
+
+    # --- values of any length ---------------------------------------------------------------------
+
+    def inline(self, value: bytes) -> bytes | None:
+        """What stands for a value in other records: itself; None: it is too long for them."""
+        return with_inlined(value) if len(value) <= self.record_bytes else None
+
+    async def put_long(self, value: bytes) -> bytes:
+        """Store a value in parts; returns what stands for it in other records."""
+        token = secrets.token_urlsafe(9)
+        starts = range(0, len(value), self._part_bytes)
+        for number, start in enumerate(starts):
+            part = value[start : start + self._part_bytes]
+            await self._write([self._kv.op.put(self._part(token, number), part)])
+        return b"@" + msgspec.msgpack.encode((token, len(starts)))
+
+    async def long(self, packed: bytes) -> bytes:
+        """The value that `put_long` has stored."""
+        token, count = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
+        return b"".join([await self._get(self._part(token, number)) for number in range(count)])
+
+    async def packed(self, value: bytes) -> bytes:
+        """What stands for a value of any length in other records."""
+        return self.inline(value) or await self.put_long(value)
+
+    async def packed_separately(self, value: bytes) -> bytes:
+        """What stands for a value in the description, which has to stay short."""
+        return with_inlined(value) if len(value) <= SEPARATE_BYTES else await self.put_long(value)
+
+    async def drop_long(self, packed: bytes) -> None:
+        """Delete a value that nothing stands for any more."""
+        if packed and inlined(packed) is None:
+            token, _ = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
+            await self._write(
+                [self._kv.op.delete_range(prefix=self._data + f"long/{token}/".encode())]
+            )
+
+    async def unpacked(self, packed: bytes) -> bytes:
+        """The value that `packed` stands for."""
+        value = inlined(packed)
+        return await self.long(packed) if value is None else value
+
+    def _part(self, token: str, number: int) -> bytes:
+        return self._data + f"long/{token}/{number}".encode()
+
+    # --- the function and the inputs --------------------------------------------------------------
+
+    async def function(self) -> tuple[str, bytes]:
+        """The present `Description.program`, and its function."""
+        description, function = await self._described(lambda each: each.function)
+        return description.program, function
+
+    async def add_inputs(self, first: int, inputs: Sequence[bytes], digests: bytes) -> bool:
+        """Store the inputs of the units from `first` on; each was `packed`.
+
+        Returns False if another program has stored inputs there. So units are numbered without
+        gaps, and a program that adds one has seen all before it.
+        """
+        kv, key = self._kv, self._at("in", first)
+        txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).version == 0)
+        txn.then(
+            kv.op.put(key, encode_list(inputs)),
+            kv.op.put(self._at("marks", first), digests),
+        )
+        done = await txn.otherwise(kv.op.get(self._owner)).commit()
+        if not done.succeeded and done.results[0] is None:
+            raise self._deleted()
+        return done.succeeded
+
+    async def replace_inputs(self, inputs: Mapping[int, bytes]) -> None:
+        """Store other bytes of the same inputs, by unit; each was `packed`."""
+        kv, left = self._kv, dict(inputs)
+        while left:
+            entry = await self._inputs_entry(min(left))
+            stored = dict(enumerate(decode_inputs(entry), unit_of(entry.key)))
+            value = encode_list([left.get(unit, old) for unit, old in stored.items()])
+            txn = kv.txn().when(kv.key(entry.key).mod_revision == entry.mod_revision)
+            if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
+                left = {unit: new for unit, new in left.items() if unit not in stored}
+
+    async def marks(self, first: int) -> AsyncIterator[bytes]:
+        """The digests of the units from `first` on, which is the first of an `add_inputs`."""
+        start, end = self._at("marks", first), self._data + b"marks0"
+        async for entry in self._kv.scan(start=start, end=end, page=MARKS_AT_ONCE):
+            yield entry.value or b""
+
+    async def inputs_with(self, unit: int) -> tuple[int, list[bytes]]:
+        """The inputs that were stored together with that of `unit`, and the first one's unit."""
+        entry = await self._inputs_entry(unit)
+        return unit_of(entry.key), decode_inputs(entry)
+
+    async def _inputs_entry(self, unit: int) -> Entry[bytes]:
+        found = await self._kv.range(
+            start=self._at("in", 0),
+            end=self._at("in", unit + 1),
+            limit=1,
+            descending=True,
+            counted=False,
+        )
+        if not found:
+            raise self._deleted()
+        return found[0]
+
+    async def inputs(self, first: int, end: int) -> list[bytes]:
+        """The inputs of the units from `first` to before `end`, still packed."""
+        begin, found = await self.inputs_with(first)
+        found = found[first - begin :]
+        if len(found) < end - first:
+            async for entry in self._kv.scan(
+                start=self._at("in", first + len(found)),
+                end=self._at("in", end),
+                page=RECORDS_AT_ONCE,
+            ):
+                if unit_of(entry.key) != first + len(found):
+                    break  # the batch was deleted meanwhile, and the history keeps none of its data
+                found += decode_inputs(entry)
+        if len(found) < end - first:
+            raise self._deleted()
+        return found[: end - first]
+
+    # --- the description --------------------------------------------------------------------------
+
+    async def description(self) -> tuple[int, Description]:
+        """The description, and the revision that has stored it. Raises BatchDeleted."""
+        entry = await self._kv.get_entry(self._owner)
+        if entry is None:
+            raise self._deleted()
+        return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=Description)
+
+    async def whole_description(self) -> Description:
+        """The description with its selection inside, where no later start can delete that."""
+        description, selection = await self._described(lambda each: each.selection or b"=")
+        if not description.is_keyed:
+            return description
+        return msgspec.structs.replace(description, selection=with_inlined(selection))
+
+    async def _described(self, part: Callable[[Description], bytes]) -> tuple[Description, bytes]:
+        """The description, and the value that a part of it stands for. Raises BatchDeleted."""
+        while True:
+            _, description = await self.description()
+            with suppress(BatchDeleted):  # another program has just replaced it
+                return description, await self.unpacked(part(description))
+
+    async def selection(self, description: Description) -> Selection:
+        """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
+        if not description.is_keyed:
+            return Selection([(0, description.total)])
+        try:
+            return Selection.decode(await self.unpacked(description.selection))
+        except BatchDeleted:
+            _, present = await self.description()
+            raise replaced(present) from None
+
+    # --- the versions of the function -------------------------------------------------------------
+
+    async def code(self) -> tuple[int, bytes | None]:
+        """The record of `provenance`, after the revision that has stored it; 0: there is none."""
+        entry = await self._kv.get_entry(self._data + b"code")
+        return (0, None) if entry is None else (entry.mod_revision, entry.value)
+
+    def has_code(self, revision: int) -> Condition:
+        """The condition that `code` still returns this revision."""
+        return self._kv.key(self._data + b"code").mod_revision == revision
+
+    async def put_first_code(self, code: bytes) -> None:
+        """Store that record for a draft."""
+        await self._write([self._kv.op.put(self._data + b"code", code)])
+
+    async def put_code(
+        self, code: bytes | None, revision: int, description: Description | None, described_at: int
+    ) -> bool:
+        """Replace that record, the description, or both; None leaves one as it is.
+
+        Returns False unless the present ones were stored by `revision` and `described_at`.
+        """
+        kv = self._kv
+        txn = kv.txn().when(
+            self.has_code(revision), kv.key(self._owner).mod_revision == described_at
+        )
+        if code is not None:
+            txn.then(kv.op.put(self._data + b"code", code))
+        if description is not None:
+            txn.then(kv.op.put(self._owner, msgspec.msgpack.encode(description)))
+        return (await txn.commit()).succeeded
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    async def page(self, page: int) -> PageState:
+        """Which units of a page have an answer."""
+        return _state(await self._kv.get_entry(self._page(page)))
+
+    async def pages(self) -> dict[int, Coverage]:
+        """The coverage of all pages with an answer."""
+        found = await self._kv.range(prefix=self._data + b"pages/")
+        return {unit_of(entry.key): _state(entry).coverage for entry in found}
+
+    async def store(
+        self,
+        page: int,
+        before: PageState,
+        change: Store,
+        conditions: Iterable[Condition] = (),
+        steps: Iterable[Step] = (),
+    ) -> tuple[bool, PageState]:
+        """Store answers, and take the steps, if the page is still in the state `before`.
+
+        Returns whether it was and the conditions held, and the state now. Raises BatchDeleted.
+        """
+        kv, key = self._kv, self._page(page)
+        txn = kv.txn().when(kv.key(self._owner).version > 0, *conditions)
+        txn.when(kv.key(key).mod_revision == before.revision)
+        txn.then(kv.op.put(key, change.coverage.encode()), *steps)
+        txn.then(
+            *(
+                kv.op.put(self._at("out", each.first), encode_record(each))
+                for each in change.records
+            )
+        )
+        done = await txn.otherwise(kv.op.get(self._owner), kv.op.get(key)).commit()
+        if done.succeeded:
+            return True, PageState(done.revision, change.coverage)
+        owner, entry = done.results
+        if owner is None:
+            raise self._deleted()
+        assert isinstance(entry, Entry | None)
+        return False, _state(entry)
+
+    async def answers_from(self, first: int) -> list[Record]:
+        """Some records that follow one another from the one that begins with unit `first`."""
+        records: list[Record] = []
+        for entry in await self._stored(first, self._data + b"out0"):
+            if unit_of(entry.key) != first:
+                break  # the next one is not there yet
+            records.append(decode_record(entry))
+            first += len(records[-1].answers)
+        return records
+
+    async def record_with(self, unit: int) -> Record | None:
+        """The record that has the answer of a unit."""
+        found = await self._kv.range(
+            start=self._at("out", unit // PAGE * PAGE),
+            end=self._at("out", unit + 1),
+            limit=1,
+            descending=True,
+            counted=False,
+        )
+        record = decode_record(found[0]) if found else Record(0, [])
+        return record if unit < record.first + len(record.answers) else None
+
+    async def answers_of(self, page: int) -> AsyncIterator[tuple[int, Record]]:
+        """All records of a page, with the revisions that stored them."""
+        first = page * PAGE
+        while True:
+            found = await self._stored(first, self._at("out", (page + 1) * PAGE))
+            for entry in found:
+                record = decode_record(entry)
+                yield entry.mod_revision, record
+                first = record.first + len(record.answers)
+            if len(found) < RECORDS_AT_ONCE:
+                return
+
+    async def _stored(self, first: int, end: bytes) -> Entries[bytes]:
+        """The next few records, from unit `first` to before the key `end`."""
+        start = self._at("out", first)
+        return await self._kv.range(start=start, end=end, limit=RECORDS_AT_ONCE, counted=False)
+
+    async def replace(
+        self,
+        page: int,
+        before: PageState,
+        change: Store,
+        first: int,
+        revision: int,
+        *conditions: Condition,
+    ) -> tuple[bool, PageState]:
+        """Store answers instead of the record that begins with the unit `first`.
+
+        As `store`; the record must be the one that `revision` has stored.
+        """
+        key = self._at("out", first)
+        steps = (
+            [] if any(each.first == first for each in change.records) else [self._kv.op.delete(key)]
+        )
+        is_same = self._kv.key(key).mod_revision == revision
+        return await self.store(page, before, change, [is_same, *conditions], steps)
+
+    async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
+        """Delete all answers of a page; as `store`."""
+        start, end = self._at("out", page * PAGE), self._at("out", (page + 1) * PAGE)
+        steps = [self._kv.op.delete_range(start=start, end=end)]
+        return (await self.store(page, before, Store(Coverage(), []), [condition], steps))[0]
+
+    async def put_deaths(self, page: int, deaths: bytes) -> None:
+        """Store the deaths of workers in a page."""
+        await self._write([self._kv.op.put(self._at("deaths", page), deaths)])
+
+    async def deaths(self) -> dict[int, bytes]:
+        """The stored deaths, by page."""
+        found = await self._kv.range(prefix=self._data + b"deaths/")
+        return {unit_of(entry.key): entry.value or b"" for entry in found}
+
+    async def put_pace(self, pace: Pace) -> None:
+        """Store the present pace. Full disks accept only deletions, so none stands for them."""
+        try:
+            await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
+        except NoRoom:
+            await self._kv.delete(self._data + b"pace")
+
+    async def pace(self) -> Pace:
+        """The last stored pace."""
+        found = await self._kv.get(self._data + b"pace")
+        return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Pace)
+
+    async def revision(self) -> int:
+        """The store's revision."""
+        return (await self._kv.range(prefix=self._owner, limit=1, counted=False)).revision
+
+    async def wait_for_answer(self, unit: int) -> bool:
+        """Wait until a unit has an answer, or its page has others.
+
+        Returns False if some seconds have passed without any.
+        """
+        key = self._page(unit // PAGE)
+        found = await self._kv.range(prefix=key, counted=False)
+        if found and _state(found[0]).coverage.recorded >> unit % PAGE & 1:
+            return True
+        with suppress(Compacted):
+            async for _ in self._kv.watch(key=key, after=found.revision, timeout=CHECK_S):
+                return True
+        return False
+
+    def news(self) -> News:
+        """All records, in the order in which they were stored."""
+        return News(self._kv, self._data + b"out/", RECORDS_AT_ONCE, CHECK_S)
+
+    # --- keys -------------------------------------------------------------------------------------
+
+    def _at(self, kind: str, unit: int) -> bytes:
+        return self._data + f"{kind}/{unit:012d}".encode()
+
+    def _page(self, page: int) -> bytes:
+        return self._at("pages", page)
+
+    async def _get(self, key: bytes) -> bytes:
+        found = await self._kv.get(key)
+        if found is None:
+            raise self._deleted()
+        return found
+
+    async def _write(self, steps: Iterable[Step]) -> None:
+        kv = self._kv
+        done = await kv.txn().when(kv.key(self._owner).version > 0).then(*steps).commit()
+        if not done.succeeded:
+            raise self._deleted()
+
+    def _deleted(self) -> BatchDeleted:
+        return BatchDeleted(f"the batch with the identity {self.id} was deleted")
+
+
+def with_inlined(value: bytes) -> bytes:
+    """What stands for a value and contains it."""
+    return b"=" + value
+
+
+def inlined(packed: bytes) -> bytes | None:
+    """The value, if `packed` has it inside; None: it is stored in parts."""
+    return packed[1:] if packed[:1] == b"=" else None
+
+
+def _state(entry: Entry[bytes] | None) -> PageState:
+    if entry is None:
+        return PageState(0, Coverage())
+    return PageState(entry.mod_revision, Coverage.decode(entry.value or b""))

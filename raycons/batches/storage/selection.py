@@ -1,0 +1,70 @@
+"""The units that a list of inputs selects, in its order.
+
+A batch with keys keeps every unit that it has had: its input never changes, so its answer is always
+the right one. The present list selects the units of its inputs. So a shorter list, another order or
+a changed input moves no answer, and an input that comes back has its answer at once.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+
+import msgspec
+
+from raycons.batches.core.bitmaps import PAGE, span
+
+
+class Selection:
+    """Some units of a batch, each once."""
+
+    def __init__(self, chains: Iterable[tuple[int, int]]) -> None:
+        """Select chains of consecutive units, given by their first unit and their length."""
+        self._chains = [*chains]
+        self.total = sum(length for _, length in self._chains)
+        self.pages: defaultdict[int, int] = defaultdict(int)  # sets of units, by page
+        for first, length in self._chains:
+            for page in range(first // PAGE, (first + length - 1) // PAGE + 1):
+                start = max(first - page * PAGE, 0)
+                self.pages[page] |= span(start, min(first + length - page * PAGE, PAGE))
+
+    @cached_property
+    def units(self) -> array[int]:
+        """The units, in the order of the inputs."""
+        units = array("Q")
+        for first, length in self._chains:
+            units.extend(range(first, first + length))
+        return units
+
+    @classmethod
+    def decode(cls, data: bytes) -> Selection:
+        """The selection with this stored form.
+
+        >>> Selection.decode(encode([7, 8, 9, 2])).units.tolist()
+        [7, 8, 9, 2]
+        """
+        return cls(msgspec.msgpack.decode(data, type=list[tuple[int, int]]))
+
+    def without(self, recorded: Mapping[int, int]) -> dict[int, int]:
+        """The sets of the selected units that are not in these sets."""
+        found = {page: units & ~recorded.get(page, 0) for page, units in self.pages.items()}
+        return {page: units for page, units in found.items() if units}
+
+
+def encode(units: Iterable[int]) -> bytes:
+    """The stored form of a selection."""
+    return msgspec.msgpack.encode([*_chains(units)])
+
+
+def _chains(units: Iterable[int]) -> Iterator[tuple[int, int]]:
+    first = length = 0
+    for unit in units:
+        if unit != first + length:
+            if length:
+                yield first, length
+            first, length = unit, 0
+        length += 1
+    if length:
+        yield first, length

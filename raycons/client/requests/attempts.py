@@ -1,0 +1,96 @@
+"""Attempts: which call was sent to which member, under which request id, with which timeout."""
+
+from __future__ import annotations
+
+import msgspec
+
+from raycons.client.requests.calls import Call, RequestId
+from raycons.client.requests.deadlines import Deadlines
+from raycons.client.settings import ClientSettings
+from raycons.transport.contract import PeerId
+
+
+class Attempts:
+    """The attempts that may still be answered. A call can have several, at several members."""
+
+    def __init__(self, settings: ClientSettings) -> None:
+        self._settings = settings
+        self._calls: dict[RequestId, Call] = {}
+        self._next_request = 1
+        self._timeouts = Deadlines[Call](settings.deadline_grain_s)
+
+    def begin(self, call: Call, member: PeerId, now: float, wait_s: float) -> msgspec.Struct:
+        """Start another attempt of `call`, which times out after `wait_s`; returns the message to
+        send.
+        """
+        request = self._next_request
+        self._next_request += 1
+        self._timeouts.discard(call, call.bucket)
+        call.bucket = self._timeouts.add(call, now + wait_s)
+        call.latest, call.sent_at = request, now
+        call.attempts += 1
+        call.unresolved += 1
+        call.requests[request] = member
+        self._calls[request] = call
+        return call.message(request)
+
+    def postpone(self, call: Call, until: float) -> None:
+        """The last attempt, which has just timed out, may still take until then."""
+        call.wait_s /= 2
+        call.bucket = self._timeouts.add(call, until)
+
+    def find(self, request: RequestId) -> Call | None:
+        """The call of an attempt; None if its answer no longer matters."""
+        return self._calls.get(request)
+
+    def refused(self, request: RequestId) -> None:
+        """A member refused the attempt, so it had no effect."""
+        call = self._calls[request]
+        call.unresolved -= 1
+        self.unanswered(request)
+
+    def unanswered(self, request: RequestId) -> None:
+        """The attempt will get no answer; it may have had an effect."""
+        call = self._calls.pop(request)
+        del call.requests[request]
+        if request == call.latest:
+            self._timeouts.discard(call, call.bucket)
+
+    def remove(self, call: Call) -> None:
+        """Ignore all answers to `call` from now on."""
+        for request in call.requests:
+            del self._calls[request]
+        call.requests.clear()
+        self._timeouts.discard(call, call.bucket)
+
+    def lost(self, member: PeerId) -> list[Call]:
+        """The connection to `member` ended; returns the calls that had an attempt there."""
+        touched: dict[Call, None] = {}
+        for request, call in [*self._calls.items()]:
+            if call.requests[request] == member:
+                self.unanswered(request)
+                touched[call] = None
+        return [*touched]
+
+    def asked(self, member: PeerId) -> list[Call]:
+        """The calls that need the leader, and whose last attempt went to `member`."""
+        return [
+            call
+            for call in self.all()
+            if call.member is None and call.requests.get(call.latest) == member
+        ]
+
+    def all(self) -> list[Call]:
+        """Every call that waits for an answer, in the order of the first attempts."""
+        return [*dict.fromkeys(self._calls.values())]
+
+    def silent(self, now: float) -> list[Call]:
+        """The calls whose last attempt timed out; doubles the timeout of their next attempt."""
+        silent = self._timeouts.expired(now)
+        for call in silent:
+            call.wait_s = min(2 * call.wait_s, self._settings.last_attempt_timeout_s)
+        return silent
+
+    def next_deadline(self) -> float:
+        """When the next attempt times out; infinity if there is none."""
+        return self._timeouts.next()

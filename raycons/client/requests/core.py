@@ -1,0 +1,362 @@
+"""The client without clock, tasks or I/O: it finds the leader, batches, retries, reports errors.
+
+Rules of this file
+- Events are method calls with `now`, in seconds of a clock that counts suspension. After one or
+  several events, and at the latest when the turn of the loop ends, call `end_of_turn(now)`. It
+  returns the effects to carry out (`Transmit`, `KeepConnected`, `Search`). `submit` and `read` only
+  queue operations, so that those of one turn leave in one frame. If `fills_frame` is true there are
+  enough of them for a frame, which `send_frame` sends at once.
+- Call `tick(now)` when `next_deadline()` has passed, and `end_of_turn` after it. Any event can
+  change the deadline, so ask again after each turn.
+- An operation ends exactly once, with `tell(done, result or exception)`, unless it was cancelled.
+  There is one `tell` for all operations, and a `done` for each, which the core only passes to
+  `tell`. The default `tell` calls `done` with the result. `tell` may call `submit` and `read`,
+  nothing else, and must not raise. Results are those of `raycons.machines.kv.commands`, including
+  `Failed`; `Lagging` for stale reads; `Managed` and `Inspected` for the rest. Exceptions are those
+  of `raycons.errors`.
+- Every operation has its own deadline, but not its own timer: operations of one turn with the same
+  deadline share an entry (see `calls.Cohort`), and entries share timers (see `deadlines`).
+- Randomness is injected: the same events with the same `Random` give the same outputs.
+- Single-threaded: no two calls overlap.
+
+The core builds its parts. An operation passes through them in this order:
+
+    Gathering --form--> Outbox ---send---> Attempts --answer--> Replies --> `tell`
+    (queues)            (waiting calls)    (sent calls)            |
+        ^                   ^                                      |
+        |                   +--------------- try again ------------+
+        +--------------- requeue (every attempt was refused) ------+
+
+`Routing` and `Nearby` know which member to ask, `Registration` has the session, and `Searching`
+decides when to look for the members outside the group.
+
+Exactly-once: operations become frames, and a frame becomes command number n of the session. Every
+retry repeats the number and the bytes, so the group can distinguish it from a new command.
+`outcome` decides what an error says about the outcome, from the number of attempts that were not
+refused.
+
+Known limits: concurrent operations have no defined order. A change of the group's members has no
+session, so its outcome is unknown if the connection ends.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from random import Random
+from typing import Any
+
+from raycons import errors
+from raycons.client.requests import outcome
+from raycons.client.requests.attempts import Attempts
+from raycons.client.requests.calls import (
+    Call,
+    Done,
+    Ending,
+    Frame,
+    Inspection,
+    Management,
+    Pending,
+    Queries,
+    Queue,
+    Wait,
+)
+from raycons.client.requests.follower_reads import Bound, BoundedQueries, Nearby
+from raycons.client.requests.outbox import KeepConnected, Outbox, Output, Search, Transmit
+from raycons.client.requests.pending import Gathering, Tell
+from raycons.client.requests.registration import Registration
+from raycons.client.requests.replies import Lagging, Replies
+from raycons.client.requests.routing import Routing
+from raycons.client.requests.searching import Searching
+from raycons.client.settings import ClientSettings
+from raycons.machines.kv import commands
+from raycons.machines.kv.formats import AnyOperation, Question
+from raycons.member.protocol import (
+    Action,
+    Answer,
+    Holds,
+    Inspect,
+    Inspected,
+    Leader,
+    Managed,
+    ReadLevel,
+    Refused,
+)
+from raycons.transport.contract import Address, PeerId
+
+__all__ = ["ClientCore", "KeepConnected", "Lagging", "Output", "Search", "Transmit"]
+
+
+def _call(done: Done, result: Any) -> None:
+    done(result)
+
+
+class ClientCore:
+    """One client of one group; see the rules at the head of this file."""
+
+    def __init__(
+        self,
+        random: Random,
+        settings: ClientSettings,
+        now: float,
+        tell: Tell = _call,
+        home: str | None = None,
+    ) -> None:
+        """`home`: this host, as in the members' addresses; its member answers session reads."""
+        self.routing = routing = Routing(random, settings)
+        self._registration = registration = Registration(random, settings)
+        self._nearby = nearby = Nearby(routing, random, settings, home)
+        self._gathering = gathering = Gathering(settings, tell)
+        self._attempts = attempts = Attempts(settings)
+        self._outbox = outbox = Outbox(gathering, attempts, routing, registration, nearby, settings)
+        self._replies = Replies(
+            gathering, attempts, outbox, routing, registration, nearby, settings
+        )
+        self._searching = Searching(random, settings, now)
+        self.seen = nearby.seen
+        self._settings = settings
+        self._now = now
+        self._tell = tell
+        self._admit = gathering.admit  # until the client is closed
+        self.absence = ""  # why the last search found no member, if it failed
+        self._holds = b""  # what the members should know that this client holds
+
+    @property
+    def in_flight(self) -> int:
+        """The number of operations that have not ended."""
+        return self._gathering.operations
+
+    # --- operations -------------------------------------------------------------------------------
+
+    def submit(self, operation: AnyOperation, deadline: float, done: Done) -> Pending:
+        """Carry out `operation` exactly once, in the log; its type decides which queue it joins.
+
+        Raises:
+            Overloaded: the client is at its limit; nothing was sent.
+            Closed: the client was closed.
+        """
+        return self._admit(operation, deadline, done, self._gathering.queue_of[type(operation)])
+
+    def read(
+        self, query: commands.Range, level: ReadLevel | Bound, deadline: float, done: Done
+    ) -> Pending:
+        """Read, with as many attempts as necessary; raises the same as `submit`."""
+        return self._admit(query, deadline, done, self._gathering.queries[level])
+
+    def ask(self, question: Question, deadline: float, done: Done) -> Pending:
+        """Ask a question that a member answers when there is news; raises the same as `submit`."""
+        return self._admit(question, deadline, done, self._gathering.questions)
+
+    def holds(self, data: bytes) -> None:
+        """Report what this client holds to all members, now and when they connect."""
+        self._holds = data
+        for member in self.routing.connected:
+            self._outbox.report(member, Holds(self._settings.machine, data))
+
+    def fills_frame(self, pending: Pending) -> bool:
+        """Whether the queue of `pending`, the newest operation, now has enough for a full frame."""
+        queue = pending.queue
+        return queue is not None and not len(queue.members) % queue.full_at
+
+    def manage(self, action: Action, based_on: int, deadline: float, done: Done) -> Pending:
+        """Change the members, unless the configuration has changed since index `based_on`.
+
+        Raises the same as `submit`.
+        """
+        pending = self._admit(action, deadline, done, None)
+        self._outbox.wait(Management(pending, action, based_on, self._settings))
+        return pending
+
+    def inspect(
+        self,
+        member: PeerId | None,
+        asked: Inspect,
+        deadline: float,
+        done: Done,
+    ) -> Pending:
+        """Ask `member` (None: the leader; 0: any) for its status; raises the same as `submit`."""
+        pending = self._admit(None, deadline, done, None)
+        self._outbox.wait(Inspection(pending, member, asked, self._settings))
+        return pending
+
+    def cancel(self, pending: Pending) -> None:
+        """Stop waiting for an operation, which may still take effect; `tell` is not called."""
+        if not (outcome.has_no_effect(pending.call) or _harmless(pending)):
+            self.seen.doubts += 1
+        self._remove(pending)
+
+    # --- events -----------------------------------------------------------------------------------
+
+    def update_addresses(self, addresses: Mapping[PeerId, Address], now: float) -> None:
+        """Set the members' addresses, found at the start or by a search."""
+        self._now = now
+        self.routing.update_addresses(addresses)
+        self._outbox.update_addresses(self.routing.addresses)
+
+    def search_in_vain(self, now: float) -> None:
+        """No member can be found, as `absence` says, and waiting does not change that.
+
+        Without a connection, all operations end now, as if their time had run out. A later one
+        begins another search.
+        """
+        self._now = now
+        if self.routing.connected:
+            return  # these may have a leader soon
+        self._searching.ended_in_vain(now)
+        waiting = self._gathering.expired(math.inf)
+        for pending, error in [(pending, self._late(pending)) for pending in waiting]:
+            if isinstance(error, errors.NotApplied):  # an earlier refusal does not matter any more
+                error = errors.Unreachable(f"{self.absence}; nothing was done")
+            self._give_up(pending, error)
+
+    def connected(self, member: PeerId, now: float) -> None:
+        """A connection to `member` is open."""
+        self._now = now
+        self.absence = ""
+        self.routing.connect(member)
+        if self._holds:
+            self._outbox.report(member, Holds(self._settings.machine, self._holds))
+
+    def lost(self, member: PeerId, now: float) -> None:
+        """The connection to `member` ended, so the attempts sent over it will get no answer."""
+        self._now = now
+        self.routing.lose(member)
+        for call in self._attempts.lost(member):
+            self._replies.try_again(call, now)
+
+    def received(self, member: PeerId, message: Any, now: float) -> None:
+        """Handle a message from `member`; answers to finished calls are ignored."""
+        self._now = now
+        self.routing.heard(member, now)
+        match message:
+            case Answer():
+                self._replies.answered(member, message, now)
+            case Refused():
+                self._replies.refused(member, message, now)
+            case Leader():
+                self._replies.learn(member, message)
+            case Managed() | Inspected():
+                self.routing.answered(member)
+                call = self._attempts.find(message.request)
+                if call is not None:
+                    self._replies.conclude(call, (message,))
+            case _:
+                pass  # a newer member sent it, and the client does not need it
+
+    def tick(self, now: float) -> None:
+        """Handle the deadlines that have passed."""
+        self._now = now
+        # Decide all errors first, because a cancellation can take the others out of their frame.
+        late = [(pending, self._late(pending)) for pending in self._gathering.expired(now)]
+        for pending, error in late:
+            call = pending.call
+            if call is not None and call.member is None:
+                for member in [*call.requests.values()]:
+                    self.routing.missed(member, now)
+            elif isinstance(call, Queries) and call.latest in call.requests:
+                self._nearby.avoid(call.requests[call.latest], now)
+            self._give_up(pending, error)
+        for call in self._attempts.silent(now):
+            self._replies.lose_patience(call, now)
+        if self.routing.silent_at() <= now:
+            silent = self.routing.leave()
+            for call in self._attempts.asked(silent):
+                self._replies.lose_patience(call, now)
+        if self._registration.renewal_due <= now:
+            self._replies.renew()
+
+    def next_deadline(self) -> float:
+        """When to call `tick` if no event comes first; infinity: never."""
+        due = min(
+            self._gathering.next_deadline(),
+            self._attempts.next_deadline(),
+            self._outbox.next_deadline(self._now),
+            self._registration.renewal_due,
+            self.routing.silent_at(),
+        )
+        if not self.routing.connected and self._gathering.operations:
+            # While members are connected, an attempt times out before a search is due.
+            due = min(due, self._searching.due(self.routing))
+        return due
+
+    def end_of_turn(self, now: float) -> list[Output]:
+        """Send everything that can leave now; returns the effects to carry out, in order."""
+        self._now = now
+        self._outbox.send(now)
+        self._gathering.end_of_turn()
+        routing, searching = self.routing, self._searching
+        if not routing.connected or now >= routing.unserved_since + searching.patience_s:
+            if self._gathering.operations and now >= searching.due(routing):
+                searching.begun(now)
+                self._outbox.search()
+        return self._outbox.drain()
+
+    def send_frame(self, pending: Pending, now: float) -> list[Output]:
+        """Send one frame from the queue of `pending`; the rest waits for the end of the turn."""
+        self._now = now
+        if pending.queue is not None:
+            self._outbox.send_frame(pending.queue, now)
+        return self._outbox.drain()
+
+    def close(self, now: float) -> list[Output]:
+        """End every operation and the session; later calls raise Closed."""
+        self._now = now
+        self._admit = _refuse
+        for pending in self._gathering.take_everything() + self._outbox.take_everything():
+            error = outcome.closed(pending.call, _harmless(pending))
+            self.seen.note_error(error)
+            self._gathering.finish(pending, error)
+        session = self._registration.end()
+        if session is not None:
+            self._outbox.send_ending(Ending(session, self._settings), now)
+        return self._outbox.drain()
+
+    def _remove(self, pending: Pending) -> Done:
+        """End an operation without a result; returns its `done`, or None if it has ended before."""
+        call = pending.call
+        done = self._gathering.remove(pending)
+        if done is None:
+            return None
+        if call is not None:
+            self._leave(call)
+        elif pending.queue is not None:
+            pending.queue.cancelled()
+        return done
+
+    def _leave(self, call: Call) -> None:
+        """Account for a cancelled operation of `call`."""
+        call.live -= 1
+        if call.live == 0:
+            self._outbox.remove(call)
+        elif isinstance(call, Frame) and call.unresolved == 0:
+            # The caller gets "not applied", so the client must not send this operation again. The
+            # others join a frame with a new number.
+            self._outbox.remove(call)
+            self._gathering.requeue_all(call)
+
+    def _give_up(self, pending: Pending, error: Exception) -> None:
+        done = self._remove(pending)
+        if done is not None:
+            self.seen.note_error(error)
+            self._tell(done, error)
+
+    def _late(self, pending: Pending) -> Exception:
+        """The error for an operation whose deadline has passed."""
+        call = pending.call
+        if type(call) is BoundedQueries and call.shortfalls:
+            return outcome.behind(call.shortfalls, [*self.routing.connected])
+        # Prefer its own refusal: other operations may have been refused for other reasons.
+        refusal = (call.refusal if call is not None else None) or self._replies.last_refusal
+        connected = [*self.routing.connected]
+        return outcome.late(call, _harmless(pending), refusal, connected, self.absence)
+
+
+def _refuse(operation: Any, deadline: float, done: Done, queue: Queue | None) -> Pending:
+    raise errors.Closed("the handle is closed; nothing was sent; connect again")
+
+
+def _harmless(pending: Pending) -> bool:
+    """Whether the operation only reads, so that its outcome is never unknown."""
+    return isinstance(pending.operation, commands.Range) or isinstance(
+        pending.call, Inspection | Wait
+    )

@@ -1,0 +1,269 @@
+"""Reads that any member may answer: what they must include, and which member is asked.
+
+A client's session is everything that it was told so far. Its store's revision stands for all of it,
+because every member applies the same changes in the same order. A session read carries the newest
+revision that the client has seen, and any member whose state includes it may answer. So the client
+reads what it wrote, and never goes back in time (Terry and others, "Session Guarantees for Weakly
+Consistent Replicated Data", 1994).
+
+A write with an unknown outcome has no revision, and neither has a refusal or the length of a queue,
+which show something of the state, too. The next session read is therefore linearizable.
+
+The client asks one member, on its own host if there is one there, and rather a follower than the
+leader. If that member is behind or silent, it asks the leader and then the others. Right after a
+write it asks the leader first, which has the write already.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import Any, NamedTuple
+
+from raycons.client.requests.calls import Pending, Queries, RequestId
+from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.settings import ClientSettings
+from raycons.errors import OutcomeUnknown
+from raycons.machines.kv.commands import Failed
+from raycons.machines.kv.coordination import (
+    AsideDone,
+    Claimants,
+    Claimed,
+    LengthsDone,
+    Renewed,
+)
+from raycons.member.protocol import BOUNDED, Read
+from raycons.transport.contract import PeerId
+
+# How long to avoid a member that was behind or silent; doubles until it answers.
+FIRST_AVOIDANCE_S = 1.0
+LAST_AVOIDANCE_S = 30.0
+TRIAL_S = 1.0  # then one read tries it, and others wait so long for its answer
+
+
+# How long followers may take to learn of a write; then the leader answers faster than they do.
+CATCH_UP_S = 0.1
+
+
+class Avoidance:
+    """A member that is avoided until it answers a read."""
+
+    __slots__ = ("on_trial", "pause_s", "until")
+
+    def __init__(self, now: float) -> None:
+        self.pause_s = FIRST_AVOIDANCE_S
+        self.until = now + self.pause_s
+        self.on_trial = False
+
+    def failed_again(self, now: float) -> None:
+        """It did not answer; reads that were sent to it together count once."""
+        if self.on_trial or now >= self.until:
+            self.pause_s = min(2 * self.pause_s, LAST_AVOIDANCE_S)
+            self.until = now + self.pause_s
+            self.on_trial = False
+
+
+class Bound(NamedTuple):
+    """How recent the result of a session read must be, besides what the client has seen."""
+
+    max_lag_s: float | None = None  # include everything acknowledged before that time; None: any
+
+
+SESSION = Bound()
+
+
+class Mark(NamedTuple):
+    """How far a session is, for a client in another process that continues it."""
+
+    revision: int = 0
+    in_doubt: bool = False  # it includes more, of which the revision is unknown
+
+
+class Seen:
+    """What the client has seen or written."""
+
+    __slots__ = ("at", "doubts", "resolved", "revision")
+
+    def __init__(self) -> None:
+        self.revision = 0  # the newest one in any answer,
+        self.at = 0.0  # and when the client learned it
+        self.doubts = 0  # writes with an unknown outcome, and answers without a revision
+        self.resolved = 0  # how many of them had ended before the newest linearizable read
+
+    @property
+    def in_doubt(self) -> bool:
+        """Whether the next session read must be linearizable."""
+        return self.doubts > self.resolved
+
+    @property
+    def mark(self) -> Mark:
+        """How far the session is."""
+        return Mark(self.revision, self.in_doubt)
+
+    def follow(self, mark: Mark, now: float) -> None:
+        """Continue another session, too."""
+        self.note(mark.revision, now)
+        self.doubts += mark.in_doubt
+
+    def note(self, revision: int, now: float) -> None:
+        """The client was told about `revision`."""
+        if revision > self.revision:
+            self.revision, self.at = revision, now
+
+    def note_error(self, error: object) -> None:
+        """If `error` leaves the outcome of a write open, the next session read is linearizable."""
+        if isinstance(error, OutcomeUnknown):
+            self.doubts += 1
+
+    def learn(self, results: Sequence[Any], now: float) -> None:
+        """The leader answered one frame or question with these results."""
+        for result in reversed(results):
+            revision = newest_revision((result,))
+            if revision:
+                self.note(revision, now)
+                return
+            self.doubts += _shows_state(result)
+
+
+def _shows_state(result: Any) -> bool:
+    """Whether a result without a revision says something about the newest state."""
+    match result:
+        case Renewed(ended):
+            return bool(ended)  # the keys of these leases are gone
+        case Claimed(_, waits):
+            return not waits  # somebody else has it, or the claim has ended
+        case _:
+            return isinstance(result, Failed | Claimants | LengthsDone | AsideDone)
+
+
+def newest_revision(results: Sequence[Any]) -> int:
+    """The store's revision after these results of one frame; 0 if none of them has one."""
+    for result in reversed(results):
+        # The token of a granted claim is a revision, too.
+        revision: int = getattr(result, "revision", 0) or getattr(result, "token", 0)
+        if revision:
+            return revision
+    return 0
+
+
+class BoundedQueries(Queries):
+    """Several session reads in one request."""
+
+    __slots__ = ("asked", "bound", "revision", "shortfalls")
+
+    def __init__(
+        self, operations: list[Pending], bound: Bound, revision: int, settings: ClientSettings
+    ) -> None:
+        super().__init__(operations, BOUNDED, settings)
+        self.bound = bound
+        self.revision = revision  # the answer must include it
+        self.wait_s = min(self.wait_s, settings.silence_s)
+        self.asked: dict[PeerId, int] = {}  # the last attempt at each member, as a number
+        self.shortfalls: dict[PeerId, str] = {}  # why each member refused
+
+    def message(self, request: RequestId) -> Read:
+        """See Call."""
+        max_lag_s = self.bound.max_lag_s
+        return Read(request, self._machine, self.level, self.payload, self.revision, max_lag_s)
+
+    def after(self, answered: int, settings: ClientSettings) -> Queries:
+        """See Queries."""
+        rest = [pending for pending in self.operations[answered:] if pending.done is not None]
+        return BoundedQueries(rest, self.bound, self.revision, settings)
+
+
+class Nearby:
+    """Selects the member for session reads.
+
+    `home` is the host of this client, as in the members' addresses; None: unknown.
+    """
+
+    def __init__(
+        self, routing: Routing, random: Random, settings: ClientSettings, home: str | None
+    ) -> None:
+        self.seen = Seen()
+        self._settings = settings
+        self._slow_until = 0.0  # until then, members get more time before they count as silent
+        self._routing = routing
+        self._random = random
+        self._home = home
+        self._salt = 0  # drawn at the first read, so that the members share the clients evenly
+        self._avoided: dict[PeerId, Avoidance] = {}
+        self._included: dict[PeerId, int] = {}  # the newest revision in a member's answers
+
+    def destination(self, call: BoundedQueries, now: float) -> PeerId:
+        """The member for the next attempt; NOBODY if none is connected."""
+        if not self._routing.connected:
+            return NOBODY
+        leader = self._routing.reachable_leader
+        if not call.attempts:
+            nearest = self._nearest(now)
+            behind = call.revision > self._included.get(nearest, 0)
+            return leader if behind and leader and now < self.seen.at + CATCH_UP_S else nearest
+        # The leader, then the others, then all of them again in the same order.
+        asked = call.asked
+        return min(self._routing.connected, key=lambda id: (asked.get(id, 0), id != leader, id))
+
+    def any_member(self, attempts: int, now: float) -> PeerId:
+        """The member for a stale read: the same one until it fails; NOBODY if none is connected."""
+        members = [member for member in self._routing.connected if not self._avoids(member, now)]
+        members = members or [*self._routing.connected]
+        return members[attempts % len(members)] if members else NOBODY
+
+    def avoid(self, member: PeerId, now: float) -> None:
+        """`member` was behind, or did not answer."""
+        if member in self._avoided:
+            self._avoided[member].failed_again(now)
+        else:
+            self._avoided[member] = Avoidance(now)
+
+    def asked(self, call: Queries, member: PeerId, now: float) -> None:
+        """`call` was sent to `member`; if it was avoided, other reads wait for the outcome."""
+        if type(call) is BoundedQueries:
+            call.asked[member] = call.attempts
+        avoided = self._avoided.get(member)
+        if avoided is not None and now >= avoided.until:
+            avoided.until, avoided.on_trial = now + TRIAL_S, True
+
+    def silent_at(self, call: Queries) -> float:
+        """When the member that `call` was sent to last counts as silent, so another one is asked.
+
+        A member that sends anything is only busy, and repeated reads would add to its load. But on
+        an open connection, too, a request can be lost.
+        """
+        settings, routing = self._settings, self._routing
+        lost_at = call.sent_at + settings.attempt_timeout_s
+        if len(routing.connected) == 1:
+            return lost_at
+        heard_at = max(call.sent_at, routing.heard_at.get(call.requests[call.latest], 0.0))
+        slow = call.sent_at < self._slow_until
+        silence_s = settings.silence_s if slow else settings.read_silence_s
+        return min(lost_at, heard_at + silence_s)
+
+    def wait_longer(self, now: float) -> None:
+        """A member that counted as silent was only slow, as all of them may be for a while."""
+        self._slow_until = now + LAST_AVOIDANCE_S
+
+    def answered(self, member: PeerId, revision: int) -> None:
+        """`member` answered a read from a state with `revision`."""
+        self._avoided.pop(member, None)
+        self._included[member] = revision
+
+    def _avoids(self, member: PeerId, now: float) -> bool:
+        return member in self._avoided and now < self._avoided[member].until
+
+    def _nearest(self, now: float) -> PeerId:
+        routing = self._routing
+        if not self._salt:
+            self._salt = self._random.getrandbits(32) | 1
+
+        def preference(member: PeerId) -> tuple[bool, bool, bool, int]:
+            at = routing.addresses.get(member)
+            return (
+                self._avoids(member, now),
+                at is None or at.host != self._home,
+                member == routing.leader,
+                member * self._salt % 2**32,
+            )
+
+        return min(routing.connected, key=preference)

@@ -1,0 +1,292 @@
+"""Forms calls from the queued operations, and picks a member for each attempt of a call."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.client.requests.attempts import Attempts
+from raycons.client.requests.calls import Call, Ending, Frame, Pending, Queries, Queue, Wait
+from raycons.client.requests.follower_reads import SESSION, Bound, BoundedQueries, Nearby
+from raycons.client.requests.pending import Gathering
+from raycons.client.requests.registration import Registration
+from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.settings import ClientSettings
+from raycons.machines.contract import VERSION
+from raycons.member.protocol import ReadLevel
+from raycons.transport.contract import Address, PeerId
+
+
+class Transmit(NamedTuple):
+    """Effect: send the message to the member."""
+
+    member: PeerId
+    message: msgspec.Struct
+
+
+class KeepConnected(NamedTuple):
+    """Effect: keep connections to these members."""
+
+    addresses: Mapping[PeerId, Address]
+
+
+class Search(NamedTuple):
+    """Effect: find the members' addresses outside the group, for `ClientCore.update_addresses`."""
+
+
+Output = Transmit | KeepConnected | Search
+
+
+class Outbox:
+    """The calls that wait for an attempt, and the effects that have not been carried out."""
+
+    def __init__(
+        self,
+        gathering: Gathering,
+        attempts: Attempts,
+        routing: Routing,
+        registration: Registration,
+        nearby: Nearby,
+        settings: ClientSettings,
+    ) -> None:
+        self._gathering = gathering
+        self._attempts = attempts
+        self._routing = routing
+        self._registration = registration
+        self._nearby = nearby
+        self._settings = settings
+        self._for_leader: dict[Call, None] = {}
+        self._for_others: dict[Call, None] = {}  # for any member, or for a particular one
+        self._outputs: list[Output] = []
+
+    # --- queueing ---------------------------------------------------------------------------------
+
+    def wait(self, call: Call) -> None:
+        """Queue `call` for its first or next attempt."""
+        (self._for_leader if call.member is None else self._for_others)[call] = None
+
+    def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:
+        """Keep connections to these members."""
+        self._outputs.append(KeepConnected(addresses))
+
+    def report(self, member: PeerId, message: msgspec.Struct) -> None:
+        """Send a message that has no answer."""
+        self._outputs.append(Transmit(member, message))
+
+    def search(self) -> None:
+        """Start a search for the members."""
+        self._outputs.append(Search())
+
+    # --- removing ---------------------------------------------------------------------------------
+
+    def remove(self, call: Call) -> None:
+        """End `call`: it is not sent again, and answers to it are ignored."""
+        self._attempts.remove(call)
+        self._for_leader.pop(call, None)
+        self._for_others.pop(call, None)
+        if isinstance(call, Frame):
+            call.session.finish(call.number)
+
+    def waiting_frames(self) -> list[Frame]:
+        """The frames that wait for an attempt."""
+        return [call for call in self._for_leader if isinstance(call, Frame)]
+
+    def take_everything(self) -> list[Pending]:
+        """Remove all calls; returns their operations."""
+        taken: list[Pending] = []
+        for call in [*self._for_leader, *self._for_others, *self._attempts.all()]:
+            self._attempts.remove(call)
+            taken += call.operations
+        self._for_leader.clear()
+        self._for_others.clear()
+        return taken
+
+    # --- sending ----------------------------------------------------------------------------------
+
+    def send(self, now: float) -> None:
+        """Send everything that may leave now."""
+        gathering = self._gathering
+        if self._for_others or gathering.stale.members or gathering.bounded:
+            self._send_to_others(now)
+        needs_version = gathering.coordination.members or gathering.questions.members
+        if needs_version and self._routing.version is None:
+            self._routing.unserved(now)  # the connected members have not said what they accept
+        if now >= self._routing.held_until and self._has_work():
+            leader = self._routing.reachable_leader
+            if leader != NOBODY:
+                self._send_to_leader(leader, now)
+            else:
+                self._ask_around(now)
+
+    def send_frame(self, queue: Queue, now: float) -> None:
+        """Send one frame of `queue`, unless its reads or writes have to wait."""
+        gathering = self._gathering
+        if queue is gathering.bounded.get(SESSION):
+            self._send_to_others(now)
+            return
+        leader = self._routing.reachable_leader
+        if leader == NOBODY or now < self._routing.held_until:
+            return
+        if queue is gathering.linearizable:
+            self._form_queries(ReadLevel.LINEARIZABLE, 1)
+        elif queue is gathering.writes and self._registration.session is not None:
+            self._form_frames(queue, 1)
+        self._transmit_waiting(leader, now)
+
+    def send_ending(self, ending: Ending, now: float) -> None:
+        """Send the last call, if the leader is reachable; the client ignores the answer."""
+        if self._routing.reachable_leader != NOBODY:
+            self._transmit(ending, self._routing.reachable_leader, now, ending.wait_s)
+            self._attempts.remove(ending)
+
+    def drain(self) -> list[Output]:
+        """Remove and return the effects since the last call."""
+        outputs, self._outputs = self._outputs, []
+        return outputs
+
+    def next_deadline(self, now: float) -> float:
+        """When something can be sent next; infinity: never."""
+        due = math.inf
+        if self._has_work():
+            # Calls that still wait after a turn wait for a back-off to end, or for a connection.
+            due = max(self._routing.may_send_at(), now)
+        for call in self._for_others:
+            if self._destination(call, now) != NOBODY:
+                due = min(due, call.not_before)
+        return due
+
+    def _has_work(self) -> bool:
+        """Whether there is anything to send to a leader."""
+        gathering = self._gathering
+        if self._for_leader or gathering.linearizable.members:
+            return True
+        if gathering.writes.members:
+            return not self._registration.under_way
+        if gathering.coordination.members and not self._registration.under_way:
+            return self._routing.version is not None
+        return bool(gathering.questions.members) and self._routing.version is not None
+
+    def _send_to_leader(self, leader: PeerId, now: float) -> None:
+        gathering = self._gathering
+        if gathering.writes.members:
+            self._form_frames(gathering.writes)
+        if gathering.coordination.members or gathering.questions.members:
+            self._form_coordination()
+        if gathering.linearizable.members:
+            self._form_queries(ReadLevel.LINEARIZABLE)
+        self._transmit_waiting(leader, now)
+
+    def _transmit_waiting(self, leader: PeerId, now: float) -> None:
+        calls, self._for_leader = self._for_leader, {}
+        for call in calls:
+            self._transmit(call, leader, now, call.wait_s)
+
+    def _ask_around(self, now: float) -> None:
+        """Find the leader by sending one of the calls to some member; the others wait.
+
+        A question comes last, and no call waits for its answer: a member that serves holds it
+        without a word, while the client's leases would run out.
+        """
+        member = self._routing.next_to_ask(now)
+        if member == NOBODY:
+            return
+        if self._first_prompt() is None and self._gathering.writes:
+            self._form_frames(self._gathering.writes, 1)
+        if self._first_prompt() is None:
+            self._form_coordination()
+        # Add reads to calls that only a leader accepts, because a follower may be able to answer
+        # reads.
+        self._form_queries(ReadLevel.LINEARIZABLE)
+        if not self._for_leader:
+            return
+        call = self._first_prompt() or next(iter(self._for_leader))
+        del self._for_leader[call]
+        # A live member that is not the leader refuses at once, so the timeout need not grow.
+        self._transmit(call, member, now, self._settings.attempt_timeout_s)
+        if not call.prompt():
+            self._routing.may_probe(member)
+        self._routing.hold(now)
+
+    def _first_prompt(self) -> Call | None:
+        """The first waiting call that a working leader answers at once."""
+        return next((call for call in self._for_leader if call.prompt()), None)
+
+    def _send_to_others(self, now: float) -> None:
+        self._form_queries(ReadLevel.STALE)
+        for bound in [*self._gathering.bounded]:
+            self._form_bounded(bound)
+        for call in [*self._for_others]:
+            member = self._destination(call, now)
+            if member != NOBODY and now >= call.not_before:
+                del self._for_others[call]
+                self._transmit(call, member, now, call.wait_s)
+                if isinstance(call, Queries):
+                    self._nearby.asked(call, member, now)
+
+    def _destination(self, call: Call, now: float) -> PeerId:
+        """The member for a call that is not for the leader; NOBODY: it waits for a connection."""
+        if type(call) is BoundedQueries:
+            return self._nearby.destination(call, now)
+        if type(call) is Queries:
+            return self._nearby.any_member(call.attempts, now)
+        member = call.member or self._routing.anyone(call.attempts)
+        return member if member in self._routing.connected else NOBODY
+
+    def _form_coordination(self) -> None:
+        """Form calls from leases, claims and questions, or refuse them, once the version is known.
+
+        They have their own frames, because a member of the first release would refuse the whole
+        frame.
+        """
+        gathering = self._gathering
+        version = self._routing.version
+        if version is None:
+            return
+        if version < VERSION:
+            gathering.refuse_later_formats(version)
+        if gathering.coordination.members:
+            self._form_frames(gathering.coordination)
+        for pending in gathering.questions.take():
+            self.wait(Wait(pending, self._settings))
+
+    def _form_frames(self, queue: Queue, at_most: int | None = None) -> None:
+        """Form frames of the session from the queue, or register a session first."""
+        session = self._registration.session
+        if session is not None:
+            for operations in self._gathering.batches(queue, at_most):
+                self.wait(Frame(operations, session, self._settings))
+            return
+        opening = self._registration.begin()
+        if opening is not None:
+            self.wait(opening)
+
+    def _form_queries(self, level: ReadLevel, at_most: int | None = None) -> None:
+        queue = self._gathering.queries[level]
+        for operations in self._gathering.batches(queue, at_most):
+            queries = Queries(operations, level, self._settings)
+            queries.doubts = self._nearby.seen.doubts
+            self.wait(queries)
+
+    def _form_bounded(self, bound: Bound) -> None:
+        """Form calls from session reads, or linearizable reads where any member may not do."""
+        gathering = self._gathering
+        queue, seen = gathering.bounded[bound], self._nearby.seen
+        if not queue.members:
+            if bound != SESSION:
+                del gathering.bounded[bound]  # a program may compute each limit anew
+            return
+        certain = not seen.in_doubt and self._routing.has_log
+        for operations in gathering.batches(queue):
+            # A member that is behind would refuse a revision that only others have.
+            if certain and all(each.operation.revision <= seen.revision for each in operations):
+                self.wait(BoundedQueries(operations, bound, seen.revision, self._settings))
+            else:
+                gathering.make_linearizable(operations)
+
+    def _transmit(self, call: Call, member: PeerId, now: float, wait_s: float) -> None:
+        if call.member is None and call.prompt():
+            self._routing.sent(member, now)
+        self._outputs.append(Transmit(member, self._attempts.begin(call, member, now, wait_s)))

@@ -1,0 +1,192 @@
+"""Selects the error of a failed operation, which depends on all its attempts.
+
+An attempt that was refused (not the leader, overloaded, unavailable) had no effect. Any other
+attempt that was sent may have had one, or may still have one. So a single attempt without an answer
+makes the outcome of the operation unknown, regardless of the answers to later attempts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raycons import errors
+from raycons.client.requests.calls import Call, Queries
+from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.formats import COORDINATION
+from raycons.member.protocol import NO_LOG, Code, Refused
+
+# Refusals after which another attempt may succeed.
+PASSING = frozenset({Code.NOT_LEADER, Code.LEADERSHIP_LOST, Code.OVERLOADED, Code.UNAVAILABLE})
+
+_RULES: dict[int, type[errors.RayconsError]] = {
+    Code.CONFIGURATION_CHANGED: errors.ConfigurationChanged,
+    Code.CHANGE_IN_PROGRESS: errors.ChangeInProgress,
+    Code.NO_SUCH_MEMBER: errors.NoSuchMember,
+    Code.LAST_VOTER: errors.LastVoter,
+    Code.NO_ROOM: errors.NoRoom,
+}
+
+
+def has_no_effect(call: Call | None) -> bool:
+    """Whether an operation in `call` (None: in the queue) had no effect so far."""
+    return call is None or call.unresolved == 0
+
+
+def late(
+    call: Call | None,
+    reading: bool,
+    refusal: Refused | None,
+    connected: list[int],
+    absence: str = "",
+) -> Exception:
+    """The error of an operation whose deadline passed.
+
+    Args:
+        call: its call; None: it was not sent yet.
+        reading: whether it only reads.
+        refusal: the latest refusal.
+        connected: the members with a connection.
+        absence: why no member was found, if known.
+    """
+    if not reading and not has_no_effect(call):
+        return errors.OutcomeUnknown.timed_out(
+            "no answer within the timeout, after the operation was sent: it may have taken effect,"
+            " or may still do so; read before you repeat it" + (f" ({absence})" if absence else "")
+        )
+    if refusal is not None and refusal.code == Code.OVERLOADED:
+        return errors.Overloaded.timed_out(
+            f"the leader was overloaded until the timeout ({refusal.message or 'queue full'});"
+            " nothing was done; try again later, or with fewer operations in flight"
+        )
+    if not connected and absence:
+        return errors.Unavailable.timed_out(f"{absence}; nothing was done")
+    if not connected:
+        return errors.Unavailable.timed_out(
+            "no member could be reached within the timeout; nothing was done;"
+            " check that the cluster runs"
+        )
+    said = f"; last refusal: {_code_name(refusal.code)} {refusal.message}" if refusal else ""
+    return errors.Unavailable.timed_out(
+        f"no leader answered within the timeout (connected to members {connected}){said};"
+        " nothing was done; a majority of the members may be down"
+        + (f"; {absence}" if absence else "")
+    )
+
+
+def behind(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavailable:
+    """The error of a session read for which no member was recent enough until the deadline.
+
+    >>> print(behind({1: "its state may be 3.2 s old"}, [1, 2]))
+    no member's state was recent enough: member 1: its state may be 3.2 s old; member 2: no answer
+    """
+    reasons = {**dict.fromkeys(connected, "no answer"), **shortfalls}
+    each = "; ".join(f"member {id}: {text}" for id, text in sorted(reasons.items()))
+    return errors.Unavailable.timed_out(f"no member's state was recent enough: {each}")
+
+
+def closed(call: Call | None, reading: bool) -> Exception:
+    """The error of an operation that was in progress when the handle was closed."""
+    if reading or has_no_effect(call):
+        return errors.Closed("the handle was closed before the operation was carried out")
+    return errors.OutcomeUnknown(
+        "the handle was closed after the operation was sent and before its answer: it may have"
+        " taken effect"
+    )
+
+
+def wrong_loop() -> errors.WrongEventLoop:
+    """The error of a call from an event loop other than the handle's."""
+    return errors.WrongEventLoop(
+        "this handle belongs to the event loop that it was made on, and was used on another; "
+        "nothing was sent: call raycons.aio.connect(name) on each loop (every asyncio.run makes "
+        "one), or use raycons.connect(name), whose handles serve all threads"
+    )
+
+
+def session_expired() -> Exception:
+    """The error of an operation whose session has expired."""
+    return errors.SessionExpired(
+        "the session ended while the operation was in progress, usually after a long time without"
+        " contact: the operation may have taken effect; read before you repeat it"
+    )
+
+
+def broken_rule(call: Call, refusal: Refused) -> Exception:
+    """The error of an operation that a member refused for good, so that retrying is useless."""
+    kind = _RULES.get(refusal.code, errors.Refused)
+    text = refusal.message or f"refused by the member: {_code_name(refusal.code)}"
+    if isinstance(call, Queries) or has_no_effect(call):
+        return kind(text)
+    return errors.OutcomeUnknown(f"an earlier attempt may have taken effect; the last one: {text}")
+
+
+def unreadable(call: Call) -> Exception:
+    """The error of an operation whose answer is unreadable, most likely from a newer member."""
+    text = "the answer could not be read; the members may run another version of raycons"
+    return (
+        errors.ProtocolMismatch(text) if isinstance(call, Queries) else errors.OutcomeUnknown(text)
+    )
+
+
+def unknown_change() -> Exception:
+    """The error of a change of the members whose only attempt was not answered."""
+    return errors.OutcomeUnknown(
+        "the connection ended after the change was sent: the change may have been made, or may"
+        " still be made; look at the status before you repeat it"
+    )
+
+
+def unsupported(version: int) -> Exception:
+    """The error of an operation that a group with commands of `version` does not have."""
+    if version == NO_LOG:
+        return errors.Unsupported(
+            "CASPaxos has no log, and no locks, leases, watches or counters; nothing was done:"
+            ' start a cluster with protocol="raft" or "multipaxos"'
+        )
+    missing = "locks, leases, watches and counters" if version < COORDINATION else "this operation"
+    return errors.Unsupported(
+        f"some members still run a release without {missing}; nothing was done: try again when"
+        " every member runs this one"
+    )
+
+
+def raised(result: Failed | Exception) -> Exception:
+    """The exception for a failed operation."""
+    return failed(result) if isinstance(result, Failed) else result
+
+
+def failed(failure: Failed) -> Exception:
+    """The exception for an operation that the key-value state machine refused."""
+    match failure.reason:
+        case Failure.COMPACTED:
+            return errors.Compacted(
+                f"{failure.message or f'it was compacted; the oldest is {failure.bound}'}:"
+                f" read at revision {failure.bound} or later, or without `revision` for the current"
+                " state"
+            )
+        case Failure.FUTURE_REVISION:
+            return errors.FutureRevision(
+                f"{failure.message or f'it has not happened yet; the newest is {failure.bound}'}:"
+                f" give at most {failure.bound}; a read without `revision` returns the current"
+                " state"
+            )
+        case Failure.TOO_LARGE:
+            return errors.ValueTooLarge(failure.message)
+        case Failure.ANSWER_TOO_LARGE:
+            return errors.Refused(failure.message)
+        case Failure.UNSUPPORTED:
+            return errors.Unsupported(failure.message)
+        case Failure.NOT_HELD:
+            return errors.LockLost(failure.message)
+        case Failure.LEASE_ENDED:
+            return errors.LeaseEnded(failure.message)
+        case Failure.NOT_A_NUMBER:
+            return errors.Refused(failure.message)
+        case Failure.FORGOTTEN:
+            return session_expired()
+        case _:
+            return errors.BadArgument(failure.message or "the operation is not valid")
+
+
+def _code_name(code: int) -> str:
+    return Code(code).name if code in set(Code) else f"code {code}"

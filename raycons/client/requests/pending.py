@@ -1,0 +1,255 @@
+"""The operations that have not ended: their limits, their deadlines, and the queues they wait in.
+
+An operation in a queue had no effect: it was never sent, or every attempt was refused.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, get_args
+
+from raycons import errors
+from raycons.client.requests import outcome
+from raycons.client.requests.calls import Cohort, Done, Frame, Pending, Queue, operation_bytes
+from raycons.client.requests.deadlines import Deadlines
+from raycons.client.requests.follower_reads import SESSION, Bound
+from raycons.client.settings import ClientSettings
+from raycons.machines.kv.commands import Operation
+from raycons.machines.kv.formats import Coordination, first_format
+from raycons.member.disk_space import Freeing
+from raycons.member.protocol import ReadLevel
+
+Tell = Callable[[Done, Any], None]
+
+WORTH_HALVING = 64  # operations in flight; with fewer, a second message costs as much as it saves
+
+# Groups accept these only if all members can decode them: see `Outbox._form_coordination`.
+COORDINATION_TYPES = frozenset(get_args(Coordination))
+
+
+class QueueOfLevel(dict[ReadLevel | Bound, Queue]):
+    """The queue of each level; that of a `Bound` is made at its first read."""
+
+    def __init__(self, room: int) -> None:
+        super().__init__()
+        self._room = room
+        self.bounded: dict[Bound, Queue] = {}
+
+    def __missing__(self, bound: ReadLevel | Bound) -> Queue:
+        assert isinstance(bound, Bound)
+        return self.bounded.setdefault(bound, Queue(self._room))
+
+
+class Gathering:
+    """Admits a client's operations, queues them until they join a call, and ends each once."""
+
+    def __init__(self, settings: ClientSettings, tell: Tell) -> None:
+        self.operations = 0  # admitted and not yet ended
+        self.size_bytes = 0
+        room = settings.max_frame_operations
+        self.writes = Queue(room)  # operations of format 1, which every member decodes
+        self.coordination = Queue(room)
+        self.queue_of: dict[type, Queue] = {
+            **dict.fromkeys((*get_args(Operation), Freeing), self.writes),
+            **dict.fromkeys(COORDINATION_TYPES, self.coordination),
+        }
+        self.questions = Queue(room)
+        self.queries = QueueOfLevel(room)
+        self.linearizable = self.queries[ReadLevel.LINEARIZABLE] = Queue(room)
+        self.stale = self.queries[ReadLevel.STALE] = Queue(room)
+        self.bounded = self.queries.bounded
+        self._in_flight: deque[int] = deque(maxlen=16)  # operations at the end of each recent turn
+        self._settings = settings
+        self._tell = tell
+        self._deadlines = Deadlines[Cohort](settings.deadline_grain_s)
+        self._cohort = _nobody()  # of the operation that was admitted last
+
+    def admit(self, operation: Any, deadline: float, done: Done, queue: Queue | None) -> Pending:
+        """Admit an operation, and append it to `queue` if there is one.
+
+        Raises:
+            Overloaded: the client is at its limit.
+        """
+        size_bytes = operation_bytes(operation)
+        operations = self.operations + 1
+        total_bytes = self.size_bytes + size_bytes
+        settings = self._settings
+        if (
+            operations > settings.max_in_flight_operations
+            or total_bytes > settings.max_in_flight_bytes
+        ):
+            raise self._overloaded(size_bytes)
+        self.operations = operations
+        self.size_bytes = total_bytes
+        cohort = self._cohort
+        if cohort.deadline != deadline:
+            cohort = self._new_cohort(deadline)
+        pending = Pending(operation, size_bytes, cohort, queue, done)
+        cohort.live += 1
+        cohort.members.append(pending)
+        if queue is not None:
+            queue.members.append(pending)
+        return pending
+
+    def finish(self, pending: Pending, result: Any) -> None:
+        """End an operation with its result or exception, unless it ended before."""
+        done = self.remove(pending)
+        if done is not None:
+            self._tell(done, result)
+
+    def finish_all(self, operations: Sequence[Pending], results: Sequence[Any]) -> None:
+        """As `finish`, for several operations and their results.
+
+        It repeats the code of `remove`, because a call for each operation would cost too much.
+        """
+        tell = self._tell
+        for pending, result in zip(operations, results, strict=True):
+            done = pending.done
+            if done is not None:
+                pending.done = pending.operation = pending.call = None
+                self.operations -= 1
+                self.size_bytes -= pending.size_bytes
+                cohort = pending.cohort
+                cohort.live -= 1
+                if not cohort.live:
+                    self._remove_cohort(cohort)
+                tell(done, result)
+
+    def remove(self, pending: Pending) -> Done:
+        """End an operation without a result; returns its `done`, or None if it has ended before."""
+        done = pending.done
+        if done is not None:
+            # Release its value and payload now: the cohort keeps `pending` until all have ended.
+            pending.done = pending.operation = pending.call = None
+            self.operations -= 1
+            self.size_bytes -= pending.size_bytes
+            cohort = pending.cohort
+            cohort.live -= 1
+            if not cohort.live:
+                self._remove_cohort(cohort)
+        return done
+
+    def requeue(self, frame: Frame, chosen: Sequence[bool]) -> None:
+        """Put the chosen operations of `frame`, which had no effect, back into their queue."""
+        kept = []
+        for pending, back in zip(frame.operations, chosen, strict=True):
+            if not back:
+                kept.append(pending)
+            elif pending.done is not None and pending.call is frame:
+                pending.call = None
+                if pending.queue is not None:
+                    pending.queue.members.append(pending)
+        frame.operations = kept
+
+    def requeue_all(self, frame: Frame) -> None:
+        """As `requeue`, for all its operations, after the frame was removed from the outbox."""
+        self.requeue(frame, [True] * len(frame.operations))
+
+    def make_linearizable(self, reads: list[Pending]) -> None:
+        """Queue session reads, which were taken from their queue, as linearizable ones."""
+        for pending in reads:
+            pending.queue = self.linearizable
+        self.linearizable.members += reads
+
+    def refuse_later_formats(self, version: int) -> None:
+        """End the queued operations and questions that some members cannot decode yet."""
+        for queue in (self.coordination, self.questions):
+            taken = queue.take()
+            for pending in taken:
+                if first_format(pending.operation) > version:
+                    self.finish(pending, outcome.unsupported(version))
+            queue.members += [pending for pending in taken if pending.done is not None]
+
+    def take_everything(self) -> list[Pending]:
+        """Empty all queues; returns their operations."""
+        reads = (*self.queries.values(), *self.bounded.values())
+        queues = (self.writes, self.coordination, self.questions, *reads)
+        return [pending for queue in queues for pending in queue.take()]
+
+    def end_of_turn(self) -> None:
+        """Decide how many reads fill a frame in the next turn."""
+        self._in_flight.append(self.operations)
+        # If one frame has room for all operations in flight, send reads in two halves, so that the
+        # leader answers one while the client prepares the other. Use the maximum of the last turns,
+        # because callers that were just answered may be about to ask again.
+        most, room = max(self._in_flight), self._settings.max_frame_operations
+        self.linearizable.full_at = (most + 1) // 2 if WORTH_HALVING <= most <= room else room
+        if self.bounded:
+            self.queries[SESSION].full_at = self.linearizable.full_at
+
+    def expired(self, now: float) -> list[Pending]:
+        """The operations whose deadline has passed."""
+        cohorts = self._deadlines.expired(now)
+        if cohorts:
+            self._cohort = _nobody()  # no operation may join an expired cohort
+        return [
+            pending for cohort in cohorts for pending in cohort.members if pending.done is not None
+        ]
+
+    def next_deadline(self) -> float:
+        """The earliest deadline of an operation; infinity if there is none."""
+        return self._deadlines.next()
+
+    def batches(self, queue: Queue, at_most: int | None = None) -> list[list[Pending]]:
+        """Take up to `at_most` batches (None: all) from the queue, each for one frame.
+
+        A batch is within a frame's limits, unless it is a single operation that is larger.
+        """
+        waiting = queue.take()
+        room = self._settings.max_frame_operations
+        if self.size_bytes <= self._settings.max_frame_bytes:  # all operations together fit
+            batches = [waiting[i : i + room] for i in range(0, len(waiting), room)][:at_most]
+        else:
+            batches = self._weighed(waiting, at_most)
+        queue.members = waiting[sum(map(len, batches)) :]
+        return batches
+
+    def _weighed(self, waiting: list[Pending], at_most: int | None) -> list[list[Pending]]:
+        settings = self._settings
+        batches: list[list[Pending]] = []
+        batch: list[Pending] = []
+        size_bytes = 0
+        for pending in waiting:
+            full = len(batch) >= settings.max_frame_operations
+            if batch and (full or size_bytes + pending.size_bytes > settings.max_frame_bytes):
+                batches.append(batch)
+                batch, size_bytes = [], 0
+                if len(batches) == at_most:
+                    return batches
+            batch.append(pending)
+            size_bytes += pending.size_bytes
+        if batch:
+            batches.append(batch)
+        return batches
+
+    def _new_cohort(self, deadline: float) -> Cohort:
+        cohort = Cohort(deadline)
+        cohort.bucket = self._deadlines.add(cohort, deadline)
+        self._cohort = cohort
+        return cohort
+
+    def _remove_cohort(self, cohort: Cohort) -> None:
+        """Remove a cohort whose members have all ended."""
+        self._deadlines.discard(cohort, cohort.bucket)
+        cohort.members.clear()
+        if cohort is self._cohort:
+            self._cohort = _nobody()
+
+    def _overloaded(self, size_bytes: int) -> errors.Overloaded:
+        if self.operations >= self._settings.max_in_flight_operations:
+            return errors.Overloaded(
+                f"{self.operations} operations are in flight, which is this client's limit;"
+                " await some before you start more"
+            )
+        return errors.Overloaded(
+            f"{self.size_bytes} bytes are in flight, and {size_bytes} more would exceed this"
+            f" client's limit of {self._settings.max_in_flight_bytes};"
+            " await some operations before you start more"
+        )
+
+
+def _nobody() -> Cohort:
+    """A cohort that no operation joins, because no deadline equals NaN."""
+    return Cohort(math.nan)

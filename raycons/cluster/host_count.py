@@ -1,0 +1,122 @@
+"""Waits for enough hosts at a start, and warns if the loss of one would cost several members.
+
+Ray's launchers return while most hosts are still being set up. A cluster that is created then has
+all its members on the first host, and moves them only later.
+
+By default, Ray's head keeps its state in memory. After a restart it does not know the other nodes,
+and Ray ends on all of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import warnings
+from typing import Any
+
+from raycons.client.shell import AsyncClient
+from raycons.cluster.hosts import HostReport, look_everywhere, ray_nodes
+from raycons.cluster.naming import running_members
+from raycons.cluster.runtime.ray_record import recorded
+from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.status import configuration_of, shared_machines
+from raycons.errors import BadArgument, MembersMissing, RayconsError
+from raycons.member.runtime.lookup import ask
+from raycons.numeric import whole_number
+
+LOOK_S = 1.0  # between two checks
+INSPECT_S = 1.0  # a start does not wait longer for a warning
+
+FORGETFUL = (
+    "Ray's head keeps its state in memory: when it restarts, Ray and all members end on every "
+    "host. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in deploy/ray.env"
+)
+
+
+def check_machines(machines: object) -> int:
+    """Return a valid number of machines as an `int`. Raises BadArgument."""
+    number = whole_number(machines)
+    if number is None or number < 1:
+        raise BadArgument(f"machines={machines!r}: expected a whole number above 0")
+    return number
+
+
+async def wait_for_machines(
+    name: str, settings: ClusterSettings, machines: int, timeout_s: float
+) -> None:
+    """Wait until Ray has enough hosts for the members of a new cluster.
+
+    An existing cluster needs only the hosts with its data. Raises MembersMissing after `timeout_s`.
+    """
+    clock = asyncio.get_running_loop().time
+    deadline = clock() + timeout_s
+    while not await ask(running_members, name):
+        hosts = await look_everywhere(name, settings)
+        there = {host.host for host in hosts if host.host}
+        if len(there) >= machines or any(map(_knows_it, hosts)):
+            return
+        if clock() + LOOK_S >= deadline:
+            raise MembersMissing.timed_out(
+                f"cluster {name!r} waits for machines={machines}, and Ray has {len(there)} that "
+                f"can hold a member{_unfit(hosts)}: add hosts, or give them more time with "
+                "timeout=; nothing was created"
+            )
+        await asyncio.sleep(LOOK_S)
+
+
+def _knows_it(host: HostReport) -> bool:
+    return bool(host.stores or host.marker or host.elsewhere)
+
+
+def _unfit(hosts: list[HostReport]) -> str:
+    problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts if not host.host)
+    return f" ({problems})" if problems else ""
+
+
+async def warn_of_costly_hosts(name: str, client: AsyncClient) -> None:
+    """Warn if the loss of one host would cost more than one member."""
+    if _keeps_to_itself():
+        return
+    with contextlib.suppress(RayconsError):
+        said = await client.inspect(timeout_s=INSPECT_S)
+        warning = shared_machines(name, configuration_of(said))
+        if warning:
+            warnings.warn(warning, stacklevel=3)
+
+
+async def notes_on_head() -> tuple[str, ...]:
+    """What to tell the user if Ray's head would not know the other hosts after a restart."""
+    with contextlib.suppress(RayconsError, TimeoutError):
+        if await asyncio.wait_for(ask(_is_head_forgetful), INSPECT_S):
+            return (FORGETFUL,)
+    return ()
+
+
+def _is_head_forgetful() -> bool:
+    """Whether Ray has several hosts, and its head keeps their names in memory."""
+    import ray
+
+    if sum(node["Alive"] for node in ray_nodes()) < 2:
+        return False
+    try:
+        from ray._common.usage import usage_lib
+
+        worker: Any = ray._private.worker.global_worker
+        tags = usage_lib.get_extra_usage_tags_to_report(worker.gcs_client)
+    except (ImportError, AttributeError):  # another version of Ray, or Ray Client
+        return False
+    return tags.get("gcs_storage") == "memory"
+
+
+def _keeps_to_itself() -> bool:
+    """Whether a program started this Ray for itself, or `raycons up` did for this host."""
+    import ray
+    from ray._private.services import find_bootstrap_address
+
+    node: Any = ray._private.worker._global_node
+    if node is None:
+        return False  # this process uses Ray Client
+    record = recorded()
+    if record is not None and record.address == node.gcs_address:
+        return True
+    return bool(node.head) or node.gcs_address != find_bootstrap_address(None)  # of `ray start`

@@ -1,0 +1,208 @@
+"""Finds the Ray that a process should join, or the reason why it cannot.
+
+RAY_ADDRESS has priority, then the Ray that runs the process's cluster on this host, then one that
+`raycons up` started here, then one that `ray start` started here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import time
+from typing import Any
+
+from raycons.cluster.runtime.heads import Answer, takes_connections
+from raycons.cluster.runtime.ray_record import recorded
+from raycons.cluster.runtime.tokens import agree, restore_mode
+from raycons.cluster.store_holders import ray_of
+from raycons.errors import ClusterError
+
+NODE_S = 5.0  # enough for a node that is just starting
+LOOK_S = 0.2
+
+_START = "start it, or unset RAY_ADDRESS to use a Ray on this host"
+
+
+def address_to_join(cluster: str = "", path: str | None = None) -> str | None:
+    """The address for `ray.init` of a Ray that accepts this process; None if there is none to join.
+
+    `cluster` is the one that this process wants to use, and `path` its data root, if known.
+
+    Raises ClusterError if RAY_ADDRESS names no Ray, or if the Ray refuses this process.
+    """
+    restore_mode()
+    chosen = os.environ.get("RAY_ADDRESS", "").strip()
+    if chosen == "local":
+        return None
+    if chosen not in ("", "auto"):
+        return _checked(chosen)
+    running = ray_of(cluster, path) if cluster else ""
+    return _any_here(running) if chosen else _started_here(running)
+
+
+def is_lasting(address: str) -> bool:
+    """Whether the Ray at an address to join outlives programs; one that the user names does."""
+    is_named = os.environ.get("RAY_ADDRESS", "").strip() not in ("", "auto")
+    return is_named or address in _lasting()
+
+
+def is_head_away() -> bool:
+    """Whether nothing listens at the head of the Ray that this process has joined.
+
+    Ray itself notices this after a minute. With Ray Client it is not known, so this is False.
+    """
+    import ray
+
+    worker: Any = ray._private.worker.global_worker
+    if not hasattr(worker, "core_worker"):
+        return False
+    return not takes_connections(*_parts(worker.node.gcs_address))
+
+
+def is_node_gone() -> bool:
+    """Whether the Ray node through which this process has joined has ended, and with it the
+    connection. With Ray Client it is not known, so this is False.
+    """
+    import ray
+
+    worker: Any = ray._private.worker.global_worker
+    if not hasattr(worker, "core_worker"):
+        return False
+    with socket.socket(socket.AF_UNIX) as raylet:
+        try:
+            raylet.connect(worker.node.raylet_socket_name)
+        except (ConnectionRefusedError, FileNotFoundError):
+            return True
+    return False
+
+
+def _started_here(preferred: str) -> str | None:
+    """The preferred Ray if there is one, or else one that was started to last and still runs."""
+    return _first_head(preferred, *_lasting())
+
+
+def _lasting() -> tuple[str | None, str | None]:
+    """The addresses of the Rays that `raycons up` and `ray start` have started here."""
+    from ray._private.services import find_bootstrap_address
+
+    record = recorded()
+    return record.address if record else None, find_bootstrap_address(None)
+
+
+def _any_here(preferred: str) -> str:
+    """The first Ray on this host that accepts this process."""
+    from ray._private.services import find_gcs_addresses
+
+    refusals: list[str] = []
+    found_here = find_gcs_addresses()  # type: ignore[no-untyped-call]
+    for address in dict.fromkeys((preferred, *_lasting(), *found_here)):
+        try:
+            if (found := _first_head(address)) is not None:
+                return found
+        except ClusterError as error:
+            refusals.append(str(error))
+    if refusals:
+        raise ClusterError("; ".join(refusals))
+    raise ClusterError(
+        "RAY_ADDRESS=auto, but no Ray runs on this host: start one with `raycons up` or "
+        "`ray start --head`, or unset RAY_ADDRESS, and raycons.start(...) starts one"
+    )
+
+
+def _first_head(*addresses: str | None) -> str | None:
+    for address in filter(None, addresses):
+        host, port = _parts(address)
+        with contextlib.suppress(OSError):
+            if agree(host, port, Answer.HEAD) is Answer.HEAD:
+                return address
+    return None
+
+
+def _checked(address: str) -> str:
+    """An address that the user chose. Raises ClusterError if no driver can join there."""
+    named = f"RAY_ADDRESS={address}"
+    scheme, separator, rest = address.rpartition("://")
+    if scheme in ("http", "https"):
+        host = _in_address(_parts(rest.partition("/")[0])[0])
+        raise ClusterError(
+            f"{named} is the address of a dashboard, which takes jobs (`ray job submit`); a "
+            f"program joins the head itself: {host}:6379, if `ray start` was given no other port"
+        )
+    if separator and scheme != "ray":
+        return address  # an extension of Ray handles this scheme
+    host, port = _parts(rest)
+    if not host or not 0 < port < 65536:
+        usual = "ray://HOST:10001" if scheme else "HOST:6379"
+        raise ClusterError(f"{named} needs a host and a port, as in {usual}")
+    wanted = Answer.SERVICE if scheme else Answer.HEAD
+    try:
+        answer = agree(host, port, wanted)
+    except socket.gaierror as error:
+        raise ClusterError(
+            f"{named}: this computer cannot find the host {host!r} ({error.strerror}); correct the "
+            "name, or give the IP address"
+        ) from error
+    except OSError as error:
+        why = error.strerror or str(error) or type(error).__name__
+        raise ClusterError(f"no Ray answers at {named} ({why}): {_START}") from error
+    if answer is not wanted:
+        raise ClusterError(f"{named}: {_mistaken(answer, _in_address(host), port)}")
+    if not scheme:
+        _await_node(named, _in_address(host))
+    return address
+
+
+def _mistaken(answer: Answer, host: str, port: int) -> str:
+    """The message for a port that answers, but not as a Ray head."""
+    if answer is Answer.WEB:
+        return (
+            "a web server answers there, such as Ray's dashboard; a program connects to the head "
+            f"itself: {host}:6379, if `ray start` was given no other port"
+        )
+    if answer is Answer.HEAD:
+        return (
+            f"the head itself answers there, and not Ray Client's server: set {host}:{port} "
+            f"without ray://, or ray://{host}:10001, if `ray start` was given no other port"
+        )
+    if answer is Answer.SERVICE:
+        return (
+            "a service answers there that is not the head of a Ray; a program joins the head "
+            f"itself: {host}:6379, if `ray start` was given no other port; or Ray Client's server "
+            f"at ray://{host}:10001"
+        )
+    return f"the port takes connections, but does not answer as a Ray does: {_START}"
+
+
+def _await_node(named: str, host: str) -> None:
+    """Raise ClusterError if no Ray node runs here: a driver joins through one."""
+    try:
+        from ray._private.services import find_node_ids
+    except ImportError:  # a Ray version that finds the node in another way
+        return
+    deadline = time.monotonic() + NODE_S
+    while not find_node_ids():  # type: ignore[no-untyped-call]
+        if time.monotonic() >= deadline:
+            raise ClusterError(
+                f"{named} is a Ray that has no node on this host, and a program can only join "
+                "through one: run it on a host of that Ray, submit it as a job, or set "
+                f"RAY_ADDRESS=ray://{host}:10001"
+            )
+        time.sleep(LOOK_S)
+
+
+def _in_address(host: str) -> str:
+    """The host as it stands before a port: an IPv6 address has brackets there."""
+    return f"[{host}]" if ":" in host else host
+
+
+def _parts(address: str) -> tuple[str, int]:
+    """Host and port; port 0 if it is missing or not a number.
+
+    >>> _parts("[::1]:6379"), _parts("head")
+    (('::1', 6379), ('head', 0))
+    """
+    host, separator, port = address.rpartition(":")
+    if not separator or port.endswith("]"):
+        return address.strip("[]"), 0
+    return host.strip("[]"), int(port) if port.isascii() and port.isdigit() else 0

@@ -1,0 +1,355 @@
+"""Connects this process to Ray: joins a running one or starts a local one; also handles Ray's
+errors.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import faulthandler
+import logging
+import os
+import sys
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from functools import cache
+from typing import Any
+
+from raycons.cluster.naming import running_clusters, running_members
+from raycons.cluster.runtime.addresses import address_to_join, is_lasting, is_node_gone
+from raycons.cluster.runtime.heads import answers, joined_head
+from raycons.cluster.runtime.private_ray import note_private_ray
+from raycons.cluster.runtime.sigterm import native_handler_restored, sigterm_kept_from_init
+from raycons.cluster.runtime.tokens import REMEDY, private_token, read_settings_again, unwritable
+from raycons.endings import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
+from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
+from raycons.forks import without_ray
+from raycons.member.runtime.lookup import connection, started_here
+
+log = logging.getLogger(__name__)
+
+# The environment of a Ray that raycons starts, unless the user sets it otherwise. By default Ray
+# gives its workers a lower priority than the user's other programs, and a member that waits behind
+# them for the processor misses its heartbeats. Also, each Ray process times its own callbacks for
+# statistics in Ray's debug logs, a hundred a second when idle: a fifth of an idle actor's cost.
+ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_event_stats": "0"}
+
+
+# The environment of a program that joins a Ray. By default, Ray ends the program when the head is
+# down for a minute. But the program may have other work, and its handles serve again as soon as the
+# cluster does. So it has eleven days.
+OF_DRIVERS = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
+
+EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
+
+_output: dict[str, Any] = {}  # arguments of `ray.init`
+
+# In Ray's notices; the second is about calls of raycons, which are repeated without a limit.
+_DEATHS = ("A worker died or was killed", "There are infinite retries remaining")
+
+_connecting = threading.Lock()  # `ray.init` fails if two threads call it at once
+_started = b""  # the connection to the Ray that this process has started
+_joined = b""  # and to one that it has joined
+_uses = 0  # how many calls have used the started one
+
+
+def _forget_after_fork() -> None:
+    global _connecting
+    _connecting = threading.Lock()  # another thread of the parent may have held it
+
+
+os.register_at_fork(after_in_child=_forget_after_fork)
+
+
+def hide_output() -> None:
+    """Do not print here what tasks and actors print: for commands, whose output others read."""
+    _output["log_to_driver"] = False
+
+
+def refuse_worker(what: str) -> None:
+    """Raise InsideRayWorker in a task or actor; `what` is the forbidden call."""
+    if in_worker():
+        raise InsideRayWorker(
+            f"{what} belongs in a driver program: a worker can be ended at any moment, also half "
+            "way; inside a task or actor use raycons.connect(name)"
+        )
+
+
+def in_worker() -> bool:
+    """Whether this process runs a task or an actor."""
+    import ray
+
+    return bool(ray.is_initialized() and ray._private.worker.global_worker.mode == ray.WORKER_MODE)
+
+
+def is_ray_pickling() -> bool:
+    """Whether this thread pickles a message of Ray, such as an argument, and nothing to store."""
+    import ray
+
+    if not ray.is_initialized():
+        return False
+    worker: Any = ray._private.worker.global_worker
+    return bool(worker.get_serialization_context().is_in_band_serialization())
+
+
+def has_ended(actor: Any) -> bool:
+    """Whether this process knows that a Ray actor has ended for good. Takes a few microseconds."""
+    handles, dead = _ended_state()
+    return isinstance(actor, handles) and actor._get_local_state() == dead
+
+
+@cache
+def _ended_state() -> tuple[Any, int]:
+    """The type of actors' handles, but for those of Ray Client, and the state after their end."""
+    from ray.actor import ActorHandle
+    from ray.core.generated import gcs_pb2
+
+    generated: Any = gcs_pb2
+    return ActorHandle, generated.ActorTableData.ActorState.DEAD
+
+
+def join_or_start_ray(name: str = "", path: str | None = None) -> None:
+    """Use the Ray that this process is connected to, or that runs here, or start a local one.
+
+    Of those that run here, it prefers the one that runs the cluster `name`, whose data root is
+    `path` (None: the recorded one). Raises ClusterError if Ray refuses this process.
+    """
+    global _started, _uses
+    with _connecting:
+        if not _is_connected() and not _join(name, path):
+            start_local_ray()
+            _started, _uses = connection(), 0
+        _uses += 1
+        _prepare_exit()
+
+
+def _prepare_exit() -> None:
+    """Let this program end, with its traceback and its exit code, also while the head is down."""
+    keep_excepthook_from_waiting()
+    before_ray_ends(_exit_without_silent_head)
+
+
+def _exit_without_silent_head() -> None:
+    if is_head_lost():
+        skip_ray_shutdown()
+
+
+def is_head_lost() -> bool:
+    """Whether this program has joined a Ray whose head does not answer.
+
+    `ray.shutdown` would wait for that head for a minute or longer, only to report that it leaves.
+    """
+    if without_ray() or in_worker() or started_here() or not connection():
+        return False
+    return not answers(joined_head(), EXIT_S)
+
+
+def end_unused_ray() -> None:
+    """End the Ray that was started for a cluster which then did not start.
+
+    It goes on if it has a member, which may only be late, or if other calls use it, too.
+    """
+    with _connecting, contextlib.suppress(Unavailable):
+        ours = _started and _started == connection() and _uses == 1
+        if ours and not any(map(running_members, running_clusters())):
+            _shutdown()
+
+
+def _is_connected() -> bool:
+    """Whether this process has a Ray. It leaves one that it joined by itself and that has ended.
+
+    Raises ClusterError if it cannot leave.
+    """
+    import ray
+
+    if _joined and _joined == connection() and is_node_gone():
+        if os.getppid() == 1:
+            raise ClusterError(
+                "the Ray that this program had joined has ended. Start the program, or the "
+                "notebook's kernel, again: its parent is process 1, and then Ray ends a program "
+                "that leaves"
+            )
+        log.info("event=ray-left")
+        _shutdown()
+    return bool(ray.is_initialized())
+
+
+def _shutdown() -> None:
+    import ray
+
+    with native_handler_restored():
+        ray.shutdown()
+
+
+def start_local_ray() -> None:
+    """Start a private Ray for this process, which ends with it.
+
+    Raises ClusterError if Ray does not start.
+    """
+    for name, value in ENVIRONMENT.items():
+        os.environ.setdefault(name, value)
+    log.info("event=ray-start address=local")
+    try:
+        with private_token():
+            _in_lasting_thread(lambda: _init("local", include_dashboard=False))
+    except Exception as error:  # Ray raises a plain Exception if one of its processes is late
+        raise unwritable(error) or explained(error) from error
+    _hush_death_notices()
+
+
+def _in_lasting_thread(start: Callable[[], object]) -> None:
+    """Call `start` in a thread that ends with the process.
+
+    The kernel ends Ray's processes with the thread that started them. If that were a thread of an
+    event loop's executor, they would end with `asyncio.run`, and the program would then wait for
+    its Ray for a minute before it ends.
+    """
+    if threading.current_thread() is threading.main_thread():
+        start()
+        return
+    started: Future[None] = Future()
+
+    def run() -> None:
+        try:
+            start()
+        except BaseException as error:  # noqa: BLE001  the caller gets it
+            started.set_exception(error)
+        else:
+            started.set_result(None)
+            threading.Event().wait()
+
+    threading.Thread(target=run, name="raycons-ray", daemon=True).start()
+    started.result()
+
+
+def join_local_cluster(address: str) -> None:
+    """Use the Ray whose head this process has just started, without Ray's output."""
+    _init(address)
+    _hush_death_notices()
+
+
+def join_ray(name: str, path: str | None = None) -> None:
+    """As `join_or_start_ray`, but raises ClusterNotFound if no Ray runs here."""
+    global _uses
+    with _connecting:
+        _uses += 1
+        if not _is_connected() and not _join(name, path):
+            raise ClusterNotFound(
+                f"cluster {name!r} cannot be found: no Ray runs here; set RAY_ADDRESS, or call "
+                "ray.init(address=...), or raycons.start(...)"
+            )
+        _prepare_exit()
+
+
+def _join(name: str, path: str | None) -> bool:
+    """Join the Ray of RAY_ADDRESS, the one that runs the cluster `name` on this host, or a lasting
+    one here; returns False if there is none.
+
+    A Ray that another program started for itself ends with that program. So it is used only for the
+    clusters that it runs.
+    """
+    global _joined
+    address = address_to_join(name, path)
+    if address is None:
+        return False
+    log.info("event=ray-join address=%s", address)
+    for name, value in OF_DRIVERS.items():
+        os.environ.setdefault(name, value)
+    read_settings_again()
+    try:
+        _init(address)
+    except Exception as error:  # Ray raises a plain Exception if one of its processes is late
+        raise explained(error) from error
+    _joined = connection()
+    if not is_lasting(address):
+        note_private_ray()
+    _hush_death_notices()
+    return True
+
+
+def _init(address: str, **settings: Any) -> None:
+    """`ray.init` without its report that it has connected, and without its handler for SIGTERM.
+
+    Everything else is as after the user's own `ray.init()`: what tasks print appears here.
+    """
+    import ray
+    from ray._private.ray_constants import LOGGER_LEVEL
+
+    _make_command_line_valid_text()
+    _stand_in_for_stderr()
+    logger = logging.getLogger("ray")
+    chosen = logger.level
+    try:
+        with sigterm_kept_from_init():
+            ray.init(address=address, logging_level=logging.ERROR, **_output, **settings)
+    finally:
+        logger.setLevel(chosen or LOGGER_LEVEL.upper())
+
+
+def _make_command_line_valid_text() -> None:
+    """Escape bytes in this process's arguments that are not UTF-8.
+
+    A driver sends its command line to Ray, and `ray.init` fails if that cannot be encoded.
+    """
+    line = " ".join(sys.orig_argv)
+    valid = line.encode("utf-8", "backslashreplace").decode()
+    if valid != line:
+        from ray._private import utils
+
+        utils.get_entrypoint_name = lambda: valid
+
+
+def _stand_in_for_stderr() -> None:
+    """Let `ray.init` succeed where `sys.stderr` has no file number, as in Celery's tasks.
+
+    Ray enables `faulthandler`, if nobody has, and that writes into such a file.
+    """
+    try:
+        sys.stderr.fileno()
+    except (AttributeError, OSError, ValueError):  # replaced, missing, or closed
+        if not faulthandler.is_enabled():
+            faulthandler.enable(os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC), all_threads=False)
+
+
+def explained(error: BaseException) -> ClusterError:
+    """Why Ray refused this process, and what to set if a token is missing."""
+    import ray
+
+    text = str(error)
+    refused = isinstance(error, getattr(ray.exceptions, "AuthenticationError", ()))
+    if refused or ("auth" in text.lower() and "token" in text.lower()):
+        return ClusterError(f"{text.splitlines()[0]}: set RAY_AUTH_MODE=token and {REMEDY}")
+    return ClusterError(f"cannot connect to Ray: {text}")
+
+
+def _hush_death_notices() -> None:
+    """Log Ray's notices of dead workers, instead of printing them on the user's screen.
+
+    They do not say whose worker it was. raycons expects its processes to die, and reports itself
+    what that means; a dead worker of the user raises an exception in `ray.get`. This applies only
+    if raycons connected this process to Ray; a user who called ray.init sees all of them.
+    """
+    worker = sys.modules.get("ray._private.worker")
+    printing = getattr(worker, "print_to_stdstream", None)
+    if printing is None:
+        return
+
+    def log_notices(data: dict[str, Any], *arguments: Any, **named: Any) -> None:
+        lines = data.get("lines") or ()
+        expected = any(death in line for line in lines for death in _DEATHS)
+        if data.get("pid") == "raylet" and (expected or _output):  # of commands, others read it
+            log.debug("event=ray-notice text=%r", lines)
+        else:
+            printing(data, *arguments, **named)
+
+    worker.print_to_stdstream = log_notices  # type: ignore[union-attr]
+
+
+def unwrap(error: BaseException) -> BaseException:
+    """The exception that an actor raised, without Ray's wrapping and remote traceback."""
+    import ray
+
+    if isinstance(error, ray.exceptions.RayTaskError) and error.cause is not None:
+        cause = error.cause
+        return cause if isinstance(cause, BaseException) else error
+    return error

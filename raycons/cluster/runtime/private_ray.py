@@ -1,0 +1,55 @@
+"""Notices the end of a Ray that another program started for itself, and that this one has joined.
+
+A program waits for a lasting Ray, which an operator or a service manager starts again. A private
+Ray ends with its program, and nobody starts it again, so a wait for it would never end.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+from typing import Any
+
+from raycons.errors import Unreachable
+from raycons.member.runtime.lookup import connection
+from raycons.member.runtime.processes import start_time
+
+ENDED = (
+    "the Ray that this program had joined has ended with the program that started it; "
+    "raycons.start resumes a cluster here, and `raycons up` starts one that outlives programs"
+)
+
+_CREDENTIALS = struct.Struct("iII")  # of a socket's peer: process, user, group
+
+_joined = b""  # the connection to a private Ray
+_raylet = 0  # the process of its node
+_raylet_started: int | None = None  # another process may get the same number
+
+
+def note_private_ray() -> None:
+    """Remember that the Ray which this process has just joined is another program's."""
+    global _joined, _raylet, _raylet_started
+    import ray
+
+    worker: Any = ray._private.worker.global_worker
+    if not connection():
+        return
+    with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raylet:
+        raylet.connect(worker.node.raylet_socket_name)
+        peer = raylet.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        _raylet, _, _ = _CREDENTIALS.unpack(peer)
+        _raylet_started = start_time(_raylet)
+        if _raylet_started is not None:  # it may be invisible, in another container
+            _joined = connection()
+
+
+def in_private_ray() -> bool:
+    """Whether this process is connected to another program's Ray, which may have ended."""
+    return bool(_joined) and _joined == connection()
+
+
+def refuse_ended_ray() -> None:
+    """Raise Unreachable if that Ray has ended. It asks nobody, so every call can afford it."""
+    if in_private_ray() and start_time(_raylet) != _raylet_started:
+        raise Unreachable(ENDED)

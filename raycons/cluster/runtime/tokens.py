@@ -1,0 +1,189 @@
+"""Ray's tokens: finds the one of this process, and makes Ray send it where it is expected.
+
+Ray decides at its import whether to send a token: Ray 2.61 always does, earlier versions only with
+RAY_AUTH_MODE=token. Either may be wrong for a given cluster. So this module asks the head what it
+expects, and makes Ray read its settings again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+from raycons.cluster.runtime.heads import Answer, ask
+from raycons.errors import ClusterError
+from raycons.store.host import make_directory
+from raycons.store.privacy import FILE
+from raycons.transport.contract import Address
+
+MODE = "RAY_AUTH_MODE"
+TOKEN = "RAY_AUTH_TOKEN"
+PATH = "RAY_AUTH_TOKEN_PATH"
+KUBERNETES = "ENABLE_K8S_TOKEN_AUTH"  # Ray then uses the token of the pod
+
+MAKE_TIMEOUT_S = 60.0
+
+_given_mode = ""  # the RAY_AUTH_MODE that this module set, which is not the user's choice
+
+REMEDY = (
+    f"give the token of the head in {TOKEN}, or the file that holds it in {PATH} (default "
+    "~/.ray/auth_token); `ray get-auth-token` prints it there"
+)
+
+
+def agree(host: str, port: int, wanted: Answer) -> Answer:
+    """Ask what listens at a port; if it is `wanted`, let Ray send our token as the head expects.
+
+    Raises ClusterError if the Ray expects another token than this process has, or if RAY_AUTH_MODE
+    forbids the required mode; OSError if nothing accepts the connection.
+    """
+    answer = ask(host, port)
+    mode = os.environ.get(MODE, "").lower()
+    if KUBERNETES in os.environ or answer not in (wanted, Answer.REFUSAL):
+        return answer
+    where = f"the Ray at {Address(host, port)}"
+    if answer is not Answer.REFUSAL:
+        if not mode:
+            _set_mode("disabled")
+        elif mode == "token" and ask(host, port, own_token()) is Answer.REFUSAL:
+            raise ClusterError(
+                f"{where} asks for no token, and rejects programs that send one: unset {MODE}, "
+                f"which is {mode!r} here"
+            )
+        return answer
+    if mode not in ("", "token"):
+        raise ClusterError(f"{where} asks for a token: unset {MODE}, which is {mode!r} here")
+    token = own_token()
+    if token is None:
+        raise ClusterError(f"{where} asks for a token, and this process has none: {REMEDY}")
+    answer = ask(host, port, token)
+    if answer is Answer.REFUSAL:
+        raise ClusterError(f"{where} refuses the token in {_source()}: {REMEDY}")
+    if answer is wanted:
+        _set_mode("token")
+    return answer
+
+
+def restore_mode() -> None:
+    """Undo the setting of `agree`: the next Ray may expect the opposite."""
+    global _given_mode
+    if _given_mode and os.environ.get(MODE) == _given_mode:
+        del os.environ[MODE]
+        _tell_ray()
+    _given_mode = ""
+
+
+def own_token() -> str | None:
+    """The token that Ray would send from here, or None.
+
+    Raises ClusterError if the file in RAY_AUTH_TOKEN_PATH is unreadable.
+    """
+    if os.environ.get(TOKEN):
+        return os.environ[TOKEN].strip()
+    try:
+        return _file().read_text().strip() or None
+    except OSError as error:
+        if os.environ.get(PATH):
+            raise ClusterError(f"{PATH}={_file()} cannot be read ({error.strerror})") from error
+        return None
+
+
+@contextlib.contextmanager
+def private_token() -> Iterator[None]:
+    """While Ray starts and may write a token: let only this user read it.
+
+    Ray leaves its file readable by everybody. It keeps the mode of an existing one, and takes an
+    empty one for none.
+    """
+    file = default_file()
+    with contextlib.suppress(OSError):  # Ray reports it, if it needs the file
+        make_directory(file.parent)
+        os.close(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE))
+        if stat.S_IMODE(file.stat().st_mode) & stat.S_IROTH:
+            file.chmod(FILE)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(OSError):
+            if not file.stat().st_size:
+                file.unlink()
+
+
+def make_token() -> None:
+    """Let Ray create a token for this user, if there is none yet.
+
+    Raises ClusterError if it cannot be written.
+    """
+    with private_token():
+        if own_token() is not None or KUBERNETES in os.environ:
+            return
+        made = subprocess.run(
+            [sys.executable, "-m", "ray.scripts.scripts", "get-auth-token", "--generate"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=MAKE_TIMEOUT_S,
+            check=False,
+        )
+    if made.returncode and "No such command" not in made.stderr:  # a Ray version without tokens
+        why = (made.stderr.strip() or "it gives no reason").splitlines()[-1]
+        raise _not_made(why)
+
+
+def unwritable(error: BaseException) -> ClusterError | None:
+    """The error for a Ray that did not start because it could not write its new token, or None."""
+    given = os.environ.get(TOKEN) or os.environ.get(PATH)
+    return None if given or str(_file().parent) not in str(error) else _not_made(str(error))
+
+
+def _not_made(why: str) -> ClusterError:
+    return ClusterError(
+        f"Ray cannot make a token in {_file()} ({why}): make that place writable, or give any "
+        f"long secret as the token in {TOKEN}"
+    )
+
+
+def _file() -> Path:
+    return Path(os.environ.get(PATH) or default_file())
+
+
+def default_file() -> Path:
+    """Where Ray writes a token that it makes."""
+    return Path.home() / ".ray" / "auth_token"
+
+
+def _source() -> str:
+    return TOKEN if os.environ.get(TOKEN) else str(_file())
+
+
+def _set_mode(mode: str) -> None:
+    """Let Ray, and all processes that this one starts, send tokens or not."""
+    global _given_mode
+    with contextlib.suppress(ImportError):  # a Ray version without tokens
+        from ray._raylet import (  # type: ignore[attr-defined]
+            AuthenticationMode,
+            get_authentication_mode,
+        )
+
+        if (get_authentication_mode() == AuthenticationMode.TOKEN) != (mode == "token"):
+            os.environ[MODE] = _given_mode = mode
+            _tell_ray()
+
+
+def _tell_ray() -> None:
+    from ray._raylet import AuthenticationTokenLoader  # type: ignore[attr-defined]
+
+    read_settings_again()
+    AuthenticationTokenLoader.instance().reset_cache()
+
+
+def read_settings_again() -> None:
+    """Let Ray use the present RAY_ variables of this process, not those at its import."""
+    from ray._raylet import Config  # type: ignore[attr-defined]
+
+    Config.initialize("")

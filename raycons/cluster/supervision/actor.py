@@ -1,0 +1,63 @@
+"""The supervisor's actor: each cluster has one, so two concurrent `start`s cannot both create it.
+
+The cluster serves without its supervisor; only repair waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from raycons.cluster.member_actors import Charter
+from raycons.cluster.settings import COMPARED, ClusterSettings
+from raycons.cluster.supervision.initial_state import Seed
+from raycons.etcd.hosting.service import Wish
+from raycons.store.host import default_root
+from raycons.transport.contract import PeerId
+
+
+class Supervisor:
+    """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
+
+    def __init__(self, name: str) -> None:
+        from raycons.cluster.supervision.supervising import Supervising
+        from raycons.member.monitoring.logs import log_to_file
+        from raycons.member.runtime.naming import supervisor_name
+        from raycons.member.runtime.raylet import end_with_raylet
+
+        log_to_file(supervisor_name(name))
+        end_with_raylet()
+        self._supervising = Supervising(name)
+
+    async def start(
+        self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
+    ) -> Charter:
+        """Create, resume or find the cluster."""
+        return await self._supervising.start(settings, timeout_s, asked)
+
+    async def restore(self, settings: ClusterSettings, timeout_s: float, seed: Seed) -> Charter:
+        """Create the cluster from a backup."""
+        return await self._supervising.restore(settings, timeout_s, seed)
+
+    async def serve_etcd(self, wish: Wish, timeout_s: float) -> None:
+        """Start, change or end the gateways for etcd's protocol."""
+        await self._supervising.gateways.serve(wish, timeout_s)
+
+    async def add_member(self, timeout_s: float) -> PeerId:
+        """Add a voter."""
+        return await self._supervising.add_member(timeout_s)
+
+    async def remove_member(self, id: PeerId, timeout_s: float) -> None:
+        """Remove a replica."""
+        await self._supervising.remove_member(id, timeout_s)
+
+    async def notes(self) -> tuple[str, ...]:
+        """The repairs that are in progress or wait."""
+        return self._supervising.notes()
+
+    async def default_root(self) -> str:
+        """The default data root of this Ray's members."""
+        return str(default_root())
+
+    async def halt(self) -> None:
+        """Stop supervising."""
+        await self._supervising.halt()

@@ -1,0 +1,180 @@
+"""Starts the members of a new cluster, or those of an existing one from their stores."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from raycons.cluster.hosts import HostReport, destroy_everywhere
+from raycons.cluster.member_actors import Charter, Fleet, is_doubtful
+from raycons.cluster.settings import ClusterSettings
+from raycons.cluster.status import goes_on
+from raycons.cluster.supervision.initial_state import Seed, sow
+from raycons.cluster.supervision.placement import spread
+from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
+from raycons.errors import ClusterError
+from raycons.machines.contract import VERSION
+from raycons.member.spec import Introduction, MemberState
+from raycons.member.storage.layout import LogBase
+from raycons.transport.contract import Address, PeerId
+
+log = logging.getLogger(__name__)
+
+# The states of a member without a configuration, which takes part in nothing.
+NOT_BEGUN = (MemberState.VACANT, MemberState.MADE)
+
+
+class _Doubtful(ClusterError):
+    """It is unknown whether enough members began to serve."""
+
+
+async def found_cluster(
+    charter: Charter, hosts: Sequence[HostReport], seed: Seed | None = None
+) -> Fleet:
+    """Create the members of a new cluster, on as many hosts as possible; each role separately.
+
+    First every member creates its store, and with it its nonce. Then all living hosts record that
+    the cluster exists. Then they get the state of a backup, if there is a `seed`. Then all members
+    get the configuration that lists them. Nothing can be acknowledged before quorums have this
+    configuration. Raises ClusterError.
+    """
+    usable = sorted((host for host in hosts if host.host), key=lambda host: host.host)
+    if not usable:
+        problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts)
+        raise ClusterError(f"no host can hold a replica: {problems or 'Ray has no living node'}")
+    nodes = {host.host: host.node for host in usable}
+    fleet = Fleet(charter)
+    founders = dict(enumerate(duties(charter.settings.roles, charter.settings.replicas), 1))
+    ids = [*founders]
+    homes: dict[int, str] = {}
+    for duty in Duty:
+        alike = [id for id in ids if founders[id] == duty]
+        homes.update(zip(alike, spread(len(alike), [host.host for host in usable]), strict=True))
+    try:
+        await _all(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
+        made = await _all(fleet.make(id) for id in ids)
+        untold = await fleet.remember(homes.values())
+        _check_told(untold, [host for host in usable if host.host in homes.values()])
+        base: tuple[LogBase, ...] = ()
+        if seed is not None:
+            await sow(fleet, [id for id in ids if founders[id].applies], seed)
+            base = (seed.base,)
+        configuration = _founders(made, charter.settings)
+        enough: Callable[[Collection[PeerId]], bool] = partial(goes_on, configuration)
+        if charter.settings.roles is not None:
+            enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
+        began = await _all((fleet.begin(id, configuration, {}, *base) for id in ids), enough=enough)
+    except _Doubtful as error:
+        # The cluster may serve, and may have acknowledged writes: the next start examines it.
+        raise ClusterError(str(error)) from error
+    except ClusterError:
+        # The members with a configuration are no quorum, so nothing was or can be acknowledged.
+        # Remove everything, so that the next attempt can succeed.
+        await clear_away(fleet)
+        raise
+    log.info("event=cluster-founded name=%s uuid=%s homes=%s", charter.name, charter.uuid, homes)
+    await fleet.locate(_addresses(began))
+    return fleet
+
+
+def _check_told(untold: Mapping[str, str], homes: Sequence[HostReport]) -> None:
+    """Raise ClusterError if a founder's host could record the cluster, but did not.
+
+    Otherwise, if a later start found only that host, and its member had never begun, nothing would
+    show that the cluster exists (`unfinished`).
+    """
+    for host in homes:
+        if host.remembers and host.node in untold:
+            raise ClusterError(
+                f"{host.hostname} could not record the cluster: "
+                f"{untold[host.node]}; nothing was created"
+            )
+
+
+async def clear_away(fleet: Fleet) -> None:
+    """End a cluster that never acknowledged anything, and delete its data."""
+    charter = fleet.charter
+    await fleet.close(fleet.ids)
+    await fleet.gone()
+    await destroy_everywhere(charter.name, charter.settings.path, charter.uuid)
+
+
+async def _all(
+    calls: Iterable[Coroutine[Any, Any, Introduction]],
+    *,
+    enough: Callable[[Collection[PeerId]], bool] | None = None,
+) -> list[Introduction]:
+    """The results of the calls to members 1, 2, ..., once all have ended.
+
+    Raises the ClusterError of a failed call, unless `enough` returns true for the members whose
+    calls succeeded; the supervisor then replaces the others. Raises _Doubtful if `enough` would
+    return true only if calls whose outcome is unknown have succeeded, too.
+    """
+    outcomes = await asyncio.gather(*calls, return_exceptions=True)
+    numbered = list(enumerate(outcomes, 1))
+    failures = {id: outcome for id, outcome in numbered if isinstance(outcome, BaseException)}
+    successes = {id: outcome for id, outcome in numbered if isinstance(outcome, Introduction)}
+    for failure in failures.values():
+        log.warning("event=founding-failed error=%s", failure)
+    if failures and not (enough and enough(successes)):
+        errors = {id: each for id, each in failures.items() if isinstance(each, ClusterError)}
+        doubtful = {id: each for id, each in errors.items() if is_doubtful(each)}
+        if enough and enough(successes.keys() | doubtful.keys()):
+            first = next(iter(doubtful.values()))
+            raise _Doubtful(f"{first}; it may have started nonetheless: start again")
+        raise next(iter(failures.values()))
+    return list(successes.values())
+
+
+def _founders(made: Sequence[Introduction], settings: ClusterSettings) -> Configuration:
+    peers = tuple(
+        Peer(
+            id=each.id,
+            nonce=each.nonce,
+            role=Role.VOTER if each.duty.accepts else Role.LEARNER,
+            host=each.host,
+            duty=each.duty,
+        )
+        for each in made
+    )
+    return Configuration(
+        peers=peers,
+        next_id=len(peers) + 1,
+        version=VERSION,  # all founders have this release
+        lease_s=settings.lease_s,
+        window=settings.window,
+        shape=settings.quorums,
+    )
+
+
+def _addresses(members: Sequence[Introduction]) -> dict[int, Address]:
+    return {each.id: Address(*each.address) for each in members if each.address is not None}
+
+
+async def resume_members(fleet: Fleet, hosts: Sequence[HostReport]) -> None:
+    """Start an actor for every store of the cluster that a living host has and no actor serves.
+
+    The stores found do not decide which members vote; the group's log does. A member that cannot
+    start reports why in its status.
+    """
+    ours = [
+        (store.id, host)
+        for host in hosts
+        for store in host.stores
+        if store.uuid == fleet.charter.uuid
+    ]
+    wanted = {id: host.node for id, host in ours if id not in fleet.ids}
+    outcomes = await asyncio.gather(
+        *(fleet.spawn(id, node) for id, node in wanted.items()), return_exceptions=True
+    )
+    up = [outcome for outcome in outcomes if isinstance(outcome, Introduction)]
+    if any(each.state not in NOT_BEGUN for each in up):
+        # This includes hosts that were away, or had an older release, when the cluster was created.
+        await fleet.remember({host.host for _, host in ours})
+    for outcome in outcomes:
+        if isinstance(outcome, BaseException):
+            log.warning("event=resume-failed cluster=%s error=%s", fleet.charter.name, outcome)
+    await fleet.locate(_addresses(up))

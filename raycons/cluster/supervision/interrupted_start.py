@@ -1,0 +1,63 @@
+"""Detects an interrupted first start, and distinguishes it from a cluster that has served."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+
+from raycons.cluster.hosts import HostReport, look_everywhere
+from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.status import goes_on, view_of_leader
+from raycons.cluster.supervision.creation import NOT_BEGUN, clear_away
+from raycons.consensus.configuration import Configuration, Peer, Role
+from raycons.member.spec import MemberState
+from raycons.transport.contract import PeerId
+
+log = logging.getLogger(__name__)
+
+
+async def clear_unfinished(fleet: Fleet, hosts: Sequence[HostReport] | None = None) -> bool:
+    """Remove the cluster if its first start was interrupted; returns whether it was.
+
+    `hosts` are the reports from before its members were resumed; None: look at the hosts now.
+    """
+    statuses = await fleet.statuses()
+    states = {id: str(status["state"]) for id, status in statuses.items()}
+    if view_of_leader(statuses) is not None or not {*NOT_BEGUN} & {*states.values()}:
+        return False
+    charter = fleet.charter
+    if hosts is None:  # `look_everywhere` takes a while, so then check the members again
+        return await clear_unfinished(fleet, await look_everywhere(charter.name, charter.settings))
+    if not never_served(charter, states, hosts):
+        return False
+    log.warning("event=founding-cut-short name=%s uuid=%s", charter.name, charter.uuid)
+    await clear_away(fleet)
+    return True
+
+
+def never_served(
+    charter: Charter, states: Mapping[PeerId, str], hosts: Sequence[HostReport]
+) -> bool:
+    """Whether so few founders can have started that no write was acknowledged.
+
+    `states` has the state of each member's actor.
+    """
+    ids = range(1, charter.settings.size + 1)
+    if not states or max(states) > len(ids):
+        return False  # only a cluster that has served can have additional members
+    if charter.settings.storage == "memory":  # ended members have lost their data
+        return all(state in (*NOT_BEGUN, "gone") for state in states.values())
+    uuids = (charter.uuid, "")  # "": an unreadable marker, which may be of this cluster
+    if not any(host.marker is not None and host.marker.uuid in uuids for host in hosts):
+        # The founders' hosts record the cluster before the first founder starts. So if one of them
+        # has a store but no record, no founder has started, even on an unreachable host.
+        if MemberState.MADE in states.values() and all(host.remembers for host in hosts):
+            return all(state in (*NOT_BEGUN, "gone") for state in states.values())
+        return all(states.get(id) in NOT_BEGUN for id in ids)
+    # An unreachable founder may have started, and may have data.
+    begun = [id for id in ids if states.get(id) != MemberState.MADE]
+    if charter.settings.roles is not None:
+        return not begun
+    voters = tuple(Peer(id=id, nonce=0, role=Role.VOTER) for id in ids)
+    founders = Configuration(peers=voters, next_id=len(ids) + 1, shape=charter.settings.quorums)
+    return not goes_on(founders, begun)

@@ -1,0 +1,373 @@
+"""What a supervisor does: it creates or resumes the cluster, and replaces lost members.
+
+A supervisor stores nothing: after a restart it finds the members by name, and the group has its own
+configuration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Collection
+from typing import Any
+
+from raycons.autostart import Revival
+from raycons.cluster.host_count import notes_on_head
+from raycons.cluster.hosts import ray_nodes
+from raycons.cluster.member_actors import Charter, Fleet, adopt
+from raycons.cluster.settings import COMPARED, ClusterSettings
+from raycons.cluster.status import configuration_of, machines, view_of_leader
+from raycons.cluster.supervision.creation import resume_members
+from raycons.cluster.supervision.initial_state import Seed
+from raycons.cluster.supervision.membership import LOOK_S, SURVEY_S, Upkeep
+from raycons.cluster.supervision.opening import SETTLE_S, wait_for_leader
+from raycons.cluster.supervision.placement import home_for_addition
+from raycons.cluster.supervision.repair import (
+    Discard,
+    Plan,
+    Replace,
+    Revive,
+    Step,
+    Sweep,
+    plan,
+    spreading,
+)
+from raycons.cluster.supervision.slow_disks import slow_disks
+from raycons.consensus import membership
+from raycons.consensus.configuration import Configuration, Role
+from raycons.errors import (
+    BadArgument,
+    ClusterHeld,
+    MembersMissing,
+    NoSuchMember,
+    OutcomeUnknown,
+    RayconsError,
+    Refused,
+    Unavailable,
+)
+from raycons.etcd.hosting.service import Gateways
+from raycons.member.clock import boottime
+from raycons.member.protocol import Remove
+from raycons.queues.service import Ticking
+from raycons.transport.contract import PeerId
+
+log = logging.getLogger(__name__)
+
+FULL_LOOK_S = 20.0  # between two checks of every member, while the leader reports no problem
+
+
+class Supervising(Upkeep):
+    """What the supervisor's actor runs on its event loop."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._notes: tuple[str, ...] = ()
+        self._leader: PeerId = 0  # at the last check
+        self._calm = False  # at the last check, there was nothing to do
+        self._looked_at = float("-inf")
+        self._revival = Revival(name)
+        self.gateways = Gateways(name, lambda: self._fleet)
+        self._ticking = Ticking()
+        self._task = asyncio.get_running_loop().create_task(self._supervise())
+
+    # --- start ------------------------------------------------------------------------------------
+
+    async def start(
+        self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
+    ) -> Charter:
+        """Create or resume the cluster, unless it already runs; returns once it has a leader.
+
+        `asked` names the settings that the user chose. Only these are compared with the settings of
+        an existing cluster.
+
+        Raises ClusterExists if they differ, MembersMissing if too few members start in time, and
+        ClusterError if the cluster cannot be created.
+        """
+        deadline = boottime() + timeout_s
+        fleet = await self._opened(settings, deadline, asked)
+        statuses = await wait_for_leader(fleet, deadline)
+        self.gateways.learn(fleet, statuses)
+        slow = slow_disks(self._name, fleet.charter.settings, statuses)
+        self._notes = slow + await notes_on_head()
+        return fleet.charter
+
+    async def restore(self, settings: ClusterSettings, timeout_s: float, seed: Seed) -> Charter:
+        """Create the cluster with the state of a backup; returns once it has a leader.
+
+        The timeout begins when the state is loaded. Raises ClusterExists, ClusterError.
+        """
+        fleet = await self._restored(settings, seed)
+        await wait_for_leader(fleet, boottime() + timeout_s)
+        return fleet.charter
+
+    # --- supervision ------------------------------------------------------------------------------
+
+    async def _supervise(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                async with self._changing:
+                    if not self._stopping:
+                        await self._look()
+            except RayconsError as error:
+                log.warning("event=supervision-postponed cluster=%s error=%s", self._name, error)
+                self._notes = (str(error),)
+            except Exception:
+                log.exception("event=supervision-failed cluster=%s", self._name)
+
+    async def _look(self) -> None:
+        if self._fleet is None:
+            self._fleet = await adopt(self._name)
+            if self._fleet is None:
+                return
+        with contextlib.suppress(ClusterHeld):  # another Ray that tries to start it gives up soon
+            # An earlier supervisor's lock ends with it.
+            await self._hold(self._fleet.charter.settings)
+        if self._calm and boottime() - self._looked_at < FULL_LOOK_S:
+            self._calm = await self._leader_is_content()
+            if self._calm:
+                return
+        self._looked_at = boottime()
+        self._calm = await self._look_at_everyone(self._fleet)
+        if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
+            self._ticking.follow(await self._connected())
+            self._revival.follow(await self._connected())
+
+    async def _leader_is_content(self) -> bool:
+        """Whether the leader is connected to all members. This needs one call instead of many."""
+        try:
+            if self._fleet is not None and self._fleet.charter.settings.roles is not None:
+                said = await self._fleet.status(self._leader)  # it accepts no clients
+            else:
+                said = await (await self._connected()).inspect(timeout_s=LOOK_S)
+        except RayconsError:
+            return False
+        if "configuration" not in said:
+            return False
+        configuration = configuration_of(said)
+        followers = said["followers"]
+        return (
+            said["role"] == "leader"
+            and not _changing(configuration)
+            and {int(id) for id in followers} | {said["id"]} >= configuration.ids
+            and all(follower["silent_s"] < LOOK_S for follower in followers.values())
+        )
+
+    async def _look_at_everyone(self, fleet: Fleet) -> bool:
+        """Check every member, and repair the cluster; returns whether nothing was necessary."""
+        await fleet.refresh()
+        # Both at once: silent members take some seconds, and so do silent hosts.
+        surveys = [self._survey_if_due(fleet.charter.settings)] if self._losses.since else []
+        statuses, *_ = await asyncio.gather(fleet.statuses(), *surveys)
+        view = view_of_leader(statuses)
+        if view is None:
+            # There is no leader to ask. If actors are missing, the group may need them to elect
+            # one.
+            await self._revive_unasked(fleet, statuses)
+            self._notes = ("no leader at present",)
+            return False
+        self._leader = int(view["id"])
+        configuration = configuration_of(view)
+        if int(view["commit"]) < int(view["configuration_index"]):
+            self._notes = ("a membership change is not committed yet",)
+            return False
+        now = boottime()
+        states = {id: str(status["state"]) for id, status in statuses.items()}
+        self._losses.note(configuration.ids, states, now)
+        lost_since = self._losses.since
+        healthy = not lost_since and all(id in configuration.ids for id in statuses)
+        if healthy and not _changing(configuration):
+            slow = slow_disks(self._name, fleet.charter.settings, statuses)
+            spread = await self._spread(fleet, configuration)
+            strays = self._strays(fleet, configuration)
+            self._notes = spread.notes + strays + slow + await notes_on_head()
+            for step in spread.steps:
+                await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
+            return not spread.notes
+        if lost_since:
+            await self._survey_if_due(fleet.charter.settings)
+        decided = plan(
+            configuration=configuration,
+            states=states,
+            lost_since=lost_since,
+            alive=[host.host for host in self._hosts if host.host],
+            now=now,
+            grace_s=fleet.charter.settings.repair_grace_s,
+        )
+        self._notes = decided.notes + self._strays(fleet, configuration)
+        for step in decided.steps:
+            await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
+        return False
+
+    async def _spread(self, fleet: Fleet, configuration: Configuration) -> Plan:
+        """Whether a member that shares its host moves to a free one, now or soon."""
+        settings = fleet.charter.settings
+        used = machines(configuration)
+        alive: list[str] = []
+        if used < len(configuration.ids):
+            nodes = {node["NodeID"] for node in await asyncio.to_thread(ray_nodes) if node["Alive"]}
+            if len(nodes) > used and boottime() - self._surveyed_at >= SURVEY_S:
+                await self._survey(settings)
+            alive = [host.host for host in self._hosts if host.host and host.node in nodes]
+        move = spreading(configuration, alive, self._leader)
+        return self._moves.due(move, boottime(), settings.repair_grace_s)
+
+    def _strays(self, fleet: Fleet, configuration: Configuration) -> tuple[str, ...]:
+        """Stores of this cluster that belong to no listed replica: kept, and reported."""
+        return tuple(
+            f"{store.path} on {host.hostname} belongs to replica {store.id}, which is not a "
+            "member; it is kept"
+            for host in self._hosts
+            for store in host.stores
+            if store.uuid == fleet.charter.uuid and store.id not in configuration.ids
+        )
+
+    async def _revive_unasked(self, fleet: Fleet, statuses: dict[PeerId, dict[str, Any]]) -> None:
+        gone = any(status["state"] == "gone" for status in statuses.values())
+        if boottime() - self._surveyed_at < SURVEY_S or fleet.charter.settings.storage == "memory":
+            return
+        known = [configuration_of(each) for each in statuses.values() if "configuration" in each]
+        missing = any(id not in statuses for each in known for id in each.ids)
+        if gone or missing or not statuses:
+            await fleet.refresh()
+            await resume_members(fleet, await self._survey(fleet.charter.settings))
+
+    async def _carry_out(
+        self, step: Step, fleet: Fleet, configuration: Configuration, based_on: int
+    ) -> None:
+        log.info("event=supervision cluster=%s step=%r", self._name, step)
+        match step:
+            case Revive():
+                node = self._node_of(step.host)
+                if node is not None and step.id not in fleet.ids:
+                    await fleet.spawn(step.id, node)
+            case Sweep():
+                await fleet.close([step.id])
+            case Discard():
+                await self._manage(Remove(step.id), based_on)
+            case Replace():
+                await self._add(fleet, step.host, configuration, based_on, replaces=step.lost)
+
+    # --- changes by hand --------------------------------------------------------------------------
+
+    async def add_member(self, timeout_s: float) -> PeerId:
+        """Add a voter on the host with the fewest members; returns its id once it votes."""
+        deadline = boottime() + timeout_s
+        async with self._changing:
+            fleet, configuration, based_on = await self._stable_configuration(deadline)
+            _check_together(self._name, configuration)
+            _check_growth(configuration)
+            await self._survey(fleet.charter.settings)
+            voters = [peer.host for peer in configuration.peers if peer.role == Role.VOTER]
+            alive = sorted(host.host for host in self._hosts if host.host)
+            host = home_for_addition(alive, voters)
+            if host is None:
+                raise Unavailable("no living host can hold one more replica")
+            id = await self._add(fleet, host, configuration, based_on, replaces=0)
+        while True:
+            view = view_of_leader(await fleet.statuses())
+            if view is not None:
+                now = configuration_of(view)
+                if id in now.voters and not now.joint:
+                    self._notes = ()
+                    return id
+            if boottime() >= deadline:
+                raise OutcomeUnknown.timed_out(
+                    f"replica {id} was added and is still catching up; status() shows its progress"
+                )
+            await asyncio.sleep(SETTLE_S)
+
+    async def remove_member(self, id: PeerId, timeout_s: float) -> None:
+        """Remove a replica from the configuration and end its actor; its data stays on disk.
+
+        Raises NoSuchMember, LastVoter.
+        """
+        deadline = boottime() + timeout_s
+        async with self._changing:
+            fleet, configuration, based_on = await self._stable_configuration(deadline)
+            if configuration.peer(id) is None:
+                raise NoSuchMember(
+                    f"cluster {self._name!r} has no member {id}; it has {sorted(configuration.ids)}"
+                )
+            _check_together(self._name, configuration)
+            # A leader that removes itself may be gone before it can answer.
+            with contextlib.suppress(OutcomeUnknown):
+                await self._manage(Remove(id), based_on)
+            await self._removed(fleet, id, deadline)
+            await fleet.close([id])
+            self._notes = ()
+
+    async def _removed(self, fleet: Fleet, id: PeerId, deadline: float) -> None:
+        while True:
+            view = view_of_leader(await fleet.statuses())
+            if view is not None:
+                configuration = configuration_of(view)
+                if id not in configuration.ids and not configuration.joint:
+                    return
+            if boottime() >= deadline:
+                raise OutcomeUnknown.timed_out(
+                    f"the removal of replica {id} is not confirmed yet; look at status() "
+                    "before you repeat it"
+                )
+            await asyncio.sleep(SETTLE_S)
+
+    async def _stable_configuration(self, deadline: float) -> tuple[Fleet, Configuration, int]:
+        """The fleet, and a configuration without a change in progress."""
+        while True:
+            try:
+                fleet = await self._adopted()
+            except MembersMissing as error:
+                if boottime() >= deadline:
+                    raise Unavailable.timed_out(str(error)) from None
+                await asyncio.sleep(SETTLE_S)
+                continue
+            if fleet is None:
+                raise Unavailable(f"cluster {self._name!r} has no members at present")
+            view = view_of_leader(await fleet.statuses())
+            if view is not None:
+                configuration = configuration_of(view)
+                if not _changing(configuration):
+                    return fleet, configuration, int(view["configuration_index"])
+            if boottime() >= deadline:
+                raise Unavailable.timed_out(
+                    f"cluster {self._name!r} has no leader, or another change has not finished"
+                )
+            await asyncio.sleep(SETTLE_S)
+
+    # --- end --------------------------------------------------------------------------------------
+
+    async def halt(self) -> None:
+        """Stop supervising, because the members are about to be stopped."""
+        async with self._changing:
+            self._stopping = True
+            self._revival.stop()
+            await self._forget_fleet()
+            await self.gateways.halt()
+
+    def notes(self) -> tuple[str, ...]:
+        """The repairs that are in progress or wait, for the status."""
+        cautions = self._fleet.cautions if self._fleet is not None else ()
+        return self._notes + self.gateways.notes + cautions
+
+
+def _check_together(name: str, configuration: Configuration) -> None:
+    """Raise BadArgument if the number of members is fixed."""
+    if configuration.has_separate_roles:
+        raise BadArgument(
+            f"cluster {name!r} was started with roles=, which fixed the number of members in each "
+            "role: lost ones are replaced, but none can be added or removed; start another cluster "
+            "with other roles, and copy the data"
+        )
+
+
+def _changing(configuration: Configuration) -> bool:
+    return configuration.joint or any(peer.role == Role.JOINING for peer in configuration.peers)
+
+
+def _check_growth(configuration: Configuration) -> None:
+    """Raise Refused if the group accepts no further voter, before a store is created for one."""
+    try:
+        membership.grown(configuration, configuration.next_id)
+    except membership.BadChange as error:
+        raise Refused(str(error)) from None

@@ -1,0 +1,188 @@
+"""What the process of an etcd gateway runs: as an actor beside members, or in the foreground."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.client.shell import AsyncClient
+from raycons.cluster.connection import Reach, client_settings, find, home, open_client
+from raycons.cluster.joining import connect_cluster
+from raycons.cluster.markers import read_marker
+from raycons.cluster.member_actors import Charter
+from raycons.cluster.runtime.connecting import join_ray
+from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFound, RayconsError
+from raycons.etcd.gateway import Gateway, check_files
+from raycons.etcd.hosting.orders import GatewayReport
+from raycons.etcd.settings import FILES, EtcdSettings
+from raycons.member.clock import boottime
+from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.rediscovery import REST_S
+from raycons.transport.files import raise_limit
+
+log = logging.getLogger(__name__)
+
+REQUEST_S = 7.0  # etcd's own timeout for a request
+LOOK_S = 1.0  # between two attempts to listen, and two checks whether the cluster is lost
+# An election ends in this time, and a cluster of an earlier release has raised its format.
+PATIENCE_S = 10.0
+
+
+class Listening(NamedTuple):
+    """An open gateway, with a client of its own."""
+
+    gateway: Gateway
+    client: AsyncClient
+
+    async def close(self) -> None:
+        """End all calls, and free the port."""
+        await self.gateway.close()
+        await self.client.close()
+
+
+async def listen(charter: Charter, settings: EtcdSettings, *, beside_members: bool) -> Listening:
+    """Open a gateway in this process, which has no other work. Raises as `Gateway.open` does."""
+    raise_limit()
+    limits = msgspec.structs.replace(client_settings(charter.settings.member), timeout_s=REQUEST_S)
+    client = await open_client(charter, limits, await find(charter, REST_S))
+    async with contextlib.AsyncExitStack() as undo:
+        undo.push_async_callback(client.close)
+        gateway = Gateway(
+            client, settings, charter.secret, home=home(), beside_members=beside_members
+        )
+        undo.push_async_callback(gateway.close)
+        await gateway.open()
+        undo.pop_all()
+    # As in a member: what exists now lives as long as the process, and each request creates objects
+    # that reference counts free.
+    gc.freeze()
+    gc.set_threshold(50_000, 20, 50)
+    return Listening(gateway, client)
+
+
+class BesideMembers:
+    """Opens a gateway as soon as that is possible, and ends its actor if the cluster is lost."""
+
+    def __init__(self, charter: Charter, settings: EtcdSettings) -> None:
+        self._charter = charter
+        self._settings = settings
+        self._problem = ""
+        self._files: dict[str, bytes] = {}  # their contents at the last attempt to listen
+        self._decided = asyncio.Event()  # it listens, or waiting for that is of no use
+        self._reloading = asyncio.Lock()
+        self._task = asyncio.get_running_loop().create_task(self._serve())
+
+    async def report(self) -> GatewayReport:
+        """See `EtcdGateway`."""
+        await self._decided.wait()
+        return GatewayReport(os.getpid(), self._problem)
+
+    async def reload(self) -> str:
+        """See `EtcdGateway`."""
+        async with self._reloading:
+            if _contents(self._settings) == self._files:
+                return ""
+            try:
+                check_files(self._settings)
+            except BadArgument as error:
+                return str(error)
+            await self._stop()
+            self._decided.clear()
+            self._task = asyncio.get_running_loop().create_task(self._serve())
+            return ""
+
+    async def close(self) -> None:
+        """See `EtcdGateway`."""
+        async with self._reloading:
+            await self._stop()
+
+    async def _stop(self) -> None:
+        self._task.cancel()
+        await asyncio.wait([self._task])
+
+    async def _serve(self) -> None:
+        import ray
+
+        with contextlib.suppress(ClusterLost):
+            listening = await self._opened()
+            try:
+                while not listening.client.closed:  # noqa: ASYNC110 - it has no event for this
+                    await asyncio.sleep(LOOK_S)
+            finally:
+                await listening.close()
+        log.warning("event=gateway-without-cluster cluster=%s", self._charter.name)
+        ray.kill(ray.get_runtime_context().current_actor, no_restart=True)
+
+    async def _opened(self) -> Listening:
+        patient_until = boottime() + PATIENCE_S
+        while True:
+            self._files = _contents(self._settings)
+            try:
+                listening = await listen(self._charter, self._settings, beside_members=True)
+            except ClusterLost:
+                raise
+            except Exception as error:
+                expected = isinstance(error, RayconsError)
+                log.warning("event=gateway-not-open error=%s", error, exc_info=not expected)
+                self._problem = str(error) if expected else repr(error)
+                if isinstance(error, BadArgument) or boottime() >= patient_until:
+                    self._decided.set()
+            else:
+                log.info("event=gateway-open url=%s", listening.gateway.url)
+                self._problem = ""
+                self._decided.set()
+                return listening
+            await asyncio.sleep(LOOK_S)
+
+
+def _contents(settings: EtcdSettings) -> dict[str, bytes]:
+    """Those of the files that can be read."""
+    contents = {}
+    for name in FILES:
+        with contextlib.suppress(OSError, ValueError):
+            if path := getattr(settings, name):
+                contents[name] = Path(path).read_bytes()
+    return contents
+
+
+async def charter_now(name: str) -> Charter:
+    """What the members of the running cluster `name` share. Raises as `connect_cluster` does."""
+    async with await connect_cluster(name) as cluster:
+        return cluster.charter
+
+
+class Lookout:
+    """Follows the cluster of a gateway in the foreground through stops and starts, also of Ray."""
+
+    def __init__(self, charter: Charter, client: AsyncClient) -> None:
+        self._charter = charter
+        self._client = client
+        self._was_marked = self._is_marked()
+
+    async def look(self) -> None:
+        """Join the next Ray, if the last one has ended. Raises ClusterLost."""
+        name = self._charter.name
+        if self._client.closed:
+            raise ClusterLost(f"cluster {name!r} ({self._charter.uuid}) and its data are gone")
+        if self._client.reachable:
+            return
+        if self._was_marked and not self._is_marked():
+            raise ClusterLost(f"cluster {name!r} was destroyed")
+        try:
+            async with self._client.companions[Reach].asking:
+                await ask(join_ray, name, self._charter.settings.path)
+        except ClusterError as error:
+            if isinstance(error, ClusterNotFound) and self._charter.settings.storage == "memory":
+                raise ClusterLost(f"cluster {name!r} was in memory, and its Ray ended") from None
+
+    def _is_marked(self) -> bool:
+        """Whether this host records the cluster; one that joined Ray later does not."""
+        marker = read_marker(self._charter.name)
+        return marker is not None and marker.uuid in ("", self._charter.uuid)

@@ -1,0 +1,307 @@
+"""Writes that depend on a lock or a lease."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from types import TracebackType
+from typing import Any, NamedTuple, Protocol, Self, TypeVar
+
+import msgspec
+
+from raycons import errors
+from raycons.client.claims.leases import Lease, Leases
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.requests import outcome
+from raycons.errors import BadArgument
+from raycons.kv.builder import timeout_seconds
+from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
+from raycons.machines.kv.coordination import Add, Attach, Expiring, Holding
+from raycons.member.clock import boottime
+from raycons.numeric import real_number
+
+T = TypeVar("T")
+
+Change = Add | Append | Swap
+Guarded = Put | Append | Delete | Swap | Txn | Attach | Add | Expiring
+
+_tasks: set[asyncio.Future[Any]] = set()  # that run; event loops keep only weak references
+
+
+class Claimed(NamedTuple):
+    """The claim that `holding=` adds to a write."""
+
+    id: ClaimId
+    name: str
+    cluster: str  # its uuid; "" where the client does not know it
+
+
+class Held(Protocol):
+    """Accepted by `holding=`: a lock, a semaphore, a side of a read-write lock, or an election."""
+
+    @property
+    def claim(self) -> Claimed:
+        """The claim; raises LockLost, or NotHeld."""
+
+    async def resume(self) -> None:
+        """If it was lost, claim it again; raises LockLost if another program has had it since."""
+
+
+class Leased(Protocol):
+    """Accepted by `lease=`."""
+
+    @property
+    def id(self) -> int:
+        """The lease's number in the cluster; raises LeaseEnded."""
+
+
+def guarded(operation: Guarded, holding: Held, cluster: str) -> Holding | Expiring:
+    """The operation with a condition: members refuse it if `holding` is no longer held.
+
+    Raises LockLost, or NotHeld, if the client already knows that the members would refuse.
+    """
+    claim = getattr(holding, "claim", None)
+    if not isinstance(claim, Claimed):
+        raise BadArgument(
+            f"holding= takes a lock, a semaphore or an election of this process, not {holding!r}"
+        )
+    if claim.cluster != cluster and claim.cluster and cluster:
+        raise BadArgument(
+            f"{claim.name!r} is held in another cluster, which cannot guard a write to this one"
+        )
+    if isinstance(operation, Expiring):
+        return msgspec.structs.replace(operation, claims=(claim.id,))
+    return Holding((claim.id,), operation)
+
+
+async def guard(
+    operation: Guarded, holding: Held, cluster: str, timeout: float | None
+) -> tuple[Holding | Expiring, float | None]:
+    """As `guarded`, for a write that may end work during which the cluster was out of reach.
+
+    Also returns what is left of the write's `timeout`; raises Unavailable if it has passed.
+    """
+    with suppress(errors.LockLost):
+        return guarded(operation, holding, cluster), timeout
+    if timeout is None:
+        await holding.resume()
+        return guarded(operation, holding, cluster), None
+    # It goes on after the timeout: a cancelled one gives the lock up, and no retry could write.
+    resuming = asyncio.ensure_future(holding.resume())
+    _tasks.add(resuming)
+    resuming.add_done_callback(_forget)
+    deadline = boottime() + timeout
+    await asyncio.wait([resuming], timeout=timeout)
+    left_s = deadline - boottime()
+    if not resuming.done() or left_s <= 0:
+        raise errors.Unavailable.timed_out(
+            f"the cluster did not answer within {timeout:g} s whether the lock for holding= can be"
+            " resumed; nothing was written"
+        )
+    resuming.result()
+    return guarded(operation, holding, cluster), left_s
+
+
+def _forget(task: asyncio.Future[Any]) -> None:
+    _tasks.discard(task)
+    if not task.cancelled():
+        task.exception()  # the next use of the lock raises LockLost again
+
+
+def attached(put: Put, lease: Leased | None, ttl: Any) -> Attach:
+    """The put of a key that is deleted when `lease` ends, or after `ttl` seconds."""
+    if lease is not None and ttl is not None:
+        raise BadArgument("give either lease or ttl, not both: each of them deletes the key")
+    if lease is not None:
+        id = getattr(lease, "id", None)
+        if not isinstance(id, int):
+            raise BadArgument(f"lease= takes a lease made by cluster.lease(), not {lease!r}")
+        return Attach(put, lease=id)
+    return Attach(put, ttl_us=_microseconds(ttl))
+
+
+def expiring(change: Change, ttl: Any) -> Change | Expiring:
+    """The change of a key that is deleted after `ttl` seconds; None: it has no time to live."""
+    return change if ttl is None else Expiring(change, _microseconds(ttl))
+
+
+def _microseconds(ttl: Any) -> int:
+    seconds = real_number(ttl)
+    if seconds is None or not 1e-3 <= seconds < 1e11:
+        raise BadArgument(f"ttl is {ttl!r}; give the seconds after which the key is deleted")
+    return round(seconds * 1e6)
+
+
+class OnOneLoop:
+    """An object for one event loop, on which it was made; on another, its calls would never end."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+
+    def check_loop(self) -> None:
+        """Raise WrongEventLoop on any other loop."""
+        if asyncio.get_running_loop() is not self._loop:
+            raise outcome.wrong_loop()
+
+    def report_loss(self, on_lost: Callable[[str], object] | None, reason: str) -> None:
+        """Call the user's callback, and run it as a task if it is a coroutine function.
+
+        If it raises, the loop handles the exception: the client must still report its other losses,
+        and renew its other leases.
+        """
+        try:
+            returned = None if on_lost is None else on_lost(reason)
+        except Exception as error:  # noqa: BLE001 - a callback may raise anything
+            self._callback_failed(error)
+            return
+        if inspect.isawaitable(returned):
+            task = asyncio.ensure_future(returned)
+            _tasks.add(task)
+            task.add_done_callback(self._callback_ended)
+
+    def _callback_ended(self, task: asyncio.Future[Any]) -> None:
+        _tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._callback_failed(error)
+
+    def _callback_failed(self, error: BaseException) -> None:
+        context = {"message": "an on_lost callback raised an exception", "exception": error}
+        self._loop.call_exception_handler(context)
+
+
+async def answered(answer: Awaitable[T], timeout: float | None, what: str) -> T:
+    """Await the answer; raises OutcomeUnknown if that takes longer than `timeout` seconds.
+
+    `what` is what the cluster has not confirmed.
+    """
+    try:
+        async with asyncio.timeout(timeout) as limit:
+            return await answer
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise errors.OutcomeUnknown.timed_out(
+            f"the cluster did not confirm within {timeout:g} s that {what}; this process goes on"
+            " trying"
+        ) from None
+
+
+class AsyncLease(NotPicklable, OnOneLoop):
+    """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
+
+    It ends with its `async with` block, or with this process. If it ends earlier, `lost` is set,
+    and leaving the block raises LeaseEnded, unless the block raised another exception.
+    """
+
+    holder: object = None  # the handle, which would close the client if nothing referred to it
+
+    def __init__(
+        self, leases: Leases, ttl_s: float, on_lost: Callable[[str], object] | None
+    ) -> None:
+        super().__init__()
+        self.ttl = float(ttl_s)
+        self.lost = asyncio.Event()
+        self._leases = leases
+        self._on_lost = on_lost
+        self._lease: Lease | None = None
+        self._reason = ""
+
+    @property
+    def id(self) -> int:
+        """The lease's number in the cluster; raises LeaseEnded if the lease is not active."""
+        return self._begun().id
+
+    async def begin(self, *, timeout: float | None = None) -> None:
+        """Begin the lease; raises NotApplied or Refused if the cluster does not grant it.
+
+        `timeout`: seconds, at most those of the lease, which are the default.
+        """
+        self.check_loop()
+        timeout = timeout_seconds(timeout)
+        if self._lease is not None:
+            raise BadArgument("this lease has begun already; cluster.lease() makes another")
+        granted: asyncio.Future[Any] = self._loop.create_future()
+
+        def tell(result: Any) -> None:
+            if not granted.done():
+                granted.set_result(result)
+            else:
+                self._return(result)
+
+        self._leases.grant(self.ttl, tell, self._lose)
+        try:
+            async with asyncio.timeout(timeout):
+                result = await granted
+        except (TimeoutError, asyncio.CancelledError) as error:
+            if not granted.cancelled():  # the grant came at the same moment
+                self._return(granted.result())
+            if isinstance(error, asyncio.CancelledError):
+                raise
+            raise errors.Unavailable.timed_out(
+                f"no lease was granted within {timeout:g} s"
+            ) from None
+        if not isinstance(result, Lease):
+            raise outcome.raised(result)
+        self.lost.clear()
+        self._lease = result
+
+    def _return(self, result: Any) -> None:
+        """End a lease that was granted after `begin` had ended."""
+        if isinstance(result, Lease):
+            self._leases.end(result, lambda _: None)
+
+    async def end(self, *, timeout: float | None = None) -> None:
+        """End the lease and delete its keys; raises LeaseEnded if it had already ended.
+
+        Raises OutcomeUnknown after `timeout` seconds; the lease then ends in the background. If the
+        cluster is out of reach, it waits for two times to live at most.
+        """
+        self.check_loop()
+        timeout = timeout_seconds(timeout)
+        lease, self._lease = self._begun(), None
+        ended: asyncio.Future[Any] = self._loop.create_future()
+
+        def tell(result: Any) -> None:
+            if not ended.done():
+                ended.set_result(result)
+
+        self._leases.end(lease, tell)
+        result = await answered(ended, timeout, "the lease has ended")
+        if isinstance(result, Exception):
+            raise result
+        if not result:
+            raise errors.LeaseEnded("the lease had ended before")
+
+    async def __aenter__(self) -> Self:
+        await self.begin()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        try:
+            await self.end()
+        except errors.RayconsError:  # the lease was lost, or the cluster does not answer
+            if error is None:
+                raise
+
+    def _begun(self) -> Lease:
+        if self._lease is not None:
+            return self._lease
+        if self.lost.is_set():
+            raise errors.LeaseEnded(f"the lease was lost: {self._reason}")
+        raise errors.LeaseEnded("the lease has not begun, or was ended: use it in a with statement")
+
+    def _lose(self, reason: str) -> None:
+        self._lease = None
+        self._reason = reason
+        self.lost.set()
+        self.report_loss(self._on_lost, reason)

@@ -1,0 +1,486 @@
+"""The key-value store for asyncio.
+
+Keys are str (stored as UTF-8) or bytes, in byte order. Values are bytes, or whatever the handle's
+codec accepts. Operations that are awaited one after the other happen in that order; concurrent ones
+happen in any order. Every method has a `timeout` in seconds; None: the client's default (10 s).
+
+Besides the errors listed at a method, all can raise `NotApplied` (`Unavailable`, `Overloaded`,
+`Closed`), `OutcomeUnknown` and `BadArgument`; see `raycons.errors`.
+"""
+
+# ruff: noqa: ASYNC109 - asyncio.timeout would cancel the operation, and lose its outcome
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from math import inf
+from typing import Any, Generic, Literal, TypeVar, overload
+
+from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
+from raycons.client.requests import outcome
+from raycons.client.requests.follower_reads import Bound
+from raycons.client.requests.recipients import range_result
+from raycons.client.shell import AsyncClient
+from raycons.errors import OutcomeUnknown, Unsupported
+from raycons.kv.builder import OperationBuilder, read_level, timeout_seconds, whole
+from raycons.kv.deferred import may_be_long, with_numbers
+from raycons.kv.entries import Entries, Entry, Key, Outcome
+from raycons.kv.fencing import Held, Leased, attached, expiring, guard
+from raycons.kv.pages import FirstEntries, Pages
+from raycons.kv.queue_steps import WithItems
+from raycons.kv.transactions import Draft, KeyOf, Steps, joined
+from raycons.kv.watch import AsyncWatch
+from raycons.machines.kv import commands
+from raycons.machines.kv.coordination import Added, Deferring
+from raycons.member.clock import boottime
+from raycons.member.protocol import ReadLevel
+from raycons.serialization.codecs import ValueCodec, codec_named
+from raycons.serialization.unreadable import decoded
+
+V = TypeVar("V")
+R = TypeVar("R")
+
+Level = Literal["linearizable", "session", "stale"]
+
+
+class AsyncTxn(NotPicklable, Draft[V]):
+    """A transaction; see `AsyncKv.txn`."""
+
+    def __init__(
+        self, client: AsyncClient, builder: OperationBuilder[V], holder: object = None
+    ) -> None:
+        super().__init__(builder)
+        self._client = client
+        self._holder = holder
+
+    async def commit(
+        self, *, holding: Held | None = None, timeout: float | None = None
+    ) -> Outcome[V]:
+        """Carry out the transaction exactly once; returns the branch taken and its results.
+
+        Raises:
+            BadArgument: the transaction sets a key twice, or is too large.
+            LockLost: `holding` is no longer held.
+        """
+        return self._outcome(await write(self._client, self._operation(), holding, timeout))
+
+
+class AsyncKv(Generic[V]):
+    """A linearizable, durable map of keys to values, for asyncio.
+
+    Args:
+        client: the connection.
+        codec: "bytes" (the default), "msgpack", "json", "cloudpickle", or your own codec.
+    """
+
+    # The cluster's handle, which would close the client if nothing referred to it.
+    holder: Origin | None = None
+
+    @overload
+    def __init__(self: AsyncKv[bytes], client: AsyncClient) -> None: ...
+    @overload
+    def __init__(self: AsyncKv[bytes], client: AsyncClient, codec: Literal["bytes"]) -> None: ...
+    @overload
+    def __init__(self: AsyncKv[Any], client: AsyncClient, codec: str) -> None: ...
+    @overload
+    def __init__(self, client: AsyncClient, codec: ValueCodec[V]) -> None: ...
+    def __init__(self, client: AsyncClient, codec: Any = "bytes") -> None:
+        self._client = client
+        self._builder: OperationBuilder[V] = OperationBuilder(codec_named(codec), client.settings)
+        self.op: Steps[V] = Steps(self._builder)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self.holder is None:
+            raise refusal(self, BY_NAME)
+        return self.holder.remade_kv(self._builder.codec, blocking=False)
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        key: Key,
+        value: V,
+        *,
+        lease: Leased | None = None,
+        ttl: float | None = None,
+        holding: Held | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Set `key` to `value`; returns the revision of the change.
+
+        Args:
+            key: the key.
+            value: the value.
+            lease: delete the key when this lease ends (`cluster.lease()`).
+            ttl: delete the key after this many seconds. A later put without `lease` and `ttl` keeps
+                the key.
+            holding: refuse the put unless this lock, semaphore or election is held.
+            timeout: in seconds.
+
+        Raises:
+            BadValueType: the value is not bytes, or the codec cannot encode it.
+            LockLost: `holding` is no longer held.
+            LeaseEnded: the lease has ended.
+        """
+        if lease is not None or ttl is not None or holding is not None:
+            put = self._builder.put(key, value)
+            operation = put if lease is None and ttl is None else attached(put, lease, ttl)
+            done = await write(self._client, operation, holding, timeout)
+            return _expect(done, commands.PutDone).revision
+        pending = self._client.begin(self._builder.put(key, value), timeout)
+        try:
+            done = await pending.done
+        except BaseException as error:
+            self._client.ended(pending, error)
+            raise
+        return _expect(done, commands.PutDone).revision
+
+    async def append(
+        self,
+        key: Key,
+        value: V,
+        *,
+        ttl: float | None = None,
+        holding: Held | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Append `value` to the value of `key`; returns the revision of the change.
+
+        An absent key is set to `value`. The client sends only `value`, but members write the whole
+        new value, and keep the old one until it is compacted. The key keeps its lease or time to
+        live. If it has neither, `ttl` deletes it after so many seconds.
+
+        Raises:
+            ValueTooLarge: the result would exceed the limit for values; nothing was appended.
+            BadArgument: the handle has a codec, whose encoded values cannot be concatenated.
+        """
+        operation = expiring(self._builder.append(key, value), ttl)
+        done = await write(self._client, operation, holding, timeout)
+        return _expect(done, commands.PutDone).revision
+
+    async def add(
+        self,
+        key: Key,
+        amount: int = 1,
+        *,
+        ttl: float | None = None,
+        holding: Held | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Add `amount` to the number at `key`, 0 if absent; returns the sum.
+
+        The number is stored as decimal digits: `get` returns b"42", or 42 with the codec "json".
+        The key keeps its lease or time to live. If it has neither, `ttl` deletes it after so many
+        seconds; later additions do not prolong them.
+
+        Raises:
+            Refused: the value is not a number, or the sum would be too long.
+        """
+        operation = expiring(self._builder.add(key, amount), ttl)
+        done = await write(self._client, operation, holding, timeout)
+        return _expect(done, Added).value
+
+    async def delete(
+        self, key: Key, *, holding: Held | None = None, timeout: float | None = None
+    ) -> int:
+        """Delete `key`; returns the number of deleted keys, 0 or 1."""
+        done = await write(self._client, self._builder.delete(key), holding, timeout)
+        return _expect(done, commands.DeleteDone).deleted
+
+    async def delete_range(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        holding: Held | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Delete all keys with `prefix`, or from `start` to before `end`; returns their number.
+
+        The keys of raycons itself, which begin with "raycons/", stay in a range with others.
+
+        Raises:
+            OutcomeUnknown: also if all keys were deleted, but not yet counted within `timeout`.
+        """
+        parts = self._builder.delete_range(prefix, start, end)
+        operation = parts[0] if len(parts) == 1 else commands.Txn((), parts, ())
+        done = await write(self._client, operation, holding, timeout)
+        whole = joined(done.results) if isinstance(done, commands.TxnDone) else done
+        return _expect(whole, commands.DeleteDone).deleted
+
+    async def compare_and_swap(
+        self,
+        key: Key,
+        *,
+        expect: V | None,
+        value: V,
+        ttl: float | None = None,
+        holding: Held | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Set `key` to `value` if its value is `expect` (None: if it is absent).
+
+        Returns whether it did. Like a put, a swap keeps the key for good, or for `ttl` seconds.
+
+        Raises:
+            BadArgument: the codec is not canonical (cloudpickle), so its bytes cannot be compared.
+        """
+        operation = expiring(self._builder.swap(key, expect, value), ttl)
+        done = await write(self._client, operation, holding, timeout)
+        return _expect(done, commands.SwapDone).succeeded
+
+    async def compact(self, revision: int, *, timeout: float | None = None) -> int:
+        """Delete the history before `revision`; returns the oldest revision that can still be read.
+
+        Raises:
+            FutureRevision: the revision has not happened yet.
+        """
+        operation = commands.Compact(whole("revision", revision, 1))
+        done = await self._client.submit(operation, timeout)
+        return _expect(done, commands.CompactDone).compacted
+
+    def txn(self) -> AsyncTxn[V]:
+        """Begin a transaction; see `raycons.kv.transactions`."""
+        return AsyncTxn(self._client, self._builder, self.holder)
+
+    def key(self, key: Key) -> KeyOf[V]:
+        """`key` for a condition, with `.value`, `.version`, `.create_revision`, `.mod_revision`."""
+        return KeyOf(self._builder.key(key), self._builder)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    @overload
+    async def get(
+        self,
+        key: Key,
+        *,
+        revision: int = 0,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> V | None: ...
+    @overload
+    async def get(
+        self,
+        key: Key,
+        *,
+        revision: int = 0,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        default: R,
+        timeout: float | None = None,
+    ) -> V | R: ...
+    async def get(
+        self,
+        key: Key,
+        *,
+        revision: int = 0,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        default: Any = None,
+        timeout: float | None = None,
+    ) -> Any:
+        """The value of `key`, or `default` if it is absent.
+
+        Args:
+            key: the key.
+            revision: read at this revision; 0: now.
+            level: "linearizable" includes every write acknowledged before. "session" includes what
+                this handle has seen or written, and any member answers. "stale" reads the state of
+                one member, which may be old.
+            max_lag: a session read whose result also includes everything acknowledged more than
+                this many seconds ago.
+            default: the result for an absent key.
+            timeout: in seconds.
+
+        Raises:
+            Compacted, FutureRevision: the requested revision is no longer, or not yet, readable.
+            Unavailable: no member was recent enough within the timeout; it says how old each was.
+        """
+        query = self._builder.get(key, revision)
+        pending = self._client.begin_read(query, read_level(level, max_lag), timeout)
+        try:
+            done = await pending.done
+        except BaseException as error:
+            self._client.ended(pending, error)
+            raise
+        if type(done) is not commands.RangeDone:
+            done, _ = range_result(done)
+        if not done.pairs:
+            return default
+        stored = done.pairs[0].value
+        return default if stored is None else decoded(self._builder.codec, query.key, stored)
+
+    async def get_entry(
+        self,
+        key: Key,
+        *,
+        revision: int = 0,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> Entry[V] | None:
+        """`key` with its value and revisions, or None if it is absent; otherwise as `get`."""
+        query = self._builder.get(key, revision)
+        done, _ = await self._client.read(query, read_level(level, max_lag), timeout)
+        return self._builder.entry(done.pairs[0]) if done.pairs else None
+
+    async def range(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        limit: int = 0,
+        counted: bool = True,
+        keys_only: bool = False,
+        revision: int = 0,
+        descending: bool = False,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> Entries[V]:
+        """All entries with `prefix`, or from `start` to before `end`, at one revision.
+
+        Fetches large results in pages. If the result does not fit in memory, use `scan`.
+
+        Args:
+            prefix: the beginning of the keys. "", or no bounds at all, selects every key.
+            start: the first key; None: the first of all.
+            end: the key after the last; None: no limit.
+            limit: the maximum number of entries; 0: all.
+            counted: whether `count` includes the entries that the limit leaves out. Counting a
+                million takes some seconds. In blocking code it happens when `count` is first read.
+            keys_only: omit the values, which are None then.
+            revision: read at this revision; 0: now.
+            descending: from the last key to the first.
+            level: as for `get`.
+            max_lag: as for `get`.
+            timeout: in seconds, for each page.
+
+        Raises:
+            Compacted, FutureRevision: the requested revision is no longer, or not yet, readable.
+        """
+        query = self._builder.range(prefix, start, end, limit, keys_only, revision, descending)
+        asked_level = read_level(level, max_lag)
+        first, lag_s = await read_first(self._client, query, asked_level, timeout)
+        entries = self._builder.all_of(first.pairs)
+        count = len(entries)
+        if counted:
+            count += await count_others(self._client, first, asked_level, timeout)
+        return Entries(entries, first.revision, count, first.uncounted is not None, lag_s)
+
+    async def scan(
+        self,
+        prefix: Key | None = None,
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        page: int = 1000,
+        keys_only: bool = False,
+        revision: int = 0,
+        descending: bool = False,
+        level: Level = "linearizable",
+        max_lag: float | None = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[Entry[V]]:
+        """Each entry of a range of any size, all at the revision of the first page.
+
+        Fetches `page` entries at a time. The arguments are as for `range`. Raises `Compacted` if
+        its revision is compacted during the scan.
+        """
+        pages = self._builder.pages(prefix, start, end, page, keys_only, revision, descending)
+        asked_level = read_level(level, max_lag)
+        while pages.query is not None:
+            done, _ = await self._client.read(pages.query, asked_level, timeout)
+            pages.turn(done)
+            for pair in done.pairs:
+                yield self._builder.entry(pair)
+
+    def watch(
+        self,
+        prefix: Key | None = None,
+        *,
+        key: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch[V]:
+        """Watch a range of keys; iterate over its changes with `async for`.
+
+        Args:
+            prefix: the beginning of the keys. "", or no bounds at all, selects every key.
+            key: watch only this key.
+            start: the first key; None: the first of all.
+            end: the key after the last; None: no limit.
+            after: begin after this revision, such as that of a `range`; None: now.
+            timeout: end the iteration after this many seconds without a change; None: never.
+
+        Raises, when it is iterated:
+            Compacted: the next changes were compacted. Read the current state, and start a new
+                watch.
+            FutureRevision: `after` has not happened yet.
+            Unavailable: the watch could not begin within the handle's default timeout.
+        """
+        span = self._builder.watched(prefix, key, start, end)
+        first = None if after is None else whole("after", after)
+        watch = AsyncWatch(self._client, self._builder.codec, span, first, timeout)
+        watch.holder = self.holder
+        return watch
+
+
+async def write(
+    client: AsyncClient, operation: Any, holding: Held | None, timeout: float | None
+) -> Any:
+    """Carry out `operation`, if `holding` is None or held."""
+    timeout = timeout_seconds(timeout)
+    if type(operation) is WithItems:
+        return await operation.write(client, holding, timeout)
+    if holding is not None:
+        operation, timeout = await guard(operation, holding, client.cluster, timeout)
+    if may_be_long(operation):
+        with suppress(Unsupported):  # in that case nothing was done
+            begun = boottime()
+            done = await client.submit(Deferring(operation), timeout)
+            return await with_numbers(client, done, begun + (timeout or inf))
+    return await client.submit(operation, timeout)
+
+
+async def read_first(
+    client: AsyncClient, query: commands.Range, level: ReadLevel | Bound, timeout: float | None
+) -> tuple[FirstEntries, float]:
+    """The entries of a range up to its limit, and their maximum age in seconds."""
+    first, age_s = FirstEntries(query), 0.0
+    while first.query is not None:
+        page, lag_s = await client.read(first.query, level, timeout)
+        first.turn(page)
+        age_s = max(age_s, lag_s)
+    return first, age_s
+
+
+async def count_others(
+    client: AsyncClient, first: FirstEntries, level: ReadLevel | Bound, timeout: float | None
+) -> int:
+    """The number of entries that the limit left out."""
+    if first.uncounted is None:
+        return 0
+    pages, counted = Pages(first.uncounted), 0
+    while pages.query is not None:
+        page, _ = await client.read(pages.query, level, timeout)
+        pages.turn(page)
+        counted += page.count
+    return counted
+
+
+def _expect(done: Any, kind: type[R]) -> R:
+    if isinstance(done, kind):
+        return done
+    if isinstance(done, commands.Failed):
+        raise outcome.failed(done)
+    raise OutcomeUnknown(
+        f"the answer is {type(done).__name__}, not {kind.__name__};"
+        " the members may run another version of raycons"
+    )

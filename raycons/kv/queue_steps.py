@@ -1,0 +1,75 @@
+"""Transactions that change queues together with keys; `queues.steps` builds their steps."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import Any, NamedTuple
+
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, OutcomeUnknown
+from raycons.kv.deferred import may_be_long, with_numbers
+from raycons.kv.fencing import Held, guard
+from raycons.machines.kv.commands import Txn
+from raycons.machines.kv.coordination import Deferring
+from raycons.machines.kv.queues.messages import QueueStep, Together, TogetherDone
+from raycons.member.clock import boottime
+
+
+class ItemStep:
+    """A step on a queue of the cluster with the uuid `cluster`; made by `queue.op`."""
+
+    def __init__(
+        self, operation: QueueStep, cluster: str, result: Callable[[Any], int | None]
+    ) -> None:
+        self.operation = operation
+        self.cluster = cluster
+        self.result = result  # for the user, from that of the operation
+
+    async def prepare(self) -> QueueStep:
+        """The operation to send now."""
+        return self.operation
+
+    def carried_out(self) -> None:
+        """The transaction has taken the branch with this step."""
+
+    def doubted(self) -> None:
+        """The outcome of the transaction is unknown."""
+
+
+class WithItems(NamedTuple):
+    """A transaction, and the steps on queues of its branches."""
+
+    txn: Txn
+    then: Sequence[ItemStep]
+    otherwise: Sequence[ItemStep]
+
+    async def write(
+        self, client: AsyncClient, holding: Held | None, timeout: float | None
+    ) -> TogetherDone:
+        """Carry it out, if `holding` is None or held."""
+        steps = (*self.then, *self.otherwise)
+        if client.cluster and any(step.cluster not in ("", client.cluster) for step in steps):
+            raise BadArgument("the queue and the keys of a transaction are in different clusters")
+        inner: Any = self.txn
+        if holding is not None:
+            inner, timeout = await guard(self.txn, holding, client.cluster, timeout)
+        begun = boottime()
+        together = Together(
+            Deferring(inner) if may_be_long(inner) else inner,
+            tuple([await step.prepare() for step in self.then]),
+            tuple([await step.prepare() for step in self.otherwise]),
+        )
+        try:
+            answer: TogetherDone = await client.submit(together, timeout)
+        except (OutcomeUnknown, asyncio.CancelledError):
+            for step in steps:
+                step.doubted()
+            raise
+        for step in self.then if answer.done.succeeded else self.otherwise:
+            step.carried_out()
+        done = await with_numbers(client, answer.done, begun + (timeout or inf))
+        return TogetherDone(done, answer.results)

@@ -1,0 +1,332 @@
+"""Limiters, for asyncio and for blocking code: at most so many requests in any window of time.
+
+    with cluster.limiter("llm", 100, per=1.0):      # among all processes of the Ray cluster
+        ask_the_model()
+
+The cluster lends permits to processes (`machines.kv.quotas`), and each takes them from its stock
+(`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
+"""
+
+# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `documented_like` has docstrings
+
+from __future__ import annotations
+
+import math
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Self, overload
+
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.names import check_length, name_bytes, name_of
+from raycons.client.not_picklable import NotPicklable
+from raycons.errors import BadArgument, NotApplied, Unsupported
+from raycons.kv.builder import timeout_seconds, whole
+from raycons.legible import brief
+from raycons.limiters.loans import Limits, Request, Terms
+from raycons.limiters.stock import Receipt
+from raycons.machines.kv.rate_limits.messages import LONGEST_WINDOW_US, MOST_PERMITS, Rule
+from raycons.numeric import real_number
+
+if TYPE_CHECKING:
+    from raycons.api.handle import AsyncCluster
+    from raycons.client.shell import AsyncClient
+
+MOST_NAME_BYTES = 1024
+
+_ONE = Request(1)
+
+
+class _Limiter:
+    def __init__(self, terms: Terms) -> None:
+        self._terms = terms
+        self._burst = terms.rules[-1].limit
+
+    @property
+    def name(self) -> str:
+        """The name of the rate limit."""
+        return name_of(self._terms.name)
+
+    def _checked(self, n: int, blocking: bool, timeout: float | None) -> Request:
+        """The arguments of a call; raises BadArgument."""
+        n = whole("n", n)
+        if n > self._burst:
+            raise BadArgument(
+                f"{n} permits of {self.name!r} are never free at once, only {self._burst}; take"
+                " them in parts, or give a higher limit or burst"
+            )
+        seconds = timeout_seconds(
+            timeout, "the seconds to wait, 0 to try once, or None to wait for this call's turn"
+        )
+        return Request(n, blocking, seconds)
+
+    def __repr__(self) -> str:
+        rule, *bursts = self._terms.rules
+        burst = f", burst={self._burst}" if bursts else ""
+        kind = type(self).__name__
+        return f"{kind}({self.name!r}, {rule.limit}, per={rule.per_us / 1e6:g}{burst})"
+
+
+class AsyncLimiter(_Limiter):
+    """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+
+    Entering its `async with` block takes one permit. It can be passed to tasks and actors.
+    """
+
+    def __init__(self, cluster: AsyncLimiters, terms: Terms) -> None:
+        super().__init__(terms)
+        self._cluster = cluster
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return AsyncLimiter, (self._cluster, self._terms)
+
+    async def take(
+        self, n: int = 1, *, blocking: bool = True, timeout: float | None = None
+    ) -> bool:
+        """Take `n` permits at once, or wait for them; first come, first served.
+
+        They count from the moment at which this returns, and are not given back; see `reserve`.
+
+        Returns False if they are not free and `blocking` is False, or after `timeout` seconds (0:
+        the same as `blocking` False). The caller then has neither permits nor a place in the line.
+        While the cluster does not answer, the caller waits; if `blocking` is False and there is no
+        `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or
+        burst of the rate limit.
+        """
+        return await self._take(self._checked(n, blocking, timeout))
+
+    @overload
+    async def reserve(self, n: int) -> AsyncReservation: ...
+    @overload
+    async def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> AsyncReservation | None: ...
+    async def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> AsyncReservation | None:
+        """Take an estimate of `n` permits, which the returned reservation can `correct`.
+
+        Returns None where `take` returns False, and is otherwise the same.
+        """
+        request = self._checked(n, blocking, timeout)
+        request.receipt = receipt = Receipt()
+        if not await self._take(request):
+            return None
+        return AsyncReservation(self._cluster, self._terms, request.permits, receipt)
+
+    async def _take(self, request: Request) -> bool:
+        self._cluster.check_open()
+        if not request.permits:
+            return True
+        return await Limits.of(self._cluster.client).take_on_loop(self._terms, request)
+
+    async def __aenter__(self) -> Self:
+        await self.take()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        """Nothing is released: a permit counts until its window has passed."""
+
+
+@documented_like(AsyncLimiter)
+class Limiter(_Limiter):
+    """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
+
+    Entering its `with` block takes one permit. Threads can share it, and it can be passed to tasks
+    and actors.
+    """
+
+    def __init__(self, cluster: Limiters, terms: Terms) -> None:
+        super().__init__(terms)
+        self._cluster = cluster
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Limiter, (self._cluster, self._terms)
+
+    def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
+        return self._take(self._checked(n, blocking, timeout))
+
+    @overload
+    def reserve(self, n: int) -> Reservation: ...
+    @overload
+    def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> Reservation | None: ...
+    def reserve(
+        self, n: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> Reservation | None:
+        request = self._checked(n, blocking, timeout)
+        request.receipt = receipt = Receipt()
+        if not self._take(request):
+            return None
+        return Reservation(self._cluster, self._terms, request.permits, receipt)
+
+    def _take(self, request: Request) -> bool:
+        limits = self._cluster._own_limits()
+        return not request.permits or limits.take(self._terms, request)
+
+    def __enter__(self) -> Self:
+        self._cluster._own_limits().take(self._terms, _ONE)
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        """Nothing is released: a permit counts until its window has passed."""
+
+
+class _Reservation(NotPicklable):
+    def __init__(self, terms: Terms, permits: int, receipt: Receipt) -> None:
+        self._terms = terms
+        self._permits = permits
+        self._receipt = receipt
+
+    @property
+    def permits(self) -> int:
+        """The estimate, or its last correction."""
+        return self._permits
+
+    async def _correct(self, client: AsyncClient, n: int, timeout: float | None) -> None:
+        limits, n, timeout = Limits.of(client), whole("n", n), timeout_seconds(timeout)
+        if n > MOST_PERMITS:
+            raise BadArgument(f"n is {n}; give at most {MOST_PERMITS:,} permits")
+        added, removed = max(0, n - self._permits), max(0, self._permits - n)
+        if not (added or removed):
+            return
+        # If the outcome is unknown, a second call may count permits twice, but never frees twice.
+        self._permits -= removed
+        try:
+            await limits.correct(self._terms, self._receipt, added - removed, timeout)
+        except (NotApplied, Unsupported, BadArgument):
+            self._permits += removed
+            raise
+        self._permits += added
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({name_of(self._terms.name)!r}, permits={self._permits})"
+
+    def _named(self) -> str:
+        return "the limiter, and reserve the permits there"
+
+
+class AsyncReservation(_Reservation):
+    """Permits that were taken as an estimate; made by `limiter.reserve(n)`.
+
+    Without a correction, the estimate counts.
+    """
+
+    def __init__(
+        self, cluster: AsyncLimiters, terms: Terms, permits: int, receipt: Receipt
+    ) -> None:
+        super().__init__(terms, permits, receipt)
+        self._cluster = cluster
+
+    async def correct(self, n: int, *, timeout: float | None = None) -> None:
+        """Count `n` permits instead of the estimate; 0 gives all back. It never waits for permits.
+
+        A surplus is free again, unless its window has passed. An excess counts for a window from
+        now, even above the limit, and later calls wait for it.
+
+        Raises NotApplied or OutcomeUnknown if the cluster does not answer within `timeout` seconds
+        (None: the handle's default), and Unsupported while a member runs an earlier release.
+        """
+        self._cluster.check_open()
+        await self._correct(self._cluster.client, n, timeout)
+
+
+@documented_like(AsyncReservation)
+class Reservation(_Reservation):
+    """Permits that were taken as an estimate; made by `limiter.reserve(n)`.
+
+    Without a correction, the estimate counts.
+    """
+
+    def __init__(self, cluster: Limiters, terms: Terms, permits: int, receipt: Receipt) -> None:
+        super().__init__(terms, permits, receipt)
+        self._cluster = cluster
+
+    def correct(self, n: int, *, timeout: float | None = None) -> None:
+        self._cluster._cluster.check_open()
+        self._cluster._client.run(lambda client: self._correct(client, n, timeout))
+
+
+class AsyncLimiters:
+    """The limiters of an `AsyncCluster`."""
+
+    client: AsyncClient
+
+    def check_open(self) -> None:
+        """Raise Closed if the handle is closed."""
+        raise NotImplementedError
+
+    def limiter(
+        self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
+    ) -> AsyncLimiter:
+        """A rate limit: all programs together take at most `limit` permits in any `per` seconds.
+
+        Args:
+            name: its name. If programs give different limits for one name, all of them hold.
+            limit: the number of permits.
+            per: the seconds of the sliding window.
+            burst: spread the permits: at most this many in any `per * burst / limit` seconds.
+                None: the whole limit may be taken at once.
+        """
+        self.check_open()
+        return AsyncLimiter(self, terms_of(name, limit, per, burst))
+
+
+@documented_like(AsyncLimiters)
+class Limiters:
+    """The limiters of a `Cluster`."""
+
+    _cluster: AsyncCluster
+    _client: BlockingClient
+    _limits: Limits | None = None
+
+    def limiter(
+        self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
+    ) -> Limiter:
+        self._cluster.check_open()
+        return Limiter(self, terms_of(name, limit, per, burst))
+
+    def _own_limits(self) -> Limits:
+        """The permits of this process, not those of one that it was forked from."""
+        self._cluster.check_open()
+        if self._limits is None or self._limits.inherited:
+            self._limits = self._client.run(_limits_of)
+        return self._limits
+
+
+async def _limits_of(client: AsyncClient) -> Limits:
+    return Limits.of(client)
+
+
+def terms_of(name: str, limit: int, per: float, burst: int | None) -> Terms:
+    """The rules for these arguments of `limiter`; raises BadArgument.
+
+    >>> terms_of("llm", 100, 1.0, 10).rules
+    (Rule(limit=100, per_us=1000000), Rule(limit=10, per_us=100000))
+    """
+    try:
+        return _known_terms(name, limit, per, burst)
+    except TypeError:  # an argument cannot be hashed
+        return _terms(name, limit, per, burst)
+
+
+def _terms(name: str, limit: int, per: float, burst: int | None) -> Terms:
+    data = name_bytes("a limiter", name)
+    check_length(name, len(data), MOST_NAME_BYTES)
+    limit, per_s = whole("limit", limit, 1), real_number(per)
+    if limit > MOST_PERMITS:
+        raise BadArgument(f"limit is {limit}; give at most {MOST_PERMITS:,} permits")
+    if per_s is None or not 0 < per_s <= LONGEST_WINDOW_US / 1e6:
+        raise BadArgument(f"per is {brief(per)}; give the seconds of the window, up to ten years")
+    rule = Rule(limit, math.ceil(per_s * 1e6))
+    burst = limit if burst is None else whole("burst", burst, 1)
+    if burst == limit:
+        return Terms(data, (rule,))
+    if burst > limit:
+        raise BadArgument(
+            f"burst is {burst}, but no window has more than the limit of {limit}; for larger bursts"
+            f" at the same rate, give a limit of {burst} with per={per_s * burst / limit:g}"
+        )
+    return Terms(data, (rule, Rule(burst, -(-rule.per_us * burst // limit))))
+
+
+_known_terms = lru_cache(maxsize=256, typed=True)(_terms)  # checks take longer than a permit

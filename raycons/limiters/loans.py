@@ -1,0 +1,402 @@
+"""Connects the pure stocks of permits (`limit_stock`) to an `AsyncClient`.
+
+A call takes permits in its own thread, under a mutex: a detour through the client's loop would take
+longer than all the rest. The loop makes the draws, and wakes the calls that wait.
+"""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import math
+import multiprocessing.util
+import os
+import queue
+import random
+import threading
+import weakref
+from collections.abc import Callable
+from functools import cache, partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from raycons import errors
+from raycons.client.background import background
+from raycons.client.timers import Alarm
+from raycons.endings import before_ray_ends, is_ending
+from raycons.limiters.stock import POSTPONED_S, RETRY_S, SHORT_IDLE_S, Call, Receipt, Stock
+from raycons.machines.kv.rate_limits.messages import Correct, Draw, Postponed, Rule
+from raycons.member.clock import boottime
+
+if TYPE_CHECKING:
+    from raycons.client.shell import AsyncClient
+
+ANSWER_S = 10.0  # the timeout of the cluster's answer, if the caller does not wait for permits
+GIVE_BACK_S = 0.5  # how long a client that closes tries to give its permits back
+
+
+class Terms(NamedTuple):
+    """The name of a rate limit, and the rules that a program gives for it."""
+
+    name: bytes
+    rules: tuple[Rule, ...]
+
+
+class Request:
+    """The checked arguments of a call; `receipt` is filled in if it gets its permits."""
+
+    __slots__ = ("permits", "receipt", "timeout", "waits")
+
+    def __init__(self, permits: int, blocking: bool = True, timeout: float | None = None) -> None:
+        self.permits = permits
+        self.waits = blocking and timeout != 0  # otherwise only for the cluster's answer
+        self.timeout = timeout
+        self.receipt: Receipt | None = None
+
+    @property
+    def wait_s(self) -> float:
+        """For how long the call waits."""
+        if not self.timeout:
+            return math.inf if self.waits else ANSWER_S
+        return math.inf if self.timeout > threading.TIMEOUT_MAX else self.timeout
+
+
+class _Account:
+    """A stock, and what the loop keeps for it."""
+
+    def __init__(self, terms: Terms, loop: asyncio.AbstractEventLoop, turn: _Turn) -> None:
+        self.terms = terms
+        self.stock = Stock(*terms, random.SystemRandom().getrandbits(62))
+        self.turn = partial(turn, self)
+        self.alarm = Alarm(loop, self.turn)
+        self.has_turn = False  # whether the loop is about to look at it
+
+
+_Turn = Callable[[_Account], None]
+
+
+class Limits:
+    """The permits of one client; see `of`."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self.inherited = False  # whether this is a forked child; the permits are the parent's
+        self._client = client
+        self._loop = asyncio.get_running_loop()
+        self._mutex = threading.Lock()  # for the accounts and their stocks
+        self._accounts: dict[Terms, _Account] = {}
+        self._last_draws: set[Draw] = set()  # of removed accounts, until they are answered
+        self._is_watched = False  # see `_watch_loop`
+        _all.add(self)
+        before_ray_ends(give_back_stocks)
+        _before_child_ends(os.getpid())
+
+    @classmethod
+    def of(cls, client: AsyncClient) -> Limits:
+        """Those of `client`; call this on its loop, or it raises WrongEventLoop."""
+        _ = client.coordinator  # checks the loop
+        limits: Limits | None = client.companions.get(cls)
+        if limits is None:
+            limits = client.companions[cls] = cls(client)
+        return limits
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    def take(self, terms: Terms, request: Request) -> bool:
+        """Take permits in a thread other than the loop's."""
+        taken = self._take_at_once(terms, request)
+        if taken is not None:
+            return taken
+        background().check_wait()
+        woken: queue.SimpleQueue[None] = queue.SimpleQueue()
+        call = Call(request.permits, boottime(), request.waits, partial(woken.put, None))
+        deadline = call.since + request.wait_s
+        # A C function, so its effect comes before an interrupt: see `interrupts`.
+        leave = partial(self._loop.call_soon_threadsafe, self._leave, terms, call)
+        try:
+            account = self._join(terms, call)
+            while (taken := self._claim(account, call, request.receipt)) is None:
+                left_s = deadline - boottime()
+                if left_s <= 0:
+                    return _timed_out(request)
+                with contextlib.suppress(queue.Empty):
+                    woken.get(timeout=min(left_s, threading.TIMEOUT_MAX))
+            return taken
+        finally:
+            leave()
+
+    async def take_on_loop(self, terms: Terms, request: Request) -> bool:
+        """As `take`, in a task of the client's loop."""
+        taken = self._take_at_once(terms, request)
+        if taken is not None:
+            return taken
+        woken = asyncio.Event()
+        call = Call(request.permits, boottime(), request.waits, woken.set)
+        limit = asyncio.timeout(None if request.wait_s == math.inf else request.wait_s)
+        try:
+            account = self._join(terms, call)
+            async with limit:
+                while (taken := self._claim(account, call, request.receipt)) is None:
+                    await woken.wait()
+                    woken.clear()
+            return taken
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            return _timed_out(request)
+        finally:
+            if not self._loop.is_closed():  # otherwise the task is being collected
+                self._leave(terms, call)
+
+    async def correct(
+        self, terms: Terms, receipt: Receipt, permits: int, timeout: float | None
+    ) -> None:
+        """Add permits to those of a call, or remove some; raises the same as any write."""
+        asked = Correct(*terms, permits, receipt.taker, receipt.used, receipt.lent_us)
+        timeout = left_s = self._client.settings.timeout_s if timeout is None else timeout
+        deadline, pause_s = boottime() + timeout, POSTPONED_S
+        while True:
+            if permits < 0:
+                self._update(terms, lambda stock: stock.report(receipt))
+            if not isinstance(await self._client.submit(asked, left_s), Postponed):
+                break
+            await asyncio.sleep(pause_s)
+            left_s, pause_s = deadline - boottime(), min(2 * pause_s, RETRY_S)
+            if left_s <= 0:
+                raise errors.Unavailable.timed_out(
+                    f"the cluster did not accept the correction within {timeout:g} s; nothing was"
+                    " changed"
+                )
+        self._update(terms, lambda stock: stock.corrected(permits))
+
+    def _update(self, terms: Terms, change: Callable[[Stock], None]) -> None:
+        """Change a stock, if there is one, and draw at once if that is due; on the loop."""
+        with self._mutex:
+            account = self._accounts.get(terms)
+            if account is None:
+                return
+            change(account.stock)
+        self._turn(account)
+
+    def _take_at_once(self, terms: Terms, request: Request) -> bool | None:
+        """Whether the call has its permits; None: it has to wait for the cluster."""
+        with self._mutex:
+            account = self._accounts.get(terms)
+            if account is None:
+                return None
+            stock, now = account.stock, boottime()
+            if not stock.take(request.permits, now):
+                return False if not request.waits and stock.lacks(request.permits, now) else None
+            if request.receipt is not None:
+                stock.fill_in(request.receipt)
+            if stock.is_low:
+                self._schedule(account)
+            return True
+
+    def _join(self, terms: Terms, call: Call) -> _Account:
+        with self._mutex:
+            account = self._accounts.get(terms)
+            if account is None:
+                account = self._accounts[terms] = _Account(terms, self._loop, self._turn)
+            account.stock.join(call)
+            self._schedule(account)
+            return account
+
+    def _claim(self, account: _Account, call: Call, receipt: Receipt | None) -> bool | None:
+        """Whether the call has its permits; None: it goes on waiting."""
+        with self._mutex:
+            if isinstance(call.refusal, Exception):
+                raise type(call.refusal)(*call.refusal.args)  # not one that other calls raise, too
+            if call.refusal:
+                return False
+            if not account.stock.claim(call, boottime()):
+                return None
+            if receipt is not None:
+                account.stock.fill_in(receipt)
+            return True
+
+    def _leave(self, terms: Terms, call: Call) -> None:
+        with self._mutex:
+            account = self._accounts.get(terms)
+            if account is not None:
+                account.stock.leave(call)
+                self._schedule(account)
+
+    def _schedule(self, account: _Account) -> None:
+        """Have the loop look at the account; call this under the mutex, which `_turn` waits for."""
+        if not account.has_turn:
+            self._loop.call_soon_threadsafe(account.turn)
+            account.has_turn = True
+
+    # --- on the loop ------------------------------------------------------------------------------
+
+    def _turn(self, account: _Account) -> None:
+        """Wake the calls that the stock can serve, and draw if that is due."""
+        stock, asked = account.stock, None
+        with self._mutex:
+            account.has_turn = False
+            if self._accounts.get(account.terms) is not account:
+                return
+            now = boottime()
+            if stock.unused_at <= now:
+                del self._accounts[account.terms]
+                account.alarm.cancel()
+                return
+            self._watch_loop()
+            if stock.due_at(now) <= now:
+                asked = stock.draw(now)
+            for call in stock.served(now):
+                call.wake()
+            next_at = min(stock.due_at(now), stock.unused_at)
+        if next_at < account.alarm.due:
+            account.alarm.set(next_at)
+        if asked is not None:
+            _send(self._client, asked).add_done_callback(partial(self._answered, account, asked))
+
+    def _answered(self, account: _Account, asked: Draw, done: asyncio.Future[Any]) -> None:
+        with self._mutex:
+            for call in account.stock.answered(
+                asked, done.exception() or done.result(), boottime()
+            ):
+                call.wake()
+        self._turn(account)
+
+    # --- giving back ------------------------------------------------------------------------------
+
+    def give_back(self) -> concurrent.futures.Future[None] | None:
+        """Give back the stocks for which no call waits, from another thread than the loop's."""
+        if self._loop.is_running():
+            return asyncio.run_coroutine_threadsafe(self.end(None), self._loop)
+        if self._is_watched:
+            return asyncio.run_coroutine_threadsafe(self._end_without_loop(), background().loop)
+        return None
+
+    async def end(self, error: Exception | None) -> None:
+        """Give back all stocks. Without an `error` for them, calls that wait keep theirs."""
+        with self._mutex:
+            for account in [*self._accounts.values()]:
+                if error is not None or not account.stock.has_calls:
+                    account.alarm.cancel()
+                    self._close(account)
+                    for call in [] if error is None else account.stock.fail(error):
+                        call.wake()
+        await self._send_last_draws(self._client)
+
+    def _close(self, account: _Account) -> None:
+        """Remove an account; call this under the mutex."""
+        del self._accounts[account.terms]
+        asked = account.stock.last_draw(boottime())
+        if asked is not None:
+            self._last_draws.add(asked)
+
+    async def _send_last_draws(self, client: AsyncClient) -> None:
+        """They remain if this is cancelled, as at the end of `asyncio.run`. Copies do no harm."""
+        with self._mutex:
+            draws = [*self._last_draws]
+        if draws:
+            sent = asyncio.gather(*(_send(client, each) for each in draws), return_exceptions=True)
+            await asyncio.wait([sent], timeout=GIVE_BACK_S)
+            with self._mutex:
+                self._last_draws.difference_update(draws)
+
+    def _watch_loop(self) -> None:
+        """Have raycons' own loop look whether the program's still runs; call it under the mutex.
+
+        A program's loop may stop at any time without closing the client: in `asyncio.run`, or in an
+        actor that ends.
+        """
+        if self._is_watched or is_ending():  # then Python starts no thread
+            return
+        own = background().loop
+        if self._loop is not own:
+            self._is_watched = True
+            own.call_soon_threadsafe(own.call_later, SHORT_IDLE_S, self._look_at_loop)
+
+    def _look_at_loop(self) -> None:
+        with self._mutex:
+            self._is_watched = bool(self._last_draws or self._with_unused())
+            if not self._is_watched:
+                return
+        looking = background().spawn(self._end_without_loop())
+        looking.add_done_callback(
+            lambda _: background().loop.call_later(SHORT_IDLE_S, self._look_at_loop)
+        )
+
+    def _with_unused(self) -> list[_Account]:
+        """The accounts with permits that may be left over; call this under the mutex."""
+        is_over = self._loop.is_closed()  # then no call that waits will return
+        return [
+            each
+            for each in self._accounts.values()
+            if each.stock.has_unused and (is_over or not each.stock.has_calls)
+        ]
+
+    async def _end_without_loop(self) -> None:
+        """If the client's loop has stopped, give back its stocks through another client."""
+        with self._mutex:
+            if self._loop.is_running():
+                return
+            for account in self._with_unused():
+                self._close(account)
+            client = self._client.another() if self._last_draws else None
+            if client is None:
+                self._last_draws.clear()
+                return
+        try:
+            await self._send_last_draws(client)
+        finally:
+            await client.close()
+
+
+def _send(client: AsyncClient, asked: Draw) -> asyncio.Future[Any]:
+    try:
+        done: asyncio.Future[Any] = client.begin(asked).done
+    except errors.RayconsError as error:
+        done = asyncio.get_running_loop().create_future()
+        done.set_exception(error)
+    return done
+
+
+async def close_limits(client: AsyncClient, lost: errors.ClusterLost | None) -> None:
+    """End the calls of a client that closes, and give back its stocks, for `GIVE_BACK_S` at most.
+
+    `lost`: why there is no cluster any more.
+    """
+    limits: Limits | None = client.companions.get(Limits)
+    if limits is not None:
+        await limits.end(lost or errors.Closed("the handle was closed; no permit was taken"))
+
+
+def _timed_out(request: Request) -> bool:
+    if request.waits or request.timeout:
+        return False
+    raise errors.Unavailable.timed_out(
+        f"the cluster did not answer within {ANSWER_S:g} s whether permits are free; none were"
+        " taken: a majority of the members may be down"
+    ) from None
+
+
+_all: weakref.WeakSet[Limits] = weakref.WeakSet()
+
+
+def _forget_after_fork() -> None:
+    for each in _all:
+        each.inherited = True
+    _all.clear()
+
+
+os.register_at_fork(after_in_child=_forget_after_fork)
+
+
+@cache  # once in each process
+def _before_child_ends(pid: int) -> None:
+    """A forked child of `multiprocessing` ends without the handlers of `atexit`."""
+    if multiprocessing.parent_process() is not None:
+        multiprocessing.util.Finalize(None, give_back_stocks, exitpriority=0)
+
+
+def give_back_stocks() -> None:
+    """Give back what this process has in stock before it ends; otherwise that counts as used."""
+    ending = [each.give_back() for each in [*_all]]
+    concurrent.futures.wait([each for each in ending if each], timeout=2 * GIVE_BACK_S)

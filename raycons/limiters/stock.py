@@ -1,0 +1,367 @@
+"""The permits of one rate limit that a process has on loan, and the calls that wait for more.
+
+No clock, tasks or I/O: each method is given the time, and `draw` returns what to send.
+
+Rules of this file
+- A loan runs from the moment at which its draw was made, not from the answer, and ends early by a
+  margin. So it is over here before it is over in the cluster, whatever was delayed or paused.
+- A call takes its permits itself (`take`, `claim`), with the time just before it returns. Nothing
+  is handed to a call that may not run for a while, or is cancelled.
+- The permits that a draw does not keep are gone at once, because its answer may never come.
+- The methods for calls may be interrupted: between their assignments they call nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import OrderedDict
+from collections.abc import Callable
+from dataclasses import dataclass
+from heapq import nlargest
+from itertools import islice, pairwise
+
+from raycons import errors
+from raycons.client.claims.leases import is_passing
+from raycons.client.names import name_of
+from raycons.client.requests import outcome
+from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.rate_limits.messages import (
+    LONGEST_LOAN_US,
+    MOST_PERMITS,
+    MOST_PLACES,
+    Draw,
+    Drawn,
+    Place,
+    Postponed,
+    Rule,
+)
+
+LOAN_S = 1.0  # or several round trips, if those take long
+SLOWEST = 0.9  # this clock, as a share of the leader's rate; and the leader's as a share of this
+RETURN_S = 0.01  # after its permits were taken, a call may need this long to return
+IDLE_S = 2.0  # a process that takes nothing for this long keeps nothing in stock
+# The same for windows longer than that, in which a lost stock would count for long. Ray kills the
+# workers of a program half a second after its end, and their exit handlers do not run.
+SHORT_IDLE_S = 0.2
+CROWDED_S = 0.05  # nor for longer than this while others wait; and it tells them of new calls
+RETRY_S = 0.1  # after a draw that failed
+POSTPONED_S = 0.005
+
+_TRIPS = 4  # in a loan, at least
+_MEMORY_S = 0.5  # of the estimate of demand. The stock is meant to last for twice as long
+_MOST_CALLS = 4096  # that one draw asks for
+
+
+class Call:
+    """A call that waits for permits."""
+
+    __slots__ = ("number", "patient", "permits", "refusal", "since", "wake")
+
+    def __init__(self, permits: int, since: float, patient: bool, wake: Callable[[], None]) -> None:
+        self.number = 0  # among the calls of its stock
+        self.permits = permits
+        self.since = since
+        self.patient = patient  # otherwise it waits for one answer of the cluster only
+        self.wake = wake
+        self.refusal: Exception | bool = False  # True: it is not patient, and none are free
+
+
+@dataclass(slots=True)
+class Receipt:
+    """What a correction needs to find the permits of a call; see `Correct`."""
+
+    taker: int = 0
+    used: int = 0
+    lent_us: int = 0
+
+
+class Stock:
+    """What one process has and wants of a rate limit; `taker` is a random number."""
+
+    def __init__(self, name: bytes, rules: tuple[Rule, ...], taker: int) -> None:
+        self._name = name
+        self._rules = rules
+        self._taker = taker
+        self._idle_s = SHORT_IDLE_S if rules[0].per_us > IDLE_S * 1e6 else IDLE_S
+        self._has_receipts = False
+        self._used = 0  # ever
+        self._allowed = 0  # `_used` may grow to this
+        self._ends = -math.inf  # until then
+        self._low = 0  # when `_used` reaches this, it is time to draw
+        self._used_at = -math.inf
+        self._repeats = False  # whether the last two calls were less than IDLE_S apart
+        self._waiting: OrderedDict[Call, None] = OrderedDict()
+        self._wanted = 0  # by the calls that wait
+        self._joined = 0  # calls, ever
+        # The last draw:
+        self._number = 0
+        self._drawn_at = -math.inf
+        self._reported = 0  # `_used` then
+        self._last_call = 0  # `_joined` then
+        self._demand = 0.0  # the permits that were used recently, the older with less weight
+        self._first: Call | None = None  # the first call that it asked for, and did not get
+        self._changed = False  # whether calls have come or left since
+        self._unanswered: Draw | None = None
+        # Its outcome:
+        self._settled = True  # the cluster has neither a loan nor a place for this taker
+        self._lent_us = 0
+        self._crowded = False
+        self._again_at = math.inf  # the latest time for the next draw
+        self._not_before = -math.inf
+        self._loan_s = LOAN_S
+        self._lacking = (0, -math.inf)  # so many permits are not free, probably until then
+
+    # --- calls ------------------------------------------------------------------------------------
+
+    def take(self, permits: int, now: float) -> bool:
+        """Use permits from the stock, if it has them beside those for the calls that wait."""
+        return self._use(permits, self._wanted, now)
+
+    @property
+    def is_low(self) -> bool:
+        """Whether so much was used that a draw is due."""
+        return self._used >= self._low and self._unanswered is None
+
+    @property
+    def has_calls(self) -> bool:
+        """Whether calls wait."""
+        return bool(self._waiting)
+
+    @property
+    def has_unused(self) -> bool:
+        """Whether the cluster may count permits that no call has used."""
+        return self._allowed > self._used or self._unanswered is not None
+
+    def lacks(self, permits: int, now: float) -> bool:
+        """Whether the cluster has just said that so many permits are not free."""
+        return permits >= self._lacking[0] and now < self._lacking[1]
+
+    def join(self, call: Call) -> None:
+        """Let a call wait; `leave` must follow."""
+        self._joined = call.number = self._joined + 1
+        self._waiting[call] = None
+        self._wanted += call.permits
+        self._changed = True
+
+    def claim(self, call: Call, now: float) -> bool:
+        """Use permits for a call that waits, if there are enough for earlier ones, too."""
+        before = 0
+        for earlier in self._waiting:
+            if earlier is call:
+                break
+            before += earlier.permits
+            if self._used + before > self._allowed:
+                return False
+        if call not in self._waiting or not self._use(call.permits, before, now):
+            return False
+        self.leave(call)
+        return True
+
+    def leave(self, call: Call) -> None:
+        """The call waits no more, if it did."""
+        if call in self._waiting:
+            del self._waiting[call]
+            self._wanted -= call.permits
+            self._changed = True
+
+    def _use(self, permits: int, reserved: int, now: float) -> bool:
+        if now >= self._ends or self._used + reserved + permits > self._allowed:
+            return False
+        self._repeats = now - self._used_at < IDLE_S
+        self._used_at = now
+        self._used += permits
+        return True
+
+    def fill_in(self, receipt: Receipt) -> None:
+        """Note the call that has just used permits."""
+        self._has_receipts = True
+        receipt.taker, receipt.used, receipt.lent_us = self._taker, self._used, self._lent_us
+
+    def report(self, receipt: Receipt) -> None:
+        """Make a draw due, unless one has reported the permits of this receipt."""
+        if receipt.taker == self._taker and receipt.used > self._reported:
+            self._again_at = -math.inf
+
+    def corrected(self, permits: int) -> None:
+        """The cluster has added or removed permits: its last answer is old."""
+        self._lacking = 0, -math.inf
+        if permits > 0:  # there may be no room for the stock now
+            self._allowed = self._used
+        if not self._settled and (permits > 0 or self._waiting):
+            self._again_at = -math.inf
+
+    def served(self, now: float) -> list[Call]:
+        """The first calls that wait, as far as the stock has permits for them: wake them."""
+        calls, left = [], self._left(now)
+        for call in self._waiting:
+            left -= call.permits
+            if left < 0:
+                break
+            calls.append(call)
+        return calls
+
+    def _left(self, now: float) -> int:
+        return max(0, self._allowed - self._used) if now < self._ends else 0
+
+    # --- draws ------------------------------------------------------------------------------------
+
+    def due_at(self, now: float) -> float:
+        """When to `draw`; infinity: not before something else has happened."""
+        if self._unanswered is not None:
+            return math.inf
+        first = next(iter(self._waiting), None)
+        due_at = self._again_at
+        if first is not None and first.permits <= self._left(now):
+            pass  # it is about to use them, and the draw can report that, too
+        elif first is not self._first or (self._used > self._reported and self.is_low):
+            due_at = now
+        elif first is not None and self._changed:
+            due_at = min(due_at, self._drawn_at + CROWDED_S)
+        elif first is None and self._allowed > self._used:
+            due_at = min(due_at, self._used_at + self._idle_s)
+        return max(due_at, self._not_before)
+
+    @property
+    def unused_at(self) -> float:
+        """From when a new stock would do as well; infinity if calls or the cluster count on it."""
+        if self._waiting or not self._settled:
+            return math.inf
+        return max(self._used_at + IDLE_S, self._lacking[1])
+
+    def draw(self, now: float) -> Draw:
+        """The next operation. Pass its outcome to `answered`, or make a later draw."""
+        self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
+        self._demand += self._used - self._reported
+        served = self.served(now)
+        calls = self._first_calls(len(served))
+        kept = sum(call.permits for call in served)
+        spare = self._expected(now)
+        if not calls and not self._crowded:
+            unused = min(self._left(now) - kept, spare)
+            kept, spare = kept + unused, spare - unused
+        self._first = calls[0] if calls else None
+        return self._draw(now, kept, calls, spare)
+
+    def last_draw(self, now: float) -> Draw | None:
+        """An operation that gives everything back, if there is anything."""
+        return None if self._settled else self._draw(now, 0, [], 0)
+
+    def _draw(self, now: float, kept: int, calls: list[Call], spare: int) -> Draw:
+        self._allowed = self._used + kept
+        self._number += 1
+        self._drawn_at, self._reported, self._last_call = now, self._used, self._joined
+        self._changed = self._settled = False
+        # A refund looks for its permits from the time of their loan on, so do not date them back.
+        may_date_back = self._used and not self._has_receipts
+        idle_s = (now - self._used_at) * SLOWEST - RETURN_S if may_date_back else 0.0
+        self._unanswered = Draw(
+            self._name,
+            self._rules,
+            self._taker,
+            self._number,
+            self._used,
+            max(0, int(idle_s * 1e6)),
+            kept,
+            int(self._loan_s * 1e6),
+            calls[0].permits if calls else 0,
+            _places(calls, now),
+            spare,
+        )
+        return self._unanswered
+
+    def _first_calls(self, served: int) -> list[Call]:
+        """The calls without permits, as far as one window can serve them."""
+        calls, room = [], min(rule.limit for rule in self._rules)
+        for call in islice(self._waiting, served, served + _MOST_CALLS):
+            if room <= 0:
+                break
+            calls.append(call)
+            room -= call.permits
+        return calls
+
+    def _expected(self, now: float) -> int:
+        """How many permits to have in stock. None for a process that has called only once."""
+        idle_s = IDLE_S if self._waiting else self._idle_s
+        if now >= self._used_at + idle_s or not (self._repeats or self._waiting):
+            return 0
+        return min(math.ceil(2 * self._demand), MOST_PERMITS)
+
+    def answered(self, asked: Draw, result: object, now: float) -> list[Call]:
+        """Take the outcome of a draw, which may be an exception; returns the refused calls."""
+        if asked is not self._unanswered:
+            return []
+        self._unanswered = None
+        if isinstance(result, Drawn):
+            return self._lent(asked, result, now)
+        self._again_at = now
+        if isinstance(result, Postponed):
+            self._not_before = now + POSTPONED_S
+            return []
+        if is_passing(result) and not isinstance(result, errors.Unreachable):
+            self._not_before = now + RETRY_S
+            return []
+        assert isinstance(result, Failed | Exception)
+        if isinstance(result, Failed) and result.reason is Failure.CAPACITY:
+            calls = [call for call in self._waiting if call.permits > result.bound]
+            return self._refuse(calls, self._above_limit(asked.need, result.bound))
+        return self.fail(outcome.raised(result))
+
+    def _above_limit(self, permits: int, limit: int) -> errors.BadArgument:
+        return errors.BadArgument(
+            f"{permits} permits of {name_of(self._name)!r} are never free at once while another"
+            f" limit or burst of {limit} holds for this name, until a window after its last use;"
+            " take them in parts, or use another name"
+        )
+
+    def fail(self, error: Exception) -> list[Call]:
+        """Refuse all calls, and leave the loan to end by itself; returns the calls."""
+        self._allowed, self._reported = self._used, self._used
+        self._settled, self._again_at, self._first, self._unanswered = True, math.inf, None, None
+        return self._refuse([*self._waiting], error)
+
+    def _lent(self, asked: Draw, drawn: Drawn, now: float) -> list[Call]:
+        loan_s = asked.loan_us / 1e6
+        self._allowed = asked.used + drawn.lent
+        self._ends = self._drawn_at + loan_s * SLOWEST
+        # It doubles at most: one slow answer, as after a pause, says little of the next.
+        trips_s = _TRIPS * (now - self._drawn_at)
+        self._loan_s = min(max(LOAN_S, trips_s), 2 * loan_s, LONGEST_LOAN_US / 1e6)
+        self._crowded, self._lent_us = drawn.crowded, drawn.time_us
+        if not drawn.again_us:
+            self._first = None
+        self._low = self._allowed - (0 if drawn.crowded else drawn.lent // 2)
+        self._settled = not (drawn.lent or asked.places or self._used > asked.used)
+        self._again_at = now + drawn.again_us / 1e6 if asked.places else math.inf
+        if drawn.lent:
+            renews_at = self._drawn_at + loan_s / 2
+            self._again_at = min(renews_at, now + CROWDED_S) if drawn.crowded else renews_at
+        if not asked.places or now >= self._ends:
+            return []
+        if drawn.again_us:
+            self._lacking = asked.need, min(self._again_at, now + CROWDED_S)
+        # Calls that do not wait for permits have their answer, unless they came after the draw.
+        calls = islice(self._waiting, len(self.served(now)), _MOST_CALLS)
+        hasty = [call for call in calls if not call.patient and call.number <= self._last_call]
+        return self._refuse(hasty, True)
+
+    def _refuse(self, calls: list[Call], refusal: Exception | bool) -> list[Call]:
+        for call in calls:
+            call.refusal = refusal
+            self.leave(call)
+        return calls
+
+
+def _places(calls: list[Call], now: float) -> tuple[Place, ...]:
+    """The calls in a few groups, which are parted where most time passed between two of them."""
+    if not calls:
+        return ()
+    starts = nlargest(
+        MOST_PLACES - 1, range(1, len(calls)), key=lambda at: calls[at].since - calls[at - 1].since
+    )
+    groups = (calls[first:end] for first, end in pairwise((0, *sorted(starts), len(calls))))
+    return tuple(
+        Place(
+            sum(call.permits for call in group), int((now - group[0].since) * 1e6), group[0].number
+        )
+        for group in groups
+    )

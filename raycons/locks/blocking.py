@@ -1,0 +1,316 @@
+"""Locks, elections and leases for ordinary, blocking code; safe from many threads.
+
+Each method waits for the asyncio method of the same name (`raycons.locks.handles`). A forked child
+inherits these objects, but no locks or leases: the parent still holds them.
+"""
+
+# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import threading
+from collections.abc import Callable, Coroutine
+from functools import partial
+from types import TracebackType
+from typing import Any, Generic, NamedTuple, Self, TypeVar
+
+from raycons import errors
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.claims.wanted import Wanted
+from raycons.client.forwarding import forward
+from raycons.client.interrupts import Acquisition, Surrender, starts_uninterrupted
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.shell import AsyncClient
+from raycons.kv.fencing import AsyncLease, Claimed
+from raycons.locks.blocked_loops import check_wait, note_acquired, note_released
+from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, OnLost
+
+M = TypeVar("M", bound=AsyncLock | AsyncLease)
+T = TypeVar("T")
+
+Make = Callable[[AsyncClient, OnLost], M]  # creates the asyncio object
+
+
+class _Entered(threading.local):
+    """What the present thread entered in `with` blocks."""
+
+    last: _Block | None = None
+
+
+class _Block(NamedTuple):
+    """A `with` block: how to leave it, and the block around it."""
+
+    leaving: Surrender
+    outer: _Block | None
+
+
+class _Losable(NotPicklable, Generic[M]):
+    """A lock or lease of this process; `lost` is set if the process loses it."""
+
+    def __init__(self, client: BlockingClient, make: Make[M], on_lost: OnLost | None) -> None:
+        self.lost = threading.Event()
+        self._client = client
+        self._make = make
+        self._on_lost = on_lost
+        self._process = os.getpid()
+        self._inner: M | None = None
+
+    def _wait(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(partial(self._call, call))
+
+    def _finish(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+        """Like `_wait`, for calls that go on if the thread is interrupted."""
+        return self._client.finish(partial(self._call, call))
+
+    def _acquisition(
+        self,
+        call: Callable[[M], Coroutine[Any, Any, T]],
+        give_back: Callable[[M, T], Coroutine[Any, Any, object] | None],
+    ) -> Acquisition[T]:
+        """A call that acquires something, and how to give it back after an interrupt."""
+
+        def undo(result: T) -> Coroutine[Any, Any, object] | None:
+            assert self._inner is not None
+            return give_back(self._inner, result)
+
+        return self._client.acquisition(partial(self._call, call), undo)
+
+    def _surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> Surrender:
+        """Prepare a call that will give up what is about to be acquired."""
+        return self._client.surrender(
+            lambda client, *how: self._call(lambda inner: call(inner, *how), client)
+        )
+
+    async def _call(self, call: Callable[[M], Coroutine[Any, Any, T]], client: AsyncClient) -> T:
+        """Runs on the loop, where it also makes the asyncio object."""
+        if self._here is None:
+            self._inner = self._make(client, self._lose)
+        assert self._inner is not None
+        result = await call(self._inner)
+        if not self._inner.lost.is_set():
+            self.lost.clear()
+        return result
+
+    @property
+    def _here(self) -> M | None:
+        """The asyncio object, if it was made in this process."""
+        if self._process != os.getpid():
+            self._process = os.getpid()
+            self._inner = None
+            self.lost = threading.Event()
+        return self._inner
+
+    def _lose(self, reason: str) -> None:
+        self.lost.set()
+        if self._on_lost is not None:
+            # In a thread of its own: the callback may use blocking handles, which need this loop.
+            threading.Thread(target=_call, args=(self._on_lost, reason), daemon=True).start()
+
+
+def _call(on_lost: OnLost, reason: str) -> None:
+    """Call a user's callback, which may be a coroutine function."""
+    returned = on_lost(reason)
+    if inspect.iscoroutine(returned):
+        asyncio.run(returned)
+
+
+@documented_like(AsyncLock)
+class Lock(_Losable[AsyncLock]):
+    """Held by one program at a time; made by `cluster.lock(name)`.
+
+    It behaves like `threading.Lock`, except that it can be lost. Then `lost` is set, `on_lost` is
+    called with the reason in its own thread, and leaving the `with` block raises LockLost, unless
+    the block raised another exception.
+    """
+
+    _kind: type[AsyncLock] = AsyncLock
+
+    def __init__(
+        self, client: BlockingClient, name: str, wants: Wanted, on_lost: OnLost | None
+    ) -> None:
+        kind = self._kind
+        super().__init__(
+            client,
+            lambda client, lose: kind(client.coordinator.presence, name, wants, lose),
+            on_lost,
+        )
+        self.name = name
+        self._wants = wants
+        self._entered = _Entered()
+
+    @property
+    def token(self) -> int:
+        """The fencing token: higher than that of every earlier holder.
+
+        Raises LockLost, or NotHeld.
+        """
+        return self._mine().token
+
+    @property
+    def claim(self) -> Claimed:
+        """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
+        return self._mine().claim
+
+    async def resume(self) -> None:
+        """See AsyncLock; for writes that depend on the lock, which run on the client's loop."""
+        await self._mine().resume()
+
+    def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
+        seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
+        if blocking and seconds != 0:
+            check_wait(self.name, self._wants)
+        acquisition = self._acquisition(
+            lambda lock: lock.claim_one(blocking, seconds),
+            lambda lock, holder: None if holder is None else lock.give_up(holder),
+        )
+        try:
+            acquired = acquisition.run() is not None
+            if acquired:
+                note_acquired(self._wants)
+            return acquired
+        except BaseException:
+            acquisition.undo()
+            raise
+
+    def release(self, *, timeout: float | None = None) -> None:
+        self._mine()
+        self._finish(lambda lock: lock.release(timeout=timeout))
+        note_released(self._wants)
+
+    locked = forward(AsyncLock.locked)
+    claimants = forward(AsyncLock.claimants)
+
+    def __enter__(self) -> Self:
+        check_wait(self.name, self._wants)
+        thread = threading.get_ident()
+        entry = self._acquisition(
+            lambda lock: lock.enter(thread), lambda lock, _: lock.leave(thread)
+        )
+        block = _Block(
+            self._surrender(lambda lock, error: lock.leave(thread, error)), self._entered.last
+        )
+        try:
+            entry.run()
+            note_acquired(self._wants)
+            self._entered.last = block
+            return self
+        except BaseException:
+            entry.undo()
+            raise
+
+    @starts_uninterrupted
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        block = self._entered.last
+        if block is None:  # another thread entered it
+            self.release()
+            return
+        self._entered.last = block.outer
+        block.leaving.begin(error)
+        note_released(self._wants)
+        self._mine()
+        block.leaving.wait()
+
+    def _mine(self) -> AsyncLock:
+        inner = self._here
+        if inner is None:
+            raise errors.NotHeld(
+                f"{self.name!r} is not held by this process (a forked process does not hold its "
+                "parent's locks): acquire it first"
+            )
+        return inner
+
+
+@documented_like(AsyncElection)
+class Election(Lock):
+    """A lock whose holder is the leader; made by `cluster.election(name)`."""
+
+    _kind = AsyncElection
+
+    leader = forward(AsyncElection.leader)
+
+
+class RwLock:
+    """Many readers, or one writer; made by `cluster.rwlock(name)`.
+
+    First come, first served: readers queue behind a writer that waits.
+    """
+
+    def __init__(self, side: Callable[[int], Lock]) -> None:
+        self._side = side
+
+    def read(self) -> Lock:
+        """The lock for reading, which many can hold at a time."""
+        return self._side(1)
+
+    def write(self) -> Lock:
+        """The lock for writing, which excludes all others."""
+        return self._side(EVERYTHING)
+
+
+@documented_like(AsyncLease)
+class Lease(_Losable[AsyncLease]):
+    """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
+
+    It ends with its `with` block, or with this process. If it ends earlier, `lost` is set, and
+    leaving the block raises LeaseEnded, unless the block raised another exception.
+    """
+
+    @property
+    def id(self) -> int:
+        """The lease's number in the cluster; raises LeaseEnded if the lease is not active."""
+        return self._mine().id
+
+    def begin(self, *, timeout: float | None = None) -> None:
+        beginning = self._acquisition(
+            lambda lease: lease.begin(timeout=timeout), lambda lease, _: lease.end()
+        )
+        try:
+            beginning.run()
+            return
+        except BaseException:
+            beginning.undo()
+            raise
+
+    def end(self, *, timeout: float | None = None) -> None:
+        self._mine()
+        self._finish(lambda lease: lease.end(timeout=timeout))
+
+    def __enter__(self) -> Self:
+        beginning = self._acquisition(lambda lease: lease.begin(), lambda lease, _: lease.end())
+        self._ending = self._surrender(lambda lease: lease.end())
+        try:
+            beginning.run()
+            return self
+        except BaseException:
+            beginning.undo()
+            raise
+
+    @starts_uninterrupted
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        self._ending.begin()
+        try:
+            self._mine()
+            self._ending.wait()
+        except errors.RayconsError:  # the lease was lost, or the cluster does not answer
+            if error is None:
+                raise
+
+    def _mine(self) -> AsyncLease:
+        inner = self._here
+        if inner is None:
+            raise errors.LeaseEnded("the lease has not begun in this process: use a with statement")
+        return inner

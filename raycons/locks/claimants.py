@@ -1,0 +1,58 @@
+"""The programs that hold locks, semaphores, read-write locks and elections, or wait for them."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.client.claims.coordinator import Owner
+from raycons.client.names import name_of
+from raycons.machines.kv.coordination import Claimant as Told
+from raycons.machines.kv.coordination import Claimants
+
+_UNKNOWN = Owner("", 0, "")
+
+
+class Claimant(NamedTuple):
+    """A program that holds a lock of any kind, or waits for it."""
+
+    kind: str  # "lock", "semaphore", "rwlock" or "election"
+    name: str
+    token: int  # the fencing token; 0: the program waits
+    seconds: float  # how long the program has held the lock, or waited for it
+    host: str
+    pid: int
+    program: str
+    units: int  # out of `capacity`: a lock takes 1 of 1
+    capacity: int
+
+    @property
+    def holds(self) -> bool:
+        """Whether the program holds the lock, rather than waits for it."""
+        return self.token > 0
+
+
+def claimants(answer: Claimants) -> tuple[Claimant, ...]:
+    """The cluster's answer in readable form."""
+    return tuple(_claimant(each, answer.time_us) for each in answer.claims)
+
+
+def _claimant(claim: Told, time_us: int) -> Claimant:
+    kind, _, name = name_of(claim.name).partition("/")
+    try:
+        owner = msgspec.msgpack.decode(claim.owner, type=Owner)
+    except msgspec.DecodeError:  # written by another release
+        owner = _UNKNOWN
+    seconds = max(0, time_us - claim.since_us) / 1e6
+    return Claimant(
+        kind,
+        name,
+        claim.token,
+        seconds,
+        owner.host,
+        owner.pid,
+        owner.program,
+        claim.units,
+        claim.capacity,
+    )

@@ -1,0 +1,395 @@
+"""Locks, semaphores, read-write locks and elections, for asyncio.
+
+    async with cluster.lock("reindex") as lock:     # released when this process dies
+        await kv.put("index", new, holding=lock)    # refused once another program has had it
+        upload(new, token=lock.token)               # a fencing token for other stores
+
+Each of them is a claim on a name (`machines.kv.coordination`) under the lease of this client
+(`client.presence`). A client that is silent for longer than the lease's time to live loses its
+locks, even if it does not notice. The cluster then refuses its writes with `holding=`. A store
+outside raycons is safe only if it refuses tokens lower than the highest that it has seen.
+"""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import cached_property
+from types import TracebackType
+from typing import Any, Self
+
+import msgspec
+
+from raycons import errors
+from raycons.client.claims.leases import RETRY_S, is_passing
+from raycons.client.claims.presence import Holder, Presence
+from raycons.client.claims.wanted import Wanted
+from raycons.client.names import name_bytes
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.requests import outcome
+from raycons.errors import BadArgument
+from raycons.kv.builder import timeout_seconds
+from raycons.kv.fencing import Claimed, OnOneLoop, answered
+from raycons.locks.claimants import Claimant, claimants
+from raycons.machines.kv.coordination import Claimants, Who
+from raycons.numeric import real_number, whole_number
+
+OnLost = Callable[[str], object]  # called with the reason
+
+EVERYTHING = 2**31  # the units that a writer takes of a read-write lock; a reader takes 1
+ANSWER_S = 10.0  # the timeout of the cluster's answer, if the caller does not wait for the lock
+
+
+class AsyncLock(NotPicklable, OnOneLoop):
+    """Held by one program at a time; made by `cluster.lock(name)`.
+
+    It is not reentrant. Unlike a `threading.Lock`, it can be lost. Then `lost` is set, `on_lost` is
+    called with the reason, and leaving the `async with` block raises LockLost, unless the block
+    raised another exception.
+    """
+
+    holder: object = None  # the handle, which would close the client if nothing referred to it
+
+    def __init__(
+        self, presence: Presence, name: str, wanted: Wanted, on_lost: OnLost | None = None
+    ) -> None:
+        super().__init__()
+        self.name = name
+        self._presence = presence
+        self._wanted = wanted
+        self._on_lost = on_lost
+        self._held: list[Holder] = []  # a semaphore can have several
+        self._entered: dict[object, list[Holder]] = {}  # by the tasks or threads in `with` blocks
+        self._reason = ""  # why the last one was lost
+        self._last_lost: Holder | None = None
+        self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
+        self.asked: Holder | None = None  # the last claim, which may not be granted
+
+    # Made at their first use: each item of a queue has a lock, and few are ever lost.
+
+    @cached_property
+    def lost(self) -> asyncio.Event:
+        """Set when the lock is lost."""
+        return asyncio.Event()
+
+    @cached_property
+    def _resuming(self) -> asyncio.Lock:
+        return asyncio.Lock()
+
+    @property
+    def token(self) -> int:
+        """The fencing token: higher than that of every earlier holder.
+
+        Raises LockLost, or NotHeld.
+        """
+        return self._last().token
+
+    @property
+    def claim(self) -> Claimed:
+        """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
+        return Claimed(self._last().claim, self.name, self._presence.cluster)
+
+    async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:
+        """Acquire the lock, or wait for it; first come, first served.
+
+        Returns False if the lock is taken and `blocking` is False, or after `timeout` seconds (0:
+        the same as `blocking` False). The caller then has neither the lock nor a place in the
+        queue. Raises Refused if the cluster refuses. While the cluster does not answer, the caller
+        waits; if `blocking` is False, this raises Unavailable after 10 s.
+        """
+        return await self.claim_one(blocking, timeout) is not None
+
+    async def claim_one(self, blocking: bool = True, timeout: float | None = None) -> Holder | None:
+        """Like `acquire`; returns the claim, which `give_up` releases."""
+        self.check_loop()
+        timeout = timeout_seconds(
+            timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
+        )
+        waits = blocking and timeout != 0
+        granted: asyncio.Future[int] = self._loop.create_future()
+
+        def tell(result: Any) -> None:
+            if granted.done():
+                return
+            if isinstance(result, int):
+                granted.set_result(result)
+            else:
+                granted.set_exception(outcome.raised(result))
+
+        lost: list[str] = []
+
+        def lose(reason: str) -> None:
+            lost.append(reason)
+            if holder in self._held:
+                self._lose(holder, reason)
+
+        wants = self._wanted if waits else msgspec.structs.replace(self._wanted, waits=False)
+        self.asked = holder = self._presence.claim(wants, tell, lose)
+        try:
+            async with asyncio.timeout(timeout if waits else timeout or ANSWER_S) as limit:
+                token = await granted
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            self._withdraw(holder)
+            if waits or timeout:
+                return None
+            raise errors.Unavailable.timed_out(
+                f"the cluster did not answer within {ANSWER_S:g} s whether {self.name!r} is free;"
+                " it was not acquired: a majority of the members may be down"
+            ) from None
+        except asyncio.CancelledError:
+            self._withdraw(holder)
+            raise
+        if not token:
+            return None
+        self.lost.clear()
+        self._last_lost = None
+        self._held.append(holder)
+        if lost:  # between the grant and now
+            self._lose(holder, lost[0])
+        return holder
+
+    def _withdraw(self, holder: Holder) -> None:
+        holder.unseen = True  # an item that was granted at this moment costs no attempt
+        self._presence.release(holder, lambda held: None)
+
+    async def release(self, *, timeout: float | None = None) -> None:
+        """Release the lock; raises NotHeld if it was not held.
+
+        Raises LockLost if it was lost before, and another program may have had it since. Raises
+        OutcomeUnknown after `timeout` seconds, and then goes on in the background; another call
+        waits for the same end. If the cluster is out of reach, it waits for 40 s at most.
+        """
+        self.check_loop()
+        timeout = timeout_seconds(timeout)
+        if self._last_lost is not None and not self._held:
+            lost, self._last_lost = self._last_lost, None
+            await self._ended(asyncio.ensure_future(self._let_go_lost(lost)), timeout)
+        else:
+            await self.end_last(done=False, timeout=timeout)
+
+    async def end_last(self, *, done: bool, timeout: float | None) -> None:
+        """Release the last claim, or learn what became of it if an earlier call did not wait."""
+        if self._held or self._ending is None:
+            await self.give_up(self._last(), done=done, timeout=timeout)
+        else:
+            await self._ended(self._ending, timeout)
+
+    async def resume(self) -> None:
+        """If the lock was lost, acquire it again; raises LockLost if another program has had it.
+
+        So work counts that was finished while the cluster was out of reach.
+        """
+        if self._last_lost is not None and not self._held:
+            await self._resume(self._last_lost)
+
+    async def _resume(self, lost: Holder) -> None:
+        self.check_loop()
+        async with self._resuming:
+            if lost not in self._held:  # another task may have resumed it
+                await self._claim_again(lost)
+
+    async def _claim_again(self, lost: Holder) -> None:
+        # If it was given up, it could not be resumed before.
+        is_held = not lost.given_up and await self._is_resumed(lost)
+        if self._last_lost is lost:
+            self._last_lost = None
+        if not is_held:
+            raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
+        self.lost.clear()
+        self._held.append(lost)
+
+    async def _is_resumed(self, lost: Holder) -> bool:
+        """Claim again what was lost with its lease, unless another program has had it since."""
+        resumed: asyncio.Future[bool] = self._loop.create_future()
+
+        def tell(held: bool) -> None:
+            if not resumed.done():
+                resumed.set_result(held)
+
+        self._presence.resume(lost, tell)
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                return await resumed
+        except (TimeoutError, asyncio.CancelledError) as error:
+            self._presence.release(lost, lambda held: None)
+            if isinstance(error, asyncio.CancelledError):
+                raise
+            return False
+
+    async def give_up(
+        self, holder: Holder, *, done: bool = False, timeout: float | None = None
+    ) -> None:
+        """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
+        self.check_loop()
+        self._held.remove(holder)
+        await self._ended(asyncio.ensure_future(self._let_go(holder, done)), timeout)
+
+    async def _ended(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
+        """Wait for a release, which goes on if the caller does not wait for its end."""
+        self._ending = None
+        try:
+            released = await answered(asyncio.shield(ending), timeout, f"{self.name!r} is released")
+        finally:
+            if not ending.done():
+                self._ending = ending
+        if isinstance(released, Exception):
+            raise released
+        if not released:
+            raise errors.LockLost(f"{self.name!r} was lost while it was being released")
+
+    async def _let_go_lost(self, lost: Holder) -> Any:
+        """As `_let_go`, for a claim that has to be resumed first."""
+        try:
+            await self._resume(lost)
+        except errors.LockLost as error:
+            return error
+        self._held.remove(lost)
+        return await self._let_go(lost, False)
+
+    async def _let_go(self, holder: Holder, done: bool) -> Any:
+        """Release a claim; returns False if another program has had the same before.
+
+        If the lease ended before the release arrived, the claim is resumed, and released again. If
+        nobody can tell, this returns OutcomeUnknown.
+        """
+        while True:
+            released: asyncio.Future[Any] = self._loop.create_future()
+
+            def tell(held: Any, released: asyncio.Future[Any] = released) -> None:
+                if not released.done():
+                    released.set_result(held)
+
+            self._presence.release(holder, tell, done=done)
+            held = await released
+            if held or not await self._is_resumed(holder):
+                return held
+
+    async def locked(self, *, timeout: float = ANSWER_S) -> bool:
+        """Whether any program holds it now; raises the same as `claimants`."""
+        return any(each.holds for each in await self.claimants(timeout=timeout))
+
+    async def claimants(self, *, timeout: float = ANSWER_S) -> tuple[Claimant, ...]:
+        """The programs that hold it, then those that wait for it, in the order of the queue.
+
+        Raises Unavailable if the cluster does not answer within `timeout` seconds.
+        """
+        self.check_loop()
+        seconds = timeout_seconds(timeout)
+        try:
+            async with asyncio.timeout(seconds):
+                result = await self._ask_who()
+                while is_passing(result) and not isinstance(result, errors.Unreachable):
+                    await asyncio.sleep(RETRY_S)  # a question has a timeout of its own
+                    result = await self._ask_who()
+        except TimeoutError:
+            raise errors.Unavailable.timed_out(
+                f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
+                " majority of the members may be down"
+            ) from None
+        if not isinstance(result, Claimants):
+            raise outcome.raised(result)
+        return tuple(each for each in claimants(result) if each.name == self.name)
+
+    def _ask_who(self) -> asyncio.Future[Any]:
+        answer: asyncio.Future[Any] = self._loop.create_future()
+
+        def tell(result: Any) -> None:
+            if not answer.done():
+                answer.set_result(result)
+
+        self._presence.ask(Who(self._wanted.name), tell)
+        return answer
+
+    async def enter(self, who: object) -> None:
+        """Acquire the lock for a `with` block of the task or thread `who`."""
+        holder = await self.claim_one()
+        assert holder is not None
+        self._entered.setdefault(who, []).append(holder)
+
+    async def leave(self, who: object, error: BaseException | None = None) -> None:
+        """Release what the last block of `who` acquired; raises the same as `release`.
+
+        It only raises if the block did not: `error` is its exception. Another task or thread may
+        hold the lock through this object by now, and keeps it.
+        """
+        entered = self._entered.get(who)
+        holder = entered.pop() if entered else None
+        if not entered:
+            self._entered.pop(who, None)
+        try:
+            if holder is None or holder.given_up:  # the block released the lock itself
+                await self.release()
+            elif holder in self._held:
+                await self.give_up(holder, timeout=None if error is None else ANSWER_S)
+            elif error is None:
+                await self._resume(holder)
+                await self.give_up(holder)
+            else:
+                self._last_lost = None
+        except (errors.LockLost, errors.OutcomeUnknown):
+            if error is None:
+                raise
+
+    async def __aenter__(self) -> Self:
+        await self.enter(asyncio.current_task())
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        await self.leave(asyncio.current_task(), error)
+
+    def _last(self) -> Holder:
+        if self._held:
+            return self._held[-1]
+        if self.lost.is_set():
+            raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
+        raise errors.NotHeld(f"{self.name!r} is not held through this object: acquire it first")
+
+    def _lose(self, holder: Holder, reason: str) -> None:
+        self._held.remove(holder)
+        self._last_lost, self._reason = holder, reason
+        self.lost.set()
+        self.report_loss(self._on_lost, reason)
+
+
+class AsyncElection(AsyncLock):
+    """A lock whose holder is the leader; made by `cluster.election(name)`."""
+
+    async def leader(self, *, timeout: float = ANSWER_S) -> Claimant | None:
+        """The program that is the leader now, or None; raises the same as `claimants`."""
+        return next((each for each in await self.claimants(timeout=timeout) if each.holds), None)
+
+
+def wanted(kind: str, name: Any, units: int, capacity: Any, at_most: Any) -> Wanted:
+    """The claim for a lock of this kind; each kind has its own namespace."""
+    label = label_of(kind, name)
+    count = whole_number(capacity)
+    if count is None or not 0 < count <= EVERYTHING:
+        raise BadArgument(f"capacity is {capacity!r}; give a whole number from 1 to {EVERYTHING}")
+    return Wanted(label, units, count, at_most_s=checked_at_most(kind, at_most))
+
+
+def label_of(kind: str, name: Any) -> bytes:
+    """The cluster's label for a lock or queue with this name; raises BadArgument."""
+    return f"{kind}/".encode() + name_bytes(f"a {kind}", name)
+
+
+def checked_at_most(kind: str, at_most: Any) -> float:
+    """A valid time limit in seconds; 0.0: no limit."""
+    if at_most is None:
+        return 0.0
+    seconds = real_number(at_most)
+    if seconds is None or not 0 < seconds < 1e9:
+        raise BadArgument(
+            f"at_most is {at_most!r}; give the seconds after which the {kind} is taken away from a "
+            "holder that is stuck, or None for never"
+        )
+    return seconds

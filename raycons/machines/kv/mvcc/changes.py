@@ -1,0 +1,93 @@
+"""The changes after a revision, which answer a watch, from memory or from the history.
+
+    writes --> `recent`, the last changes in memory --> changes after r, if it reaches back to r
+    the stored state --> `history` -------------------> the same, in parts, if it does not
+
+Both lead to the same changes: all of a revision or none, in the order of revisions. So a client can
+continue at any member and after any pause, until the changes that it has not seen are compacted.
+"""
+
+from __future__ import annotations
+
+from itertools import groupby
+from operator import itemgetter
+
+from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.mvcc import history
+from raycons.machines.kv.mvcc.recent import Event, within
+from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
+from raycons.machines.kv.settings import invalid, refused_span
+
+_REVISION, _KEY = itemgetter(0), itemgetter(1)
+
+
+def refused_changes(asked: Changes, revision: int, compacted: int) -> Failed | None:
+    """The reason to refuse a request for changes, or None."""
+    refused = refused_span(asked.key, asked.end)
+    if refused is not None:
+        return refused
+    if asked.after < 0:
+        return invalid("the revision that a watch begins after is 0 or more")
+    if asked.after < compacted:
+        message = f"changes up to revision {compacted} are compacted: read the present state first"
+        return Failed(Failure.COMPACTED, compacted, message)
+    if asked.after > revision:
+        message = f"revision {asked.after} has not happened yet; the newest is {revision}"
+        return Failed(Failure.FUTURE_REVISION, revision, message)
+    return None
+
+
+def answered(
+    versions: Versions, asked: Changes, room_bytes: int, work: int
+) -> ChangesDone | ChangesPart:
+    """The answer to a request that `refused_changes` accepted; `work` is for one part of it."""
+    recent, revision = versions.recent, versions.revision
+    if asked.place:
+        return _part(versions, asked, asked.place, asked.up_to, work)
+    complete = recent.has(asked)
+    if complete or (asked.parts and asked.after >= recent.complete_after):
+        events = [event for event in recent.after(asked.after) if within(event[1], asked)]
+        known = _answer_from(asked, events, revision, room_bytes)
+        # Otherwise only the deletions of long ranges are missing.
+        return known if complete else ChangesPart(known.revision, known.changes, history.ERASURES)
+    if asked.parts:
+        return _part(versions, asked, history.WHOLE, revision, work)
+    return _answer_from(asked, history.read_all(versions, asked), revision, room_bytes)
+
+
+def _part(
+    versions: Versions, asked: Changes, place: bytes, up_to: int, work: int
+) -> ChangesDone | ChangesPart:
+    events, rest = history.read_part(versions, asked, place, up_to, work)
+    changes = tuple(_change(*event) for event in events)
+    if rest:
+        return ChangesPart(up_to, changes, rest)
+    return ChangesDone(up_to, changes, up_to < versions.revision)
+
+
+def _answer_from(
+    asked: Changes, events: list[Event], revision: int, room_bytes: int
+) -> ChangesDone:
+    """The answer to `asked`, from all its `events` up to `revision`, in order.
+
+    It ends with the revision that exceeds `room_bytes`.
+    """
+    changes: list[Change] = []
+    last = asked.after
+    for reached, of_one in groupby(events, key=_REVISION):
+        if room_bytes < 0:
+            return ChangesDone(last, tuple(changes), True)
+        last = reached
+        for _, key, record in sorted(of_one, key=_KEY):
+            changes.append(_change(reached, key, record))
+            room_bytes -= len(key) + len(record or b"") + HEADER_BYTES
+    return ChangesDone(revision, tuple(changes), False)
+
+
+def _change(revision: int, key: bytes, record: bytes | None) -> Change:
+    if record is None:
+        return Change(key, None, revision, 0, 0)
+    _, create, version = unpack_numbers(record)
+    return Change(key, record[HEADER_BYTES:], revision, create, version)

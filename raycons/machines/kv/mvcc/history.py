@@ -1,0 +1,173 @@
+"""The changes of a range that are no longer in memory, from the stored state, in parts.
+
+Every record written since a revision is a change: the present ones, and those that were overwritten
+or deleted later. To find all, five stages read the present records, the pages of overwritten ones
+(`undo`), the lists of those that a long transaction replaced, the records that an erasure still
+hides, and the lists of those that it has deleted.
+
+Each part is a question of its own, which names the place where the last one ended. Commands may
+come between. They only move records on to a later stage, so every change up to the revision of the
+first part is found, perhaps in two parts. Each part is in order, and the client merges them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from raycons.errors import StoreCorrupt
+from raycons.machines.contract import Table
+from raycons.machines.kv.coordination import Changes
+from raycons.machines.kv.keys import (
+    AFTER_REPLACED,
+    ERASED,
+    PAGE,
+    PAIR,
+    REPLACED,
+    landmark_prefix,
+    page_key,
+)
+from raycons.machines.kv.mvcc.recent import Event, within
+from raycons.machines.kv.mvcc.undo import Item, items_of, listed_from
+from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.records import pack_revision, unpack_revision
+
+# The stages. A place is a stage, and the key in the state from which it goes on.
+WHOLE = b"1"  # the first stage, if the last changes in memory do not reach back
+_OVERWRITTEN = b"2"
+_REPLACED = b"3"
+ERASURES = b"4"  # the first stage, if they lack only what erasures deleted
+_ERASED = b"5"
+
+# Of `part_work`: a record takes 2, and one more for each of these bytes. A deletion takes more,
+# because its record has to be looked up.
+_WORK_BYTES = 1024
+_DELETED_WORK = 6
+
+_Step = tuple[bytes, list[Event]]  # where the step begins, and what it found
+
+
+def read_part(
+    versions: Versions, asked: Changes, place: bytes, up_to: int, work: int
+) -> tuple[list[Event], bytes]:
+    """The next changes after `asked.after` up to revision `up_to`, from `place` on.
+
+    Also returns the place of the next part; b"" if this is the last one.
+    """
+    events: dict[tuple[int, bytes], Event] = {}
+    stage, position = place[:1], place[1:]
+    while stage:
+        for begin, found in _STAGES[stage](versions, asked, position):
+            if work <= 0:
+                return _in_order(events), stage + begin
+            work -= 2 + sum(map(_work, found))
+            for event in found:
+                if asked.after < event[0] <= up_to:
+                    events[event[:2]] = event
+        stage, position = _NEXT[stage], b""
+    return _in_order(events), b""
+
+
+def _work(event: Event) -> int:
+    _, _, record = event
+    return _DELETED_WORK if record is None else 2 + len(record) // _WORK_BYTES
+
+
+def read_all(versions: Versions, asked: Changes) -> list[Event]:
+    """All changes after `asked.after`, in order, for clients that do not ask for parts."""
+    events, _ = read_part(versions, asked, WHOLE, versions.revision, work=2**62)
+    return events
+
+
+def _in_order(events: dict[tuple[int, bytes], Event]) -> list[Event]:
+    return [events[place] for place in sorted(events)]
+
+
+def _present(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+    first = position or asked.key
+    if asked.end is None:
+        yield first, _seen(versions, asked.key, versions.record(asked.key))
+        return
+    for key, record in versions.present(first, asked.end):
+        yield key, _seen(versions, key, record)
+
+
+def _seen(versions: Versions, key: bytes, record: bytes | None) -> list[Event]:
+    events = [] if record is None else [_written(key, record)]
+    if versions.drafts.any and versions.drafts.value(key) is not None:
+        replaced = versions.state.get(Table.CURRENT, PAIR + key)
+        if replaced is not None:
+            events.append(_written(key, replaced))
+    return events
+
+
+def _hidden(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+    last = asked.key + b"\0" if asked.end is None else asked.end
+    for until, key, record in versions.erased_after(position or asked.key, last, asked.after):
+        yield key, [(until, key, None), _written(key, record)]
+
+
+def _overwritten(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+    state, after = versions.state, asked.after
+    first = position
+    if not first:
+        first = page_key(after + 1)
+        # Pages that begin before may end after that revision.
+        for stored_key, page in state.scan(Table.HISTORY, PAGE, first, reverse=True):
+            (last,) = unpack_revision(page)
+            if last <= after:
+                break
+            first = stored_key
+    for stored_key, page in state.scan(Table.HISTORY, first, PAIR):
+        yield stored_key, _found(versions, asked, items_of(page))
+
+
+def _erased(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+    first = position or ERASED + pack_revision(asked.after + 1)
+    for stored_key, items in listed_from(versions.state, first, REPLACED):
+        yield stored_key, _found(versions, asked, items)
+
+
+def _replaced(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+    first = position or REPLACED + pack_revision(asked.after + 1)
+    for stored_key, items in listed_from(versions.state, first, AFTER_REPLACED):
+        found = _found(versions, asked, items)
+        yield stored_key, [event for event in found if event[2] is not None]
+
+
+def _found(versions: Versions, asked: Changes, items: list[Item]) -> list[Event]:
+    events: list[Event] = []
+    for until, key, record in items:
+        if until <= asked.after or not within(key, asked):
+            continue
+        if record is None:  # it was deleted
+            events.append((until, key, None))
+            landmark = landmark_prefix(key) + pack_revision(until)
+            record = versions.state.get(Table.HISTORY, landmark)
+            if record is None:
+                raise StoreCorrupt(
+                    f"the history lacks what the key {key[:64]!r} held before its deletion at "
+                    f"revision {until}; replace this replica"
+                )
+        events.append(_written(key, record))
+    return events
+
+
+def _written(key: bytes, record: bytes) -> Event:
+    (mod,) = unpack_revision(record)
+    return mod, key, record
+
+
+_STAGES = {
+    WHOLE: _present,
+    _OVERWRITTEN: _overwritten,
+    _REPLACED: _replaced,
+    ERASURES: _hidden,
+    _ERASED: _erased,
+}
+_NEXT = {
+    WHOLE: _OVERWRITTEN,
+    _OVERWRITTEN: _REPLACED,
+    _REPLACED: ERASURES,
+    ERASURES: _ERASED,
+    _ERASED: b"",
+}

@@ -1,0 +1,179 @@
+"""The present records of keys, as readers see them.
+
+Some stored records are out of date, because commands may leave work for later: a long transaction
+has set the key (`drafts`), or it was deleted, with a range of keys (`erasures`) or with its lease
+(`orphans`). There are no drafts and orphans at the same time.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Iterator
+from operator import itemgetter
+
+from raycons.machines.contract import State, Table
+from raycons.machines.kv.attachments import Bonds
+from raycons.machines.kv.commands import KeyValue
+from raycons.machines.kv.keys import PAIR, current_bounds
+from raycons.machines.kv.mvcc.deferred_puts import Drafts
+from raycons.machines.kv.mvcc.orphans import Orphans
+from raycons.machines.kv.mvcc.range_deletions import Erasures
+from raycons.machines.kv.records import (
+    REVISION_BYTES,
+    create_and_version,
+    pack_numbers,
+    pair,
+)
+
+_CURRENT = Table.CURRENT  # an attribute of an enum is slow to look up for hundreds of puts
+
+Examined = tuple[bytes, bytes | None]  # a key and its record; None: it is deleted
+
+
+class Present:
+    """The records of a group's keys, now and as far as they were the same at older revisions."""
+
+    __slots__ = ("_get", "bonds", "drafts", "erasures", "orphans", "state")
+
+    def __init__(self, state: State) -> None:
+        self.state = state
+        self._get = state.get
+        self.bonds = Bonds(state)
+        self.drafts = Drafts(state)
+        self.erasures = Erasures(state)
+        self.orphans = Orphans(state, self.bonds)
+
+    def load(self) -> None:
+        """Read from the state what was left for later."""
+        self.bonds.load()
+        self.drafts.load()
+        self.erasures.load()
+        self.orphans.load()
+
+    def get(self, key: bytes) -> KeyValue | None:
+        """The current pair of `key`."""
+        record = self.record(key)
+        return None if record is None else pair(key, record)
+
+    @property
+    def unfinished(self) -> bool:
+        """Whether some present records are not what `record` returns."""
+        return self.erasures.any or self.drafts.any or self.orphans.any
+
+    def record(self, key: bytes, revision: int = 0) -> bytes | None:
+        """The present record of `key`, unless it is newer or deleted at `revision`; 0: now."""
+        if self.drafts.any:
+            value = self.drafts.value(key, revision)
+            if value is not None:
+                return self._drafted(key, value, revision)
+        if self.erasures.any and self.erasures.hides(key, revision):
+            return None
+        if self.orphans.any and self.orphans.hides(key, revision):
+            return None
+        return self._get(_CURRENT, PAIR + key)
+
+    def _drafted(self, key: bytes, value: bytes, revision: int) -> bytes | None:
+        """The record that `key` will have when its draft is carried out; None: it is deleted."""
+        at, erased_at = self.drafts.revision, self.erasures.erased_at(key)
+        if erased_at > at and (not revision or revision >= erased_at):
+            return None
+        old = None if 0 < erased_at < at else self._get(_CURRENT, PAIR + key)
+        return next_record(at, old, value)
+
+    def present(
+        self, key: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
+    ) -> Iterator[Examined]:
+        """The records from `key` to before `end` that `record` returns at `revision`."""
+        if self.erasures.any:
+            rows = self._not_erased(key, end, revision, reverse)
+        else:
+            start, stop = current_bounds(key, end)
+            stored = self.state.scan(_CURRENT, start, stop, reverse=reverse)
+            rows = ((stored_key[len(PAIR) :], record) for stored_key, record in stored)
+        if self.drafts.any and (not revision or revision >= self.drafts.revision):
+            return self._with_drafted(rows, key, end, revision, reverse)
+        if self.orphans.any:
+            hides = self.orphans.hides
+            return ((each, None if hides(each, revision) else record) for each, record in rows)
+        return rows
+
+    def _with_drafted(
+        self, rows: Iterator[Examined], key: bytes, end: bytes, revision: int, reverse: bool
+    ) -> Iterator[Examined]:
+        drafted = self.drafts.between(key, end, reverse=reverse)
+        upcoming = next(drafted, None)
+        for each, record in rows:
+            while upcoming is not None and upcoming != each and (upcoming < each) is not reverse:
+                yield upcoming, self.record(upcoming, revision)
+                upcoming = next(drafted, None)
+            if upcoming == each:
+                yield each, self.record(each, revision)
+                upcoming = next(drafted, None)
+            else:
+                yield each, record
+        while upcoming is not None:
+            yield upcoming, self.record(upcoming, revision)
+            upcoming = next(drafted, None)
+
+    def _not_erased(
+        self, key: bytes, end: bytes, revision: int, reverse: bool
+    ) -> Iterator[Examined]:
+        for (first, last), hidden in self.erasures.visible((key, end), revision, reverse):
+            if last == first + b"\0":  # a key that was set again; this is faster than a scan
+                record = self._get(_CURRENT, PAIR + first)
+                if record is not None:
+                    yield first, record
+            else:
+                start, stop = current_bounds(first, last)
+                for stored_key, record in self.state.scan(_CURRENT, start, stop, reverse=reverse):
+                    yield stored_key[len(PAIR) :], record
+            if hidden:
+                yield hidden, None  # so that a reader can stop after any number of intervals
+
+    def erased_after(
+        self, key: bytes, end: bytes | None, revision: int
+    ) -> Iterator[tuple[int, bytes, bytes]]:
+        """The records that were deleted after `revision`, but remain; each with its revision."""
+        last = key + b"\0" if end is None else end
+        erased = self._erased_after(key, last, revision)
+        if not self.orphans.any:
+            return erased
+        orphaned = (
+            (at, each, self._get(_CURRENT, PAIR + each) or b"")
+            for at, each in self.orphans.after(key, last, revision)
+        )
+        rows = heapq.merge(erased, orphaned, key=itemgetter(1))
+        # If a key is in both, the first deletion counts.
+        return (row for row in rows if row[0] == self._deleted_at(row[1]))
+
+    def _deleted_at(self, key: bytes) -> int:
+        """The revision at which a present record of `key` is deleted; 0: it is not."""
+        both = self.erasures.erased_at(key), self.orphans.deleted_at(key)
+        return min(filter(None, both), default=0)
+
+    def _erased_after(
+        self, key: bytes, last: bytes, revision: int
+    ) -> Iterator[tuple[int, bytes, bytes]]:
+        for first, until, at in self.erasures.after((key, last), revision):
+            rows = self.state.scan(_CURRENT, *current_bounds(first, until))
+            stored = ((stored_key[len(PAIR) :], record) for stored_key, record in rows)
+            drafted = self._hidden_drafts(first, until, at)
+            for each, record in heapq.merge(stored, drafted, key=itemgetter(0)):
+                yield at, each, record
+
+    def _hidden_drafts(
+        self, key: bytes, end: bytes, erased_at: int
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if self.drafts.any and erased_at > self.drafts.revision:
+            for each in self.drafts.between(key, end):
+                record = self.record(each, self.drafts.revision)
+                if record is not None:
+                    yield each, record
+
+
+def next_record(revision: int, old: bytes | None, value: bytes) -> bytes:
+    """The record of a key that is set to `value` at `revision`; it replaces `old`."""
+    if old is None:
+        return pack_numbers(revision, revision, 1) + value
+    create, version = create_and_version(old, REVISION_BYTES)
+    return pack_numbers(revision, create, version + 1) + value

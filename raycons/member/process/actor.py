@@ -1,0 +1,125 @@
+"""The Ray actor of a member. Its class is small, because Ray sends the code to each process."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from raycons.member.runtime.portable import portable
+from raycons.member.spec import Introduction, MemberSpec, Witnessed
+
+if TYPE_CHECKING:
+    from raycons.consensus.configuration import Configuration
+    from raycons.member.storage.layout import LogBase
+    from raycons.transport.contract import Address, PeerId
+
+
+OTHER_CALLS = 1000  # concurrent calls reserved for peers, the supervisor and `status`
+
+
+class Member:
+    """Every method forwards to `raycons.member.process.hosting.Hosting`."""
+
+    def __init__(self, spec: MemberSpec) -> None:
+        from raycons.member.monitoring.logs import log_to_file
+        from raycons.member.process.hosting import Hosting
+        from raycons.member.runtime.naming import member_name
+        from raycons.member.runtime.raylet import end_with_raylet
+        from raycons.transport.files import raise_limit
+
+        raise_limit()
+        log_to_file(member_name(spec.cluster, spec.id))
+        end_with_raylet()
+        self._hosting = Hosting(spec)
+
+    async def introduce(self) -> Introduction:
+        """The member's identity, state and address."""
+        return await self._hosting.introduce()
+
+    async def make(self) -> Introduction:
+        """Create the store; possible once."""
+        return await self._hosting.make()
+
+    async def load(self, number: int, piece: bytes) -> None:
+        """Write a piece of a backup into a new store."""
+        await self._hosting.load(number, piece)
+
+    async def begin(
+        self, configuration: Configuration, addresses: dict[PeerId, Address], *base: LogBase
+    ) -> Introduction:
+        """Write the first configuration into a new store, and serve."""
+        return await self._hosting.begin(configuration, addresses, *base)
+
+    async def locate(self, addresses: dict[PeerId, Address]) -> None:
+        """Learn the addresses of the peers."""
+        self._hosting.locate(addresses)
+
+    async def keep_gateways(self, order: str) -> None:
+        """Keep the settings of the cluster's etcd gateways, and report them in the status."""
+        await self._hosting.local.keep_gateways(order)
+
+    async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
+        """Receive messages of a peer, in clusters with transport="actor"."""
+        return await self._hosting.wiring.peers.deliver(greeting, frames)
+
+    async def attend(self, greeting: bytes) -> bytes:
+        """Keep a call of a peer open, so that the peer notices when this member dies."""
+        return await self._hosting.wiring.peers.attend(greeting)
+
+    async def exchange(self, token: bytes, greeting: bytes, frames: bytes) -> bytes:
+        """Receive messages of a client that does not use the member's port."""
+        return await self._hosting.wiring.clients.exchange(token, greeting, frames)
+
+    async def collect(self, token: bytes, greeting: bytes) -> bytes:
+        """Return messages for such a client, once there are any."""
+        return await self._hosting.wiring.clients.collect(token, greeting)
+
+    async def status(self) -> dict[str, Any]:
+        """The member's status; see `raycons.cluster.status`."""
+        return self._hosting.status()
+
+    async def witness(self, most_messages: int, anew: bool) -> Witnessed:
+        """The events for a trace since the last call; `most_messages` limits the next answer."""
+        return self._hosting.witness(most_messages, anew=anew)
+
+    async def fault(self, isolate: bool, clients: bool = True) -> None:
+        """Disconnect this member from peers and clients, or reconnect it, for tests."""
+        faults = self._hosting.faults
+        faults.isolate(clients=clients) if isolate else faults.heal()
+
+    async def lose(self, outward: float, inward: float) -> None:
+        """Drop these shares of the messages sent and received, for tests; 0 and 0 end it."""
+        self._hosting.faults.lose(outward=outward, inward=inward)
+
+    async def slow_disk(self, delay_s: float) -> None:
+        """Delay each sync by `delay_s`, for tests; 0 ends it."""
+        self._hosting.faults.slow_disk(delay_s)
+
+    async def break_disk(self) -> None:
+        """Let the next sync fail, for tests; the next process has a working disk."""
+        self._hosting.faults.break_disk()
+
+    async def close(self) -> None:
+        """Write everything to disk and close the store."""
+        await self._hosting.close()
+
+
+def member_class(name: str, node: str | None) -> Any:
+    """The actor class with its options: its `name` in Ray, and its `node` (None: any)."""
+    import ray
+    from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+    from raycons.member.runtime.naming import NAMESPACE
+    from raycons.transport.actor_clients import MAX_CLIENTS
+
+    options: dict[str, Any] = {
+        "num_cpus": 0,
+        "max_restarts": -1,
+        "max_task_retries": 0,  # Ray must not repeat a call that may have happened
+        "max_concurrency": MAX_CLIENTS + OTHER_CALLS,
+        "name": name,
+        "namespace": NAMESPACE,
+        "lifetime": "detached",
+    }
+    if node is not None:
+        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)
+    return ray.remote(portable(Member)).options(**options)

@@ -1,0 +1,60 @@
+"""Faults that tests inject into a member: on its network and on its disk."""
+
+from __future__ import annotations
+
+from raycons.errors import BadArgument
+from raycons.member.process.local_store import LocalStore
+from raycons.member.process.trace_subscription import TraceSubscription
+from raycons.member.process.wiring import Wiring
+from raycons.member.spec import MemberSpec
+
+
+class InjectedFaults:
+    """The faults of one member. All methods raise BadArgument without fault_injection=True."""
+
+    def __init__(self, spec: MemberSpec, local: LocalStore, trace: TraceSubscription) -> None:
+        self._spec = spec
+        self._local = local
+        self._trace = trace
+        self.wiring: Wiring | None = None  # the member's transports, once it serves
+
+    def isolate(self, *, clients: bool) -> None:
+        """Disconnect the member from its peers, and from clients if requested."""
+        self._check_allowed()
+        self._trace.isolated()
+        if self.wiring is not None:
+            self.wiring.isolate(clients=clients)
+
+    def heal(self) -> None:
+        """End the isolation, and the loss of messages."""
+        self._check_allowed()
+        self._trace.healed()
+        if self.wiring is not None:
+            self.wiring.heal()
+
+    def lose(self, *, outward: float, inward: float) -> None:
+        """Drop these shares of the messages that the member sends and receives."""
+        self._check_allowed()
+        for name, share in (("outward", outward), ("inward", inward)):
+            if not 0 <= share <= 1:
+                raise BadArgument(f"{name}={share!r}: expected a share from 0 to 1")
+        if self.wiring is not None:
+            self.wiring.lose(outward=outward, inward=inward)
+
+    def slow_disk(self, delay_s: float) -> None:
+        """Delay each sync by `delay_s`."""
+        self._check_allowed()
+        if self._local.faulty is not None:
+            self._local.faulty.slow_down(delay_s)
+
+    def break_disk(self) -> None:
+        """Let the next sync fail."""
+        self._check_allowed()
+        if self._local.faulty is not None:
+            self._local.faulty.break_down()
+
+    def _check_allowed(self) -> None:
+        if not self._spec.fault_injection:
+            raise BadArgument(
+                f"cluster {self._spec.cluster!r} was started without fault_injection=True"
+            )

@@ -1,0 +1,182 @@
+"""A member's store on its host: finds, creates, opens, retires and closes it.
+
+Only `create` makes a store, and only once. `open` never does: Ray runs the constructor of an actor
+again with its old arguments, even on a host that lacks the store, or after the loss of its disk.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+import secrets
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from raycons.errors import StoreError
+from raycons.member.runtime.notices import post
+from raycons.member.spec import MemberSpec, MemberState
+from raycons.store import directory
+from raycons.store.contract import Store
+from raycons.store.faulty import FaultyStore
+from raycons.store.memory import MemoryStore
+from raycons.store.openings import Opening, opened
+from raycons.store.privacy import close_new_files
+from raycons.store.rocks import RocksStore
+from raycons.store.room import Reserve
+from raycons.transport.contract import Address
+
+log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+
+class Absence(NamedTuple):
+    """Why a member has no store to serve."""
+
+    state: MemberState
+    reason: str
+
+
+class LocalStore:
+    """The store of one member, and its directory unless it is in memory."""
+
+    def __init__(self, spec: MemberSpec) -> None:
+        close_new_files()
+        self._spec = spec
+        self.root = Path(spec.path) if spec.path else directory.default_root()
+        self.path = directory.replica_path(self.root, spec.cluster, spec.id)
+        self.store: Store | None = None
+        self.faulty: FaultyStore | None = None  # the same store, in clusters with fault_injection
+        self.directory: directory.MemberDirectory | None = None
+        self.database: RocksStore | None = None  # the same store, without faults
+        self.nonce = 0
+        self.opening = Opening(0, 0)
+        self.host = ""
+        self.gateways = ""  # see `raycons.etcd.hosting.orders`; members only keep it
+        self._notice: int | None = None  # the open file, for a store in memory
+
+    async def open(self) -> Absence | None:
+        """Open the existing store; returns the reason if there is none, or it is retired.
+
+        Raises StoreError, or StoreCorrupt, if the store cannot be opened.
+        """
+        if self._spec.storage == "memory":
+            if self.store is None:
+                return Absence(MemberState.VACANT, "a store in memory ends with its process")
+            await self._count_opening(self.store)  # peers must distinguish it from the last opening
+            return None
+        self.host = await _on_thread(lambda: directory.host_id(self.root))
+        if not self.path.is_dir():
+            return Absence(MemberState.VACANT, f"there is no store at {self.path}")
+        identity = directory.read_identity(self.path)
+        if identity.cluster_id != self._spec.uuid:
+            return Absence(
+                MemberState.VACANT,
+                f"the store at {self.path} is of another cluster of this name, "
+                f"{identity.cluster_id}",
+            )
+        if identity.retired is not None:
+            self.nonce = identity.nonce
+            return Absence(MemberState.RETIRED, identity.retired)
+        held = directory.open(self.root, self._spec.cluster, self._spec.id)
+        self.directory = held
+        self.nonce = identity.nonce
+        held.keep_settings(self._spec.settings)
+        held.keep_secret(self._spec.secret)
+        self.gateways = held.gateways()
+        await self._open_database(held)
+        return None
+
+    async def create(self) -> None:
+        """Create an empty store; raises StoreError if there is one."""
+        spec = self._spec
+        if spec.storage == "memory":
+            self.nonce = secrets.randbits(63)
+            self.store = MemoryStore()
+            await self._count_opening(self.store)
+            return
+        identity = await _on_thread(self.create_directory)
+        self.nonce = identity.nonce
+        self.directory = directory.open(self.root, spec.cluster, spec.id)
+        self.directory.keep_secret(spec.secret)
+        await self._open_database(self.directory)
+
+    def create_directory(self) -> directory.Identity:
+        """Create the member's directory, with a new identity."""
+        spec = self._spec
+        return directory.create(
+            self.root,
+            cluster_name=spec.cluster,
+            cluster_id=spec.uuid,
+            replica=spec.id,
+            storage=spec.storage,
+            settings=spec.settings,
+        )
+
+    async def _open_database(self, held: directory.MemberDirectory) -> None:
+        with contextlib.suppress(OSError):  # `open_store` raises a better error
+            # Release the reserved space if the disk was full when the last process ended.
+            await _on_thread(lambda: Reserve(held.database_path).look())
+        store = await _on_thread(held.open_store)
+        self.store = self.database = store
+        if self._spec.fault_injection:
+            self.store = self.faulty = FaultyStore(store)
+        await self._count_opening(self.store)
+
+    async def _count_opening(self, store: Store) -> None:
+        self.opening = await _on_thread(lambda: opened(store))
+
+    async def keep_gateways(self, order: str) -> None:
+        """Keep the settings of the cluster's etcd gateways; raises StoreError."""
+        held = self.directory
+        if self.store is None:
+            raise StoreError(f"replica {self._spec.id} has no open store")
+        if held is not None:
+            await _on_thread(lambda: held.keep_gateways(order))
+        self.gateways = order
+
+    def keep_address(self, address: Address) -> None:
+        """Record where the member listens, for programs on this host."""
+        import ray
+
+        if self.directory is not None and address.port:
+            self.directory.keep_address(msgspec.json.encode(address))
+        elif address.port and ray.is_initialized():
+            self._remove_notice()  # of an earlier opening in this process
+            with contextlib.suppress(OSError):
+                self._notice = post(self._spec, address)
+
+    def _remove_notice(self) -> None:
+        if self._notice is not None:
+            os.close(self._notice)
+            self._notice = None
+
+    def retire(self, reason: str) -> None:
+        """Mark the store so that no process ever serves it again."""
+        try:
+            held = self.directory
+            if held is None:
+                held = directory.open(self.root, self._spec.cluster, self._spec.id)
+            held.retire(reason)
+        except StoreError as error:
+            # An identity file that is unreadable or read-only also prevents the next opening.
+            log.critical("event=retire-failed path=%s error=%s", self.path, error)
+
+    def close(self) -> None:
+        """Close the store and unlock its directory; this ends a store in memory."""
+        if self.store is not None:
+            self.store.close()
+            self.store = None
+        if self.directory is not None:
+            self.directory.close()
+            self.directory = None
+        self._remove_notice()
+
+
+async def _on_thread(work: Callable[[], T]) -> T:
+    return await asyncio.get_running_loop().run_in_executor(None, work)

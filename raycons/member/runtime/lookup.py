@@ -1,0 +1,114 @@
+"""Finds Ray actors by name, and translates Ray's errors.
+
+If Ray's control plane (GCS) restarts without fault tolerance, it has a new identity, does not know
+the running nodes, and refuses processes connected to the old one. Calls to known actors still work,
+so only the queries in this module fail.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+from raycons.errors import Unavailable
+from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.transport.asking import ask
+from raycons.transport.contract import PeerId
+
+__all__ = ["actor_named", "actor_names", "ask", "connection", "refusal", "resolver", "started_here"]
+
+_ANOTHER = "WrongClusterID"  # part of Ray's error message after such a restart
+_REMEDY = (
+    "connect this process again (raycons.start, or else ray.shutdown(), then ray.init()); if that "
+    "fails too, restart Ray on every node: raycons.start then resumes the clusters on disk. "
+    "Connected clients continue meanwhile"
+)
+
+
+def actor_named(name: str) -> Any:
+    """The handle of raycons's actor `name`; None if there is none. May block.
+
+    Raises Unavailable if Ray does not answer.
+    """
+    import ray
+
+    _check_connected()
+    try:
+        return ray.get_actor(name, namespace=NAMESPACE)
+    except ValueError:
+        return None
+    except (ray.exceptions.RayError, ConnectionError) as error:
+        raise refusal(error) from error
+
+
+def connection() -> bytes:
+    """Identifies this process's connection to Ray, which handles of actors belong to.
+
+    Empty if there is none, and with Ray Client.
+    """
+    import ray
+
+    worker: Any = ray._private.worker.global_worker
+    if not hasattr(worker, "core_worker"):
+        return b""
+    return bytes(worker.node.cluster_id.binary() + worker.worker_id)  # one alone may come again
+
+
+def started_here() -> bool:
+    """Whether this process has started its Ray, which then ends when the process leaves it."""
+    import ray
+
+    node: Any = ray._private.worker._global_node
+    return node is not None and bool(node.head)
+
+
+def resolver(cluster: str) -> Callable[[PeerId], Any]:
+    """A function that finds the actor of a cluster's member; it returns None if there is none."""
+
+    def resolve(peer: PeerId) -> Any:
+        with contextlib.suppress(Unavailable):
+            return actor_named(member_name(cluster, peer))
+        return None
+
+    return resolve
+
+
+def actor_names() -> list[str]:
+    """The names of all raycons actors, running or restarting. May block.
+
+    Raises Unavailable if Ray does not answer.
+    """
+    import ray
+
+    _check_connected()
+    try:
+        named = ray.util.list_named_actors(all_namespaces=True)
+    except (ray.exceptions.RayError, ConnectionError) as error:
+        raise refusal(error) from error
+    return [actor["name"] for actor in named if actor["namespace"] == NAMESPACE]
+
+
+def _check_connected() -> None:
+    """Raise Unavailable without a connection to Ray, because a query would start a new Ray."""
+    import ray
+
+    if not ray.is_initialized():
+        raise refusal(ConnectionError("this process is not connected to Ray any more"))
+
+
+def refusal(error: BaseException) -> Unavailable:
+    """The exception for the `error` that Ray raised for a query.
+
+    >>> print(refusal(ConnectionError("it is away")))  # doctest: +ELLIPSIS
+    Ray does not say which actors run (it is away): try again; if it lasts, connect this ...
+    """
+    said = next(iter(str(error).splitlines()), "") or type(error).__name__
+    if _ANOTHER in said:  # Ray's own message is misleading, because it is about tokens
+        return Unavailable(
+            f"Ray's control plane was restarted ({_ANOTHER}), and knows neither this process nor "
+            f"the earlier nodes: {_REMEDY}"
+        )
+    return Unavailable(
+        f"Ray does not say which actors run ({said}): try again; if it lasts, {_REMEDY}"
+    )

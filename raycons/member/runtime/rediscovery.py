@@ -1,0 +1,75 @@
+"""Finds members through Ray by their names, after a start and when a peer is unreachable.
+
+A look-up asks Ray's control plane, and may block while that is away. So it runs on a thread, and no
+command waits for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from raycons.errors import Unavailable
+from raycons.member.runtime.lookup import actor_named, ask
+from raycons.member.runtime.naming import member_name
+from raycons.member.spec import Introduction
+from raycons.transport.contract import Address, PeerId
+
+ANSWER_S = 5.0  # how long to wait for a member's introduction
+REST_S = 0.5  # how long to wait for more members, if one is enough and has answered
+
+
+class Found(NamedTuple):
+    """A member actor that answered."""
+
+    handle: Any  # ray.actor.ActorHandle
+    introduction: Introduction
+
+
+async def find_members(
+    cluster: str, uuid: str, ids: Iterable[PeerId], rest_s: float = ANSWER_S
+) -> dict[PeerId, Found]:
+    """The members among `ids` with a running actor of the cluster `uuid` ("": of any cluster).
+
+    After the first answer, the others have `rest_s` left, so that a caller that needs any member
+    does not wait for paused ones.
+    """
+    asked = [asyncio.ensure_future(_find(cluster, uuid, id)) for id in ids]
+    try:
+        for next_one in asyncio.as_completed(asked):
+            if await next_one is not None:
+                await asyncio.wait(asked, timeout=rest_s)
+                break
+    finally:
+        for each in asked:
+            each.cancel()
+    found = [each.result() for each in asked if each.done() and not each.cancelled()]
+    return {each.introduction.id: each for each in found if each is not None}
+
+
+async def _find(cluster: str, uuid: str, id: PeerId) -> Found | None:
+    import ray
+
+    try:
+        handle = await ask(actor_named, member_name(cluster, id))
+        if handle is None:
+            return None
+        introduction = await asyncio.wait_for(_ask(handle), ANSWER_S)
+    except (Unavailable, TimeoutError, ray.exceptions.RayError):
+        return None
+    return Found(handle, introduction) if uuid in ("", introduction.uuid) else None
+
+
+async def _ask(handle: Any) -> Introduction:
+    introduction: Introduction = await handle.introduce.remote()
+    return introduction
+
+
+def addresses(found: Mapping[PeerId, Found]) -> dict[PeerId, Address]:
+    """The addresses of the members found."""
+    return {
+        id: Address(*each.introduction.address)
+        for id, each in found.items()
+        if each.introduction.address is not None
+    }

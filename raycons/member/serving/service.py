@@ -1,0 +1,297 @@
+"""Handles the requests of clients: commands, reads, changes of the members, and status.
+
+It passes commands and reads to the replica, and records the client in `requests`, which sends the
+answer later. If a request needs the leader, other members refuse it and name the leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+from raycons.config import MemberSettings
+from raycons.consensus import membership
+from raycons.consensus.configuration import Configuration
+from raycons.consensus.contract import NEVER, EntryId, Refusal, Replica, Term
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.machines.contract import Machine
+from raycons.member.contract import Addresses
+from raycons.member.ports import Ports
+from raycons.member.protocol import (
+    AWAITED,
+    BOUNDED,
+    COPIED,
+    Answer,
+    Code,
+    Holds,
+    Inspect,
+    Inspected,
+    Leader,
+    Manage,
+    Managed,
+    Read,
+    ReadLevel,
+    Submit,
+    Transfer,
+)
+from raycons.member.serving.applier import MACHINE
+from raycons.member.serving.bounded_reads import BoundedReads
+from raycons.member.serving.management import CODES, plan
+from raycons.member.serving.requests import Requests, Waiting, WaitingChange
+from raycons.member.serving.streams import Streams
+from raycons.member.serving.watches import Watches
+from raycons.member.storage.state import WriteBehindState
+from raycons.transport.contract import ClientId
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Service:
+    """Handles clients' messages at one replica."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        machine: Machine,
+        state: WriteBehindState,
+        requests: Requests,
+        streams: Streams,
+        ports: Ports,
+        status: Callable[[float], dict[str, Any]],
+        settings: MemberSettings,
+    ) -> None:
+        self._replica = replica
+        self._machine = machine
+        self._state = state
+        self._requests = requests
+        self._streams = streams
+        self._ports = ports
+        self._status = status
+        self._settings = settings
+        self.watches = Watches(machine, ports)
+        self.bounded = BoundedReads(replica, machine, state, ports, self.lag_s, settings)
+        self.led_until = -NEVER  # if it was the leader before
+        self._clients: set[ClientId] = set()
+        self._addresses: Addresses = ()
+        self._told_version = replica.configuration.version  # the newest version sent to clients
+
+    @property
+    def clients(self) -> int:
+        """The number of connected clients."""
+        return len(self._clients)
+
+    # --- connections ------------------------------------------------------------------------------
+
+    def connected(self, client: ClientId) -> None:
+        """A client connected; tell it who the leader is."""
+        self._clients.add(client)
+        self._ports.respond(client, self._leader(self._replica.term, self._replica.leader))
+
+    def gone(self, client: ClientId, died: bool) -> None:
+        """A client's connection ended; `died`: its process certainly ended."""
+        self._clients.discard(client)
+        self.bounded.gone(client)
+        self._streams.client_gone(client)
+        self._machine.holds(client, b"")
+        self.watches.gone(client, died, self._requests.forget_client(client))
+
+    def update_addresses(self, addresses: Addresses) -> None:
+        """Send the members' current addresses to all clients."""
+        self._addresses = addresses
+        self.tell_leader(self._replica.term, self._replica.leader)
+
+    def tell_leader(self, term: Term, leader: ReplicaId) -> None:
+        """Tell all clients who the leader is."""
+        message = self._leader(term, leader)
+        for client in self._clients:
+            self._ports.respond(client, message)
+
+    def configured(self, index: Index, configuration: Configuration) -> None:
+        """The configuration of entry `index` takes effect."""
+        self._requests.configuration_applied(index, configuration)
+        if configuration.version > self._told_version:
+            self._told_version = configuration.version
+            self.tell_leader(self._replica.term, self._replica.leader)
+
+    def leader_hint(self, leader: ReplicaId) -> ReplicaId:
+        """The member that a refused client should try next; 0: unknown."""
+        return leader
+
+    def leadership_lost(self, leader: ReplicaId) -> None:
+        """Answer the requests that depended on an old leader, whose outcome is unknown."""
+        self._requests.leadership_lost(self.leader_hint(leader))
+        self.watches.leadership_lost(self.leader_hint(leader))
+        self.bounded.leader_changed()
+
+    def _leader(self, term: Term, leader: ReplicaId) -> Leader:
+        return Leader(term, leader, self._addresses, self._replica.configuration.version)
+
+    # --- requests ---------------------------------------------------------------------------------
+
+    def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
+        """Handle a message of a peer outside its protocol; False if it must not send it."""
+        return False
+
+    def asked(self, client: ClientId, message: Any, now: float) -> bool:
+        """Handle a message of a client; False if clients must not send it."""
+        kind = type(message)
+        if kind is Submit:
+            self._submit(client, message, now)
+        elif kind is Read:
+            self._read(client, message, now)
+        elif kind is Manage:
+            self._manage(client, message, now)
+        elif kind is Inspect:
+            self._inspect(client, message, now)
+        elif kind is Holds:
+            if message.machine == MACHINE:
+                self._machine.holds(client, message.payload)
+        else:
+            return False
+        return True
+
+    def lag_s(self, now: float) -> float:
+        """The maximum age of the current state."""
+        replica = self._replica
+        if replica.role == "leader":
+            return 0.0
+        return max(0.0, now - max(replica.leader_heard_at, self.led_until))
+
+    def serve_reads(self, now: float) -> None:
+        """Answer the confirmed reads whose index is applied."""
+        for client, read, answer in self._requests.take_readable(self._state.applied[0]):
+            if read.level == AWAITED:
+                self.watches.add(client, read, now)
+                continue
+            if read.level == COPIED:
+                self._streams.begin_copy(client, read, now)
+                continue
+            if answer is None:
+                answer = self._machine.query(read.payload)
+            self._ports.respond(client, Answer(read.request, answer))
+
+    def prepare_reads(self) -> None:
+        """Prepare the answers of reads while other members confirm them."""
+        self._requests.prepare_reads(self._state.applied[0], self._machine.query)
+
+    def _submit(self, client: ClientId, message: Submit, now: float) -> None:
+        if not self._fits(client, message):
+            return
+        version = self._replica.configuration.version
+        outcome = self._replica.propose(message.payload, message.machine, version, now)
+        if type(outcome) is EntryId:
+            self._await_command(client, message.request, outcome)
+        else:
+            self._refuse(client, message.request, outcome)
+
+    def _fits(self, client: ClientId, message: Submit) -> bool:
+        """Whether the log can accept the command; otherwise refuse it.
+
+        A command that is too large to be sent to a follower would block the log for good.
+        """
+        size_bytes, bound = len(message.payload), self._settings.max_command_bytes
+        if message.machine != MACHINE:
+            self._refuse_machine(client, message)
+        elif size_bytes > bound:
+            text = f"the command has {size_bytes} bytes; at most {bound} are allowed: split it"
+            self._requests.refuse(client, message.request, Code.INVALID, 0, text)
+        else:
+            return True
+        return False
+
+    def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
+        """Let the client wait until its entry is applied."""
+        self._requests.commands[entry.index] = Waiting(entry.term, client, request)
+
+    def _refuse(self, client: ClientId, request: int, outcome: Any, message: str = "") -> None:
+        code = CODES[outcome.reason]
+        if outcome.reason == "overloaded":
+            bound = self._replica.settings.max_uncommitted_bytes
+            message = f"its limit is {bound} uncommitted bytes"
+        elif outcome.reason == "congested":
+            message = "earlier operations have waited for long, perhaps for a majority"
+        self._requests.refuse(client, request, code, outcome.leader, message or outcome.reason)
+
+    def _refuse_machine(self, client: ClientId, message: Submit | Read) -> None:
+        text = f"there is no state machine {message.machine} in this group, only {MACHINE}"
+        self._requests.refuse(client, message.request, Code.INVALID, self._replica.leader, text)
+
+    def _read(self, client: ClientId, message: Read, now: float) -> None:
+        if message.machine != MACHINE:
+            self._refuse_machine(client, message)
+            return
+        if message.level == AWAITED:
+            if self._holds_questions():
+                # Handle the question like a linearizable read: a new leader may not have applied
+                # all committed entries, and so miss recent leases and claims.
+                self.watches.returned(message)
+                self._replica.read(self._requests.add_read(client, message), now)
+            else:
+                leader = self.leader_hint(self._replica.leader)
+                self._requests.refuse(client, message.request, Code.NOT_LEADER, leader)
+            return
+        if message.level == ReadLevel.STALE:
+            if self._replica.incoming:
+                text = "its state is being replaced by a snapshot"
+                self._requests.refuse(client, message.request, Code.UNAVAILABLE, 0, text)
+                return
+            body = self._machine.query(message.payload)
+            self._ports.respond(client, Answer(message.request, body, self.lag_s(now)))
+            return
+        if message.level == BOUNDED:
+            self.bounded.asked(client, message, now)
+            return
+        bound = self._settings.max_pending_reads
+        if len(self._requests.reads) >= bound:
+            leader = self._replica.leader
+            text = f"its limit is {bound} waiting reads"
+            self._requests.refuse(client, message.request, Code.OVERLOADED, leader, text)
+            return
+        self._replica.read(self._requests.add_read(client, message), now)
+
+    def _holds_questions(self) -> bool:
+        """Whether questions wait here: only at the leader, which can end the lease of a dead
+        client.
+        """
+        return bool(self._replica.role == "leader")
+
+    def _manage(self, client: ClientId, message: Manage, now: float) -> None:
+        action = message.action
+        if isinstance(action, Transfer):
+            self._transfer(client, message.request, action, now)
+            return
+        try:
+            planned = plan(action, self._replica.configuration)
+            outcome = self._replica.propose_change(planned.change, message.based_on, now)
+        except membership.BadChange as error:
+            refusal = Refusal(error.code, self._replica.leader)
+            self._refuse(client, message.request, refusal, str(error))
+            return
+        if isinstance(outcome, EntryId):
+            self._requests.add_change(
+                WaitingChange(outcome, client, message.request, planned.value, planned.finished)
+            )
+        else:
+            self._refuse(client, message.request, outcome)
+
+    def _transfer(self, client: ClientId, request: int, action: Transfer, now: float) -> None:
+        if self._replica.role == "leader" and action.to == self._replica.id:
+            self._ports.respond(client, Managed(request, 0, action.to))
+            return
+        refusal = self._replica.transfer(action.to, now)
+        if refusal is None:
+            self._requests.add_transfer(client, request)
+        else:
+            self._refuse(client, request, refusal)
+
+    def _inspect(self, client: ClientId, message: Inspect, now: float) -> None:
+        if message.copy:
+            if not self._streams.continue_copy(client, message, now):
+                read = Read(message.request, MACHINE, COPIED, b"", revision=message.copy)
+                self._replica.read(self._requests.add_read(client, read), now)
+        elif message.digest:
+            self._streams.want_digest(client, message.request)
+        else:
+            self._ports.respond(client, Inspected(message.request, _encode(self._status(now))))

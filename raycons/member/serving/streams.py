@@ -1,0 +1,328 @@
+"""Reads whole states during normal operation: for followers, for backups, and for digests.
+
+All need a consistent view, which requires that the store has the whole applied state. Each turn of
+the loop does about a millisecond of this work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from random import Random
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.consensus.contract import NEVER, Replica, SnapshotMeta, StreamSnapshot
+from raycons.consensus.messages import SnapshotChunk
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.machines.contract import Machine, Table
+from raycons.member.ports import Ports
+from raycons.member.protocol import Copied, Inspect, Inspected, Read
+from raycons.member.storage.state import WriteBehindState
+from raycons.member.storage.state_view import Digest, Pieces, StateView
+from raycons.transport.contract import ClientId
+
+READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have priority
+COPY_IDLE_S = 60.0  # a copy that its client has not continued for longer is closed
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Piece(NamedTuple):
+    """One piece of a snapshot."""
+
+    sequence: int
+    data: bytes
+    final: bool
+
+
+class SnapshotStream:
+    """A state for one receiver, which requests the pieces one by one."""
+
+    def __init__(
+        self,
+        id: int,
+        meta: SnapshotMeta,
+        view: StateView,
+        max_bytes: int,
+        tables: Iterable[Table] = Table,
+    ) -> None:
+        self.id = id
+        self.meta = meta
+        self._view = view
+        self.pieces = Pieces(view.records(tables), max_bytes)
+        self._last: Piece | None = None
+        self.size_bytes = 0  # of the pieces so far, without repetitions
+
+    @property
+    def sequence(self) -> int:
+        """The number of the last piece sent; 0 if there is none."""
+        return 0 if self._last is None else self._last.sequence
+
+    def piece(self, sequence: int) -> Piece | None:
+        """Piece `sequence`, which must be the next one or the last one again; otherwise None."""
+        if self._last is not None and sequence == self._last.sequence:
+            return self._last
+        expected = 0 if self._last is None else self._last.sequence + 1
+        if sequence != expected or (self._last is not None and self._last.final):
+            return None
+        data = self.pieces.take()
+        self._last = Piece(sequence, data, self.pieces.over)
+        self.pieces.read()  # read the next one while this one is sent
+        self.size_bytes += len(data)
+        return self._last
+
+    def close(self) -> None:
+        """Close the view."""
+        self._view.close()
+
+
+@dataclass(slots=True)
+class Copy:
+    """A copy of the state without its history, for a client that makes a backup."""
+
+    id: int  # chosen by the client
+    request: int  # the client's last one
+    asked_at: float
+    stream: SnapshotStream | None = None  # None: the view is not open yet
+
+
+class DigestTask(NamedTuple):
+    """A digest for a client's status request."""
+
+    client: ClientId
+    request: int
+    applied: int  # the last entry in the digested state
+    digest: Digest
+    view: StateView
+
+
+class Streams:
+    """All snapshots, copies and digests in progress."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        state: WriteBehindState,
+        machine: Machine,
+        ports: Ports,
+        random: Random,
+        chunk_bytes: int,
+    ) -> None:
+        self._replica = replica
+        self._state = state
+        self._machine = machine
+        self._ports = ports
+        self._random = random
+        self._chunk_bytes = chunk_bytes
+        self._followers_wanted: set[ReplicaId] = set()
+        self._digests_wanted: list[tuple[ClientId, int]] = []
+        self._open: dict[ReplicaId, SnapshotStream] = {}
+        self._copies: dict[ClientId, Copy] = {}
+        self._read_at = 0.0
+        self._digests: list[DigestTask] = []
+        self.in_use = False  # whether there are any snapshots, copies or digests
+        self.snapshots_sent = 0
+        self.bytes_moved = 0  # of all pieces sent or received, including repetitions
+        self.last_snapshot_bytes = 0  # of the last complete snapshot
+        self._received_bytes = 0  # of the current incoming snapshot
+
+    @property
+    def wanting(self) -> bool:
+        """Whether to open a view as soon as the store has the whole state."""
+        return bool(self._followers_wanted or self._digests_wanted or self._copies_wanted())
+
+    @property
+    def working(self) -> bool:
+        """Whether there is work for the next turn of the loop."""
+        return self.wanting or bool(self._digests)
+
+    @property
+    def read_at(self) -> float:
+        """When to call `read_ahead` next."""
+        wanting = any(stream.pieces.wanting for stream in self._streams())
+        return self._read_at if wanting else NEVER
+
+    # --- snapshots ------------------------------------------------------------------------------
+
+    def request(self, asked: StreamSnapshot) -> None:
+        """Send the requested piece; if the stream no longer has it, start a new stream."""
+        stream = self._open.get(asked.to)
+        if stream is not None and asked.snapshot:
+            if asked.snapshot != stream.id:
+                # The replica requests a piece of an old stream, because it received a late answer.
+                # Send the last piece of the current stream again: the answer to it will have the
+                # right id.
+                self._send(asked.to, stream, stream.sequence)
+                return
+            if self._send(asked.to, stream, asked.sequence):
+                return
+        self._drop(asked.to)
+        self._followers_wanted.add(asked.to)
+        self.in_use = True
+
+    def open_views(self, meta: SnapshotMeta) -> None:
+        """Open the requested views. The store must have the whole state, which `meta` describes."""
+        for peer in sorted(self._followers_wanted):
+            if self._replica.streams_to(peer):
+                stream = SnapshotStream(
+                    self._random.getrandbits(62) + 1, meta, self._state.view(), self._chunk_bytes
+                )
+                self._open[peer] = stream
+                self.snapshots_sent += 1
+                fields = {"to": peer, "index": meta.last[0], "term": meta.last[1]}
+                self._ports.event("snapshot-started", fields)
+                self._send(peer, stream, 0)
+        self._followers_wanted.clear()
+        for client, request in self._digests_wanted:
+            view = self._state.view()
+            digest = Digest(view, self._machine.liveness())
+            self._digests.append(DigestTask(client, request, meta.last[0], digest, view))
+        self._digests_wanted = []
+        for client in self._copies_wanted():
+            copy = self._copies[client]
+            copy.stream = SnapshotStream(
+                copy.id, meta, self._state.view(), self._chunk_bytes, (Table.CURRENT,)
+            )
+            self._send_copy(client, copy, 0)
+
+    def read_ahead(self, now: float) -> None:
+        """Read more records for the next pieces, at intervals; slow followers get larger pieces."""
+        if now >= self._read_at:
+            self._read_at = now + READ_PAUSE_S
+            for stream in self._streams():
+                if stream.pieces.wanting:
+                    stream.pieces.read()
+            for client, copy in list(self._copies.items()):
+                if now - copy.asked_at > COPY_IDLE_S:
+                    self.client_gone(client)
+
+    def needed_after(self, now: float) -> Index:
+        """The entry after which a connected follower needs the log; the last one if none does."""
+        replica = self._replica
+        since = now - replica.settings.election_timeout_s
+        needed = replica.log.last_index
+        for peer, progress in replica.progress.items():
+            if progress.heard_at >= since:
+                stream = self._open.get(peer)
+                needed = min(needed, progress.match if stream is None else stream.meta.last[0])
+        for peer, stream in self._open.items():
+            if peer not in replica.progress:
+                needed = min(needed, stream.meta.last[0])
+        return needed
+
+    def drop_unwanted(self) -> None:
+        """Close the views of followers that no longer need a snapshot."""
+        for peer in [peer for peer in self._open if not self._replica.streams_to(peer)]:
+            self._drop(peer)
+        self.in_use = self.working or bool(self._open or self._copies)
+
+    def close(self) -> None:
+        """Close all views."""
+        for peer in list(self._open):
+            self._drop(peer)
+        for client in list(self._copies):
+            self.client_gone(client)
+        for task in self._digests:
+            task.view.close()
+        self._followers_wanted, self._digests_wanted, self._digests = set(), [], []
+
+    def _drop(self, peer: ReplicaId) -> None:
+        self._followers_wanted.discard(peer)
+        stream = self._open.pop(peer, None)
+        if stream is not None:
+            stream.close()
+
+    def _send(self, to: ReplicaId, stream: SnapshotStream, sequence: int) -> bool:
+        piece = stream.piece(sequence)
+        if piece is None:
+            return False
+        chunk = SnapshotChunk(
+            self._replica.term, stream.id, stream.meta, piece.sequence, piece.data, piece.final
+        )
+        self._ports.send(to, chunk)
+        self.bytes_moved += len(piece.data)
+        if piece.final:
+            self.last_snapshot_bytes = stream.size_bytes
+        return True
+
+    def received(self, sequence: int, size_bytes: int) -> None:
+        """This replica stored a piece of a snapshot."""
+        self.bytes_moved += size_bytes
+        self._received_bytes = size_bytes + (self._received_bytes if sequence else 0)
+
+    def installed(self) -> None:
+        """This replica installed a snapshot."""
+        self.last_snapshot_bytes = self._received_bytes
+
+    def _streams(self) -> list[SnapshotStream]:
+        copies = [copy.stream for copy in self._copies.values() if copy.stream is not None]
+        return [*self._open.values(), *copies]
+
+    # --- copies ---------------------------------------------------------------------------------
+
+    def begin_copy(self, client: ClientId, asked: Read, now: float) -> None:
+        """Open a view for a copy; `asked.revision` is its id. A repeated request opens no other."""
+        if self.continue_copy(client, Inspect(asked.request, copy=asked.revision), now):
+            return
+        self.client_gone(client)
+        self._copies[client] = Copy(asked.revision, asked.request, now)
+        self.in_use = True
+
+    def continue_copy(self, client: ClientId, asked: Inspect, now: float) -> bool:
+        """Send the requested piece of a copy; returns False if the copy has to begin first.
+
+        If the copy is gone, because the client was away or the member restarted, the answer has no
+        piece, and the client begins another copy.
+        """
+        copy = self._copies.get(client)
+        if copy is not None and copy.id == asked.copy:
+            copy.request, copy.asked_at = asked.request, now
+            if copy.stream is not None:
+                self._send_copy(client, copy, asked.piece)
+        elif asked.piece == 0:
+            return False
+        else:
+            self._ports.respond(client, Inspected(asked.request, _encode(Copied(asked.copy))))
+        return True
+
+    def client_gone(self, client: ClientId) -> None:
+        """Close the client's copy, if it has one."""
+        copy = self._copies.pop(client, None)
+        if copy is not None and copy.stream is not None:
+            copy.stream.close()
+
+    def _copies_wanted(self) -> list[ClientId]:
+        return [client for client, copy in self._copies.items() if copy.stream is None]
+
+    def _send_copy(self, client: ClientId, copy: Copy, sequence: int) -> None:
+        assert copy.stream is not None
+        meta, piece = copy.stream.meta, copy.stream.piece(sequence)
+        answer = Copied(copy.id)
+        if piece is not None:
+            answer = Copied(
+                copy.id,
+                piece.data,
+                piece.final,
+                meta.last[0],
+                meta.last[1],
+                meta.time_us,
+                meta.configuration.version,
+            )
+        self._ports.respond(client, Inspected(copy.request, _encode(answer)))
+
+    # --- digests --------------------------------------------------------------------------------
+
+    def want_digest(self, client: ClientId, request: int) -> None:
+        """Start a digest as soon as a view can be opened."""
+        self._digests_wanted.append((client, request))
+        self.in_use = True
+
+    def continue_digest(self) -> DigestTask | None:
+        """Continue the oldest digest; returns it when it is complete, and closes its view."""
+        if not self._digests or self._digests[0].digest.step():
+            return None
+        task = self._digests.pop(0)
+        task.view.close()
+        return task

@@ -1,0 +1,36 @@
+"""Queues for asyncio, which hand each item to one program at a time.
+
+    await queue.put({"url": "..."})
+    async with await queue.take() as item:     # back in the queue if this process dies or raises
+        await work_on(item.value)
+
+Like a lock, an item is a claim under the lease of this client (`client.presence`). If a program
+dies after its work but before it has removed the item, the next program repeats the work. Writes
+with `holding=item` are refused once another program has had the item.
+
+    handle     the queue                      builder    checks arguments, and builds operations
+    items      items that were taken          taking     their claims
+    tickets    the results of items           listings   lengths, and the items in a queue
+    steps      steps of transactions          rules      the ticks of a schedule
+    ticking    proposes these ticks           worker     the loop of `work`
+    sigterm    stops that loop                cron       the spellings of schedules
+"""
+
+from raycons.queues.handle import AsyncQueue
+from raycons.queues.items import AsyncItem, AsyncItems
+from raycons.queues.listings import FailedItem, Length, Queued, SetAside, lengths
+from raycons.queues.rules import Schedule
+from raycons.queues.tickets import AsyncTicket
+
+__all__ = [
+    "AsyncItem",
+    "AsyncItems",
+    "AsyncQueue",
+    "AsyncTicket",
+    "FailedItem",
+    "Length",
+    "Queued",
+    "Schedule",
+    "SetAside",
+    "lengths",
+]

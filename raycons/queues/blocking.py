@@ -1,0 +1,331 @@
+"""Queues for ordinary, blocking code; safe from many threads.
+
+Each method waits for the asyncio method of the same name (`raycons.queues`).
+"""
+
+# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from datetime import timedelta  # noqa: F401 - see `forward`
+from functools import partial
+from types import TracebackType
+from typing import Any, Generic, Self, TypeVar, overload
+
+from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.forwarding import forward
+from raycons.client.interrupts import starts_uninterrupted
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument
+from raycons.kv.fencing import Claimed
+from raycons.locks.handles import OnLost
+from raycons.queues import (
+    AsyncItem,
+    AsyncItems,
+    AsyncQueue,
+    AsyncTicket,
+    FailedItem,  # noqa: F401
+    Length,  # noqa: F401 - see `forward`
+    Queued,  # noqa: F401
+    Schedule,  # noqa: F401
+)
+from raycons.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
+from raycons.queues.rules import Missed  # noqa: F401
+from raycons.queues.sigterm import Aborted, Sigterm
+from raycons.queues.steps import QueueSteps
+from raycons.queues.tickets import Receipt
+from raycons.queues.worker import Worker
+from raycons.serialization.codecs import ValueCodec
+
+A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
+T = TypeVar("T")
+V = TypeVar("V")
+
+
+@documented_like(AsyncItem)
+class Item(NotPicklable, Generic[V]):
+    """An item that this program has taken; made by `Queue.take`.
+
+    Leaving its `with` block calls `done`, or `give_back` after an exception, unless the block has
+    done so itself. If the item is lost before, `lost` is set, and leaving the block raises
+    LockLost.
+    """
+
+    def __init__(self, client: BlockingClient, item: AsyncItem[V], lost: threading.Event) -> None:
+        self.value = item.value
+        self.id = item.id
+        self.deliveries = item.deliveries
+        self.tick = item.tick
+        self.lost = lost
+        self._client = client
+        self.asynchronous = item  # for the client's loop
+        self._prepare_exit()
+
+    def _prepare_exit(self) -> None:
+        item = self.asynchronous
+        self._leaving = self._client.surrender(lambda _, *how: item.__aexit__(*how))
+
+    @property
+    def claim(self) -> Claimed:
+        """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
+        return self.asynchronous.claim
+
+    @property
+    def token(self) -> int:
+        """The fencing token: higher than that of all items of this queue that were taken before.
+
+        Raises LockLost, or NotHeld.
+        """
+        return self.asynchronous.token
+
+    async def resume(self) -> None:
+        """See AsyncItem; for writes that depend on the item, which run on the client's loop."""
+        await self.asynchronous.resume()
+
+    done = forward(AsyncItem[V].done)
+    give_back = forward(AsyncItem[V].give_back)
+    decline = forward(AsyncItem[V].decline)
+
+    def next(
+        self, result: Any = None, *, blocking: bool = True, timeout: float | None = None
+    ) -> Item[V]:
+        item = self.asynchronous
+        face: type[Item[V]] = Item
+        return _acquired(
+            self._client,
+            lambda _, lost: item.next(result, blocking=blocking, timeout=timeout, on_lost=lost),
+            face,
+        )
+
+    def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
+        """The call goes on if the thread is interrupted."""
+        return self._client.finish(lambda _: call(self.asynchronous))
+
+    @starts_uninterrupted
+    def __enter__(self) -> Self:
+        return self
+
+    @starts_uninterrupted
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        self._leaving.begin(kind, error, at)
+        self._leaving.wait()
+
+
+class _OneOfMany(Item[V]):
+    """Few of these get a `with` block of their own, so its end is prepared when it begins.
+
+    After an interrupt in between, the block of all the items returns this one.
+    """
+
+    def _prepare_exit(self) -> None:
+        pass
+
+    def __enter__(self) -> Self:
+        super()._prepare_exit()
+        return self
+
+
+@documented_like(AsyncItems)
+class Items(NotPicklable, Sequence[Item[V]]):
+    """Items that this program has taken together; made by `Queue.take_many`.
+
+    Leaving its `with` block calls `done` for each item, or `give_back` after an exception, unless
+    the block has finished that item itself. If an item was lost before, leaving the block raises
+    LockLost, after the others are finished.
+    """
+
+    def __init__(self, client: BlockingClient, items: AsyncItems[V], lost: threading.Event) -> None:
+        self._client = client
+        self._taken = items
+        self._items = [_OneOfMany(client, item, lost) for item in items]
+        self._leaving = client.surrender(lambda _, *how: items.__aexit__(*how))
+
+    @overload
+    def __getitem__(self, place: int) -> Item[V]: ...
+    @overload
+    def __getitem__(self, place: slice) -> Sequence[Item[V]]: ...
+    def __getitem__(self, place: int | slice) -> Item[V] | Sequence[Item[V]]:
+        return self._items[place]
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def done(self, results: Iterable[Any] | None = None, *, timeout: float | None = None) -> None:
+        given = None if results is None else [*results]  # a generator works in this thread
+        self._wait(lambda items: items.done(given, timeout=timeout))
+
+    give_back = forward(AsyncItems[V].give_back)
+    decline = forward(AsyncItems[V].decline)
+
+    def next(
+        self,
+        results: Iterable[Any] | None = None,
+        *,
+        blocking: bool = True,
+        timeout: float | None = None,
+    ) -> Items[V]:
+        items, given = self._taken, None if results is None else [*results]
+        return _acquired(
+            self._client,
+            lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
+            type(self),
+        )
+
+    def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
+        """The call goes on if the thread is interrupted."""
+        return self._client.finish(lambda _: call(self._taken))
+
+    @starts_uninterrupted
+    def __enter__(self) -> Self:
+        return self
+
+    @starts_uninterrupted
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        at: TracebackType | None,
+    ) -> None:
+        self._leaving.begin(kind, error, at)
+        self._leaving.wait()
+
+
+def _acquired(
+    client: BlockingClient,
+    take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
+    face: Callable[[BlockingClient, A, threading.Event], T],
+) -> T:
+    """Wait for items, and return their blocking face; after an interrupt, they return."""
+    lost = threading.Event()
+    taking = client.acquisition(
+        lambda connected: take(connected, lambda _: lost.set()), lambda taken: taken.decline()
+    )
+    try:
+        return face(client, taking.run(), lost)
+    except BaseException:
+        taking.undo()
+        raise
+
+
+@documented_like(AsyncTicket)
+class Ticket(Receipt):
+    """Stands for an item that was put; made by `Queue.put`.
+
+    It can be passed to tasks and actors. Other programs make it from its `id`: `queue.ticket(id)`.
+    """
+
+    def __init__(self, client: BlockingClient, queue: str, id: int, codec: ValueCodec[Any]) -> None:
+        super().__init__(queue, id, codec, client.origin)
+        self._client = client
+
+    result = forward(AsyncTicket.result)
+    state = forward(AsyncTicket.state)
+
+    def _wait(self, call: Callable[[AsyncTicket], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(
+            lambda client: call(AsyncTicket(lambda: client, self.queue, self.id, self._codec))
+        )
+
+
+@documented_like(AsyncQueue)
+class Queue(NotPicklable, Generic[V]):
+    """A queue that programs share; made by `cluster.queue(name)`.
+
+    Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
+    may need several requests, and apply their `timeout` to each.
+    """
+
+    def __init__(self, client: BlockingClient, builder: QueueBuilder[V]) -> None:
+        self.name = builder.name
+        self.op = QueueSteps(builder)
+        self._client = client
+        self._builder = builder
+
+    def put(
+        self,
+        value: V,
+        *,
+        key: str | None = None,
+        priority: int = 0,
+        after: float = 0.0,
+        expires: float | None = None,
+        timeout: float | None = None,
+    ) -> Ticket:
+        ticket = self._wait(
+            lambda queue: queue.put(
+                value, key=key, priority=priority, after=after, expires=expires, timeout=timeout
+            )
+        )
+        return self.ticket(ticket.id)
+
+    put_all = forward(AsyncQueue[V].put_all)
+
+    def ticket(self, id: int) -> Ticket:
+        return Ticket(self._client, self.name, id_of(id), self._builder.codec)
+
+    def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
+        async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItem[V]:
+            queue = AsyncQueue(client, self._builder)
+            return await queue.take(blocking=blocking, timeout=timeout, on_lost=on_lost)
+
+        return _acquired(self._client, take, Item)
+
+    def take_many(
+        self, most: int, *, blocking: bool = True, timeout: float | None = None
+    ) -> Items[V]:
+        async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItems[V]:
+            queue = AsyncQueue(client, self._builder)
+            return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
+
+        return _acquired(self._client, take, Items)
+
+    def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
+        if inspect.iscoroutinefunction(function):
+            raise BadArgument("work() cannot await a coroutine function here; use raycons.aio")
+        worker, run = Worker(self._builder, timeout), self._client.run
+        sigterm = Sigterm(worker.stop)
+        leaving = self._client.surrender(lambda _, error: worker.leave(error))
+        try:
+            sigterm.listen()
+            has_item = run(worker.take)
+            while has_item:
+                try:
+                    result = sigterm.call(function, worker.value)
+                except Exception as error:  # noqa: BLE001 - the queue keeps it
+                    has_item = run(partial(worker.fail, error=error))
+                else:
+                    has_item = run(partial(worker.complete, result=result))
+            sigterm.close()
+        except BaseException as error:
+            try:
+                leaving.begin(error)
+                leaving.wait()
+            finally:
+                sigterm.close()
+            if not isinstance(error, Aborted):
+                raise
+        return worker.done
+
+    length = forward(AsyncQueue[V].length)
+    items = forward(AsyncQueue[V].items)
+    failed = forward(AsyncQueue[V].failed)
+    aside = forward(AsyncQueue[V].failed)
+    """@private The former name."""
+    retry = forward(AsyncQueue[V].retry)
+    discard = forward(AsyncQueue[V].discard)
+    every = forward(AsyncQueue[V].every)
+    schedules = forward(AsyncQueue[V].schedules)
+    resume = forward(AsyncQueue[V].resume)
+    unschedule = forward(AsyncQueue[V].unschedule)
+
+    def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
+        return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))

@@ -1,0 +1,188 @@
+"""Checks the arguments of a queue's methods, and builds its operations; without I/O."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Generic, Protocol, TypeVar
+
+from raycons.client.claims.wanted import WantedItem
+from raycons.client.names import text_bytes
+from raycons.client.settings import ClientSettings
+from raycons.errors import BadArgument
+from raycons.legible import brief, shortened
+from raycons.locks.handles import checked_at_most, label_of
+from raycons.machines.kv.coordination import Item
+from raycons.machines.kv.queues.messages import (
+    LONGEST_US,
+    MOST_DELAYS,
+    MOST_ERROR_LENGTH,
+    MOST_ITEMS,
+    MOST_PRIORITY,
+    Enqueue,
+    Terms,
+)
+from raycons.numeric import real_number, whole_number
+from raycons.serialization.codecs import ValueCodec, encode_within
+
+V = TypeVar("V")
+
+KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's handle says otherwise
+
+Delay = float | Sequence[float]
+
+
+class Identified(Protocol):
+    """A ticket, or an item in a listing."""
+
+    @property
+    def id(self) -> int:
+        """The number of the item."""
+
+
+class QueueBuilder(Generic[V]):
+    """The options of a queue's handle; see `cluster.queue`. `cluster` is its uuid, if known."""
+
+    def __init__(
+        self,
+        name: str,
+        codec: ValueCodec[V],
+        settings: ClientSettings,
+        *,
+        attempts: int = 5,
+        at_most: float | None = None,
+        delay: Delay = 0.0,
+        keep: float = KEEP_S,
+        cluster: str = "",
+    ) -> None:
+        self.wanted = wanted_item(name, attempts, at_most, delay)
+        self.name = name
+        self.label = self.wanted.name
+        self.codec = codec
+        self.cluster = cluster
+        self.keep_us = microseconds("keep", keep, "for which results are kept")
+        self._settings = settings
+
+    def terms(self, priority: Any, after: Any, expires: Any, *, kept: bool = True) -> Terms:
+        """The terms of an item; `kept`: whether anybody can ask for its result."""
+        whole = whole_number(priority)
+        if whole is None or abs(whole) > MOST_PRIORITY:
+            raise BadArgument(
+                f"priority is {brief(priority)}; give a whole number from -{MOST_PRIORITY} to"
+                f" {MOST_PRIORITY}: a higher one goes first"
+            )
+        after_us = microseconds("after", after, "until the item is free")
+        expires_us = 0
+        if expires is not None:
+            expires_us = microseconds("expires", expires, "until the item is worthless")
+            if expires_us <= after_us:
+                raise BadArgument(
+                    f"expires is {expires!r}, so the item would expire before anybody can take it;"
+                    f" give more seconds than after={after!r}, or None for never"
+                )
+        return Terms(whole, after_us, expires_us, self.keep_us if kept else 0)
+
+    def put(self, value: V, key: str | None, terms: Terms) -> Enqueue:
+        """The operation that puts one item."""
+        keys = () if key is None else (key_bytes(key),)
+        return Enqueue(self.label, (self.encoded(value),), keys, terms)
+
+    def puts(self, items: Iterable[tuple[V, bytes]], terms: Terms) -> Iterator[Enqueue]:
+        """Operations that put these values with their keys (b"": none), each for about a frame."""
+        values: list[bytes] = []
+        keys: list[bytes] = []
+        size_bytes = 0
+        for value, key in items:
+            values.append(self.encoded(value))
+            if key:
+                keys.append(key)
+            size_bytes += len(values[-1]) + len(key)
+            if len(values) == MOST_ITEMS or size_bytes >= self._settings.max_frame_bytes:
+                yield Enqueue(self.label, tuple(values), tuple(keys), terms)
+                values, keys, size_bytes = [], [], 0
+        if values:
+            yield Enqueue(self.label, tuple(values), tuple(keys), terms)
+
+    def encoded(self, value: V) -> bytes:
+        """The bytes of a value; raises BadArgument."""
+        return encode_within(self.codec, value, self._settings.max_value_bytes)
+
+    def result(self, item: Item, result: Any) -> bytes | None:
+        """The bytes of a result, with the codec of the values; None if the queue keeps none."""
+        return None if result is None or not item.keeps_result else self.encoded(result)
+
+
+def wanted_item(name: Any, attempts: Any, at_most: Any, delay: Any = 0.0) -> WantedItem:
+    """The claim for an item of this queue."""
+    label = label_of("queue", name)
+    most_deliveries, delays_us = checked_attempts(attempts), checked_delays_us(delay)
+    return WantedItem(
+        label,
+        at_most_s=checked_at_most("item", at_most),
+        most_deliveries=most_deliveries,
+        delays_us=delays_us if any(delays_us) else (),
+    )
+
+
+def checked_attempts(attempts: Any) -> int:
+    """The argument `attempts` of a queue or a map; 0: no limit. Raises BadArgument."""
+    count = whole_number(attempts)
+    if count is None or not 0 <= count < 2**63:
+        raise BadArgument(f"attempts is {attempts!r}; give how often to try, or 0 for no limit")
+    return count
+
+
+def checked_delays_us(delay: Any) -> tuple[int, ...]:
+    """The argument `delay` of a queue or a map: one after each attempt. Raises BadArgument."""
+    is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
+    delays = delay if is_several or getattr(delay, "ndim", 0) == 1 else [delay]  # or an array
+    if len(delays) > MOST_DELAYS:
+        raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
+    return tuple(microseconds("delay", each, "between two attempts") for each in delays)
+
+
+def microseconds(name: str, seconds: Any, meaning: str) -> int:
+    """A span of time that the user gave as argument `name`; raises BadArgument."""
+    number = real_number(seconds)
+    if number is None or not 0 <= number <= LONGEST_US // 10**6:
+        raise BadArgument(f"{name} is {brief(seconds)}; give the seconds {meaning}, 0 or more")
+    return round(number * 1e6)
+
+
+def checked_timeout(timeout: Any) -> float | None:
+    """The seconds to wait, or None; raises BadArgument."""
+    seconds = real_number(timeout)
+    if timeout is not None and (seconds is None or seconds < 0):
+        raise BadArgument(
+            f"timeout is {brief(timeout)}; give the seconds to wait, 0 or more, or None"
+        )
+    return seconds
+
+
+def key_bytes(key: Any) -> bytes:
+    """The bytes of an item's key; raises BadArgument."""
+    if not isinstance(key, str) or not key:
+        raise BadArgument(f"the key of an item is a text, not {brief(key)}")
+    return text_bytes("the key of an item", key)
+
+
+def id_of(item: Identified | int) -> int:
+    """The id of an item; raises BadArgument."""
+    id = whole_number(getattr(item, "id", item))
+    if id is None or not 0 <= id < 2**63:
+        raise BadArgument(
+            f"{brief(item)} is no item; give a ticket, an item of failed() or items(), or its id"
+        )
+    return id
+
+
+def error_text(error: BaseException | str | None) -> str:
+    """What is stored as the error of an attempt.
+
+    >>> error_text(KeyError("ada"))
+    "KeyError: 'ada'"
+    """
+    if isinstance(error, BaseException):
+        error = "".join(traceback.format_exception_only(error)).strip()
+    text = "" if error is None else str(error).encode("utf-8", "backslashreplace").decode()
+    return shortened(text, MOST_ERROR_LENGTH)

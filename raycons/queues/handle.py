@@ -1,0 +1,356 @@
+"""The handle of a queue, for asyncio."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+import warnings
+from collections.abc import Callable, Iterable
+from contextlib import aclosing
+from datetime import timedelta
+from typing import Any, Generic, TypeVar
+
+from raycons import errors
+from raycons.client.names import name_bytes, name_of
+from raycons.client.not_picklable import NotPicklable, Origin
+from raycons.client.shell import AsyncClient
+from raycons.legible import brief
+from raycons.locks.handles import OnLost
+from raycons.machines.kv.additions import PushOnce
+from raycons.machines.kv.coordination import Ended, Push, Pushed, Settle, Settled
+from raycons.machines.kv.queues.messages import (
+    MOST_ITEMS,
+    Enqueue,
+    Enqueued,
+    Replaced,
+    ReplaceSchedule,
+    ResumeSchedule,
+    Scheduled,
+    Schedules,
+    SchedulesDone,
+    SetSchedule,
+    SettleSome,
+    Ticked,
+    Unschedule,
+)
+from raycons.numeric import whole_number
+from raycons.queues import listings
+from raycons.queues.builder import Identified, QueueBuilder, id_of, key_bytes
+from raycons.queues.items import AsyncItem, AsyncItems, Taker
+from raycons.queues.listings import FailedItem, Length, Queued
+from raycons.queues.rules import Missed, Rule, Schedule, default_name
+from raycons.queues.steps import QueueSteps, first_id
+from raycons.queues.ticker import wall_us
+from raycons.queues.tickets import AsyncTicket
+from raycons.queues.worker import Worker
+from raycons.serialization.codecs import ValueCodec
+
+V = TypeVar("V")
+
+
+class AsyncQueue(NotPicklable, Generic[V]):
+    """A queue that programs share; made by `cluster.queue(name)`.
+
+    Its `op` makes steps for the transactions of `kv`. The methods that list, retry or discard items
+    may need several requests, and apply their `timeout` to each.
+    """
+
+    def __init__(
+        self, client: AsyncClient, builder: QueueBuilder[V], holder: Origin | None = None
+    ) -> None:
+        """`holder`: the cluster's handle, which would close the client if nothing held it."""
+        self.name = builder.name
+        self.op = QueueSteps(builder)
+        self._client = client
+        self._builder = builder
+        self._holder = holder
+        self._taker = Taker(lambda: client.coordinator.presence, builder, holder)
+
+    # --- putting ----------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        value: V,
+        *,
+        key: str | None = None,
+        priority: int = 0,
+        after: float = 0.0,
+        expires: float | None = None,
+        timeout: float | None = None,
+    ) -> AsyncTicket:
+        """Add an item; returns a ticket for its result.
+
+        Args:
+            value: what the worker gets.
+            key: with a key, such as "order 7", the item enters the queue once, however often it is
+                put, and each ticket is that of the first. The queue knows the key until a week
+                after the item is done, or until the item is discarded or expires.
+            priority: items with a higher one are taken first.
+            after: the seconds until the item can be taken.
+            expires: the seconds from now after which nobody gets the item any more; None: never.
+            timeout: the seconds to wait for the cluster.
+        """
+        put = self._builder.put(value, key, self._builder.terms(priority, after, expires))
+        return self.ticket(await self._enqueue(put, timeout))
+
+    async def put_all(
+        self,
+        values: Iterable[V],
+        *,
+        key: Callable[[V], str] | None = None,
+        priority: int = 0,
+        after: float = 0.0,
+        expires: float | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Add many items in order; after an exception, some of them may have been added.
+
+        `key` returns the key of each item; see `put`. With it, a program that died meanwhile can
+        put them all again. Items without a key have no tickets, so their results are not kept.
+        `timeout` applies to each request, which has up to 1,000 items.
+        """
+        terms = self._builder.terms(priority, after, expires, kept=key is not None)
+        items = ((value, b"" if key is None else key_bytes(key(value))) for value in values)
+        for puts in self._builder.puts(items, terms):
+            await self._enqueue(puts, timeout)
+
+    async def _enqueue(self, asked: Enqueue, timeout: float | None) -> int:
+        """Put items; returns the id of the first."""
+        name, keys, terms = asked.name, asked.keys, asked.terms
+        try:
+            enqueued: Enqueued = await self._client.submit(asked, timeout)
+        except errors.Unsupported:  # by a member of an earlier release
+            if terms.priority or terms.after_us or terms.expires_us:
+                raise
+        else:
+            return first_id(enqueued)
+        pushes = (
+            PushOnce(name, value, keys[at]) if keys else Push(name, value)
+            for at, value in enumerate(asked.values)
+        )
+        pushed: list[Pushed] = await asyncio.gather(
+            *(self._client.submit(push, timeout) for push in pushes)
+        )
+        return pushed[0].place
+
+    def ticket(self, id: int) -> AsyncTicket:
+        """The ticket of the item with this `id`, which any program may have put."""
+        codec = self._builder.codec
+        return AsyncTicket(lambda: self._client, self.name, id_of(id), codec, self._holder)
+
+    # --- taking -----------------------------------------------------------------------------------
+
+    async def take(
+        self,
+        *,
+        blocking: bool = True,
+        timeout: float | None = None,
+        on_lost: OnLost | None = None,
+    ) -> AsyncItem[V]:
+        """Take the first free item, or wait for one; first come, first served.
+
+        Raises QueueEmpty if there is none and `blocking` is False, or after `timeout` seconds.
+        """
+        return (await self._taker.take(1, blocking, timeout, on_lost))[0]
+
+    async def take_many(
+        self,
+        most: int,
+        *,
+        blocking: bool = True,
+        timeout: float | None = None,
+        on_lost: OnLost | None = None,
+    ) -> AsyncItems[V]:
+        """Take the first free items, at most `most`, or wait for one.
+
+        All are requested at once, which is many times faster than taking one after the other.
+        Raises the same as `take` if it gets none. An item that the codec cannot decode returns to
+        the queue, and does not keep back the others. Items that were returned before come one by
+        one, so that only the one that makes its program raise has failed. But with `attempts=1`
+        no item comes twice, so items that return together have all failed.
+        """
+        return AsyncItems(await self._taker.take(most, blocking, timeout, on_lost), most)
+
+    async def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
+        """Call `function` with the value of one item after the other; returns how many are done.
+
+        What it returns is the item's result. If it raises, or if the codec cannot decode the value,
+        the item returns with that error, and the work goes on. If the codec cannot encode a result
+        that the queue keeps, the item fails at once, so that its work is not repeated.
+
+        It ends when no item has come for `timeout` seconds; None: never. In the main thread,
+        SIGTERM also ends it, after the present item. A second SIGTERM interrupts `function`, and
+        the item returns without counting an attempt. The program's own handler is still called.
+
+        Raises BadArgument if the codec can decode none of several items.
+        """
+        worker = Worker(self._builder, timeout, self._holder)
+        return await worker.run(self._client, function)
+
+    # --- the items in the queue -------------------------------------------------------------------
+
+    async def length(self, *, timeout: float | None = None) -> Length:
+        """The number of items."""
+        for each in await listings.lengths(self._client, self._builder.label, timeout=timeout):
+            if each.name == self.name:
+                return each
+        return Length(self.name, 0, 0, 0)
+
+    async def items(self, limit: int = 100, *, timeout: float | None = None) -> list[Queued[V]]:
+        """The oldest `limit` items in any state, without taking them; 0: all."""
+        most = whole_number(limit)
+        if most is None or most < 0:
+            raise errors.BadArgument(f"limit is {limit!r}; give a number of items, or 0 for all")
+        found: list[Queued[V]] = []
+        items = listings.listed(
+            self._client, self._builder.label, only_aside=False, timeout=timeout
+        )
+        async with aclosing(items):
+            async for item in items:
+                found.append(listings.queued(item, self._builder.codec))
+                if len(found) == most:
+                    break
+        return found
+
+    async def failed(self, *, timeout: float | None = None) -> list[FailedItem[V]]:
+        """The items without attempts left (dead letters), each with its last `error`."""
+        items = listings.listed(self._client, self._builder.label, only_aside=True, timeout=timeout)
+        return [listings.failed(item, self._builder.codec) async for item in items]
+
+    aside = failed
+    """@private The former name."""
+
+    async def retry(
+        self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
+    ) -> int:
+        """Put the failed items back in their old places; returns their number.
+
+        `items`: only these, as tickets, ids, or what `failed` has returned.
+        """
+        return await self._settle(items, True, timeout)
+
+    async def discard(
+        self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
+    ) -> int:
+        """Delete the failed items; returns their number.
+
+        `items`: these instead, as for `retry`. They may also be free or delayed, but not taken.
+        """
+        return await self._settle(items, False, timeout)
+
+    async def _settle(
+        self, items: Iterable[Identified | int] | None, retry: bool, timeout: float | None
+    ) -> int:
+        label, total = self._builder.label, 0
+        settled: Settled
+        if items is None:
+            while (settled := await self._client.submit(Settle(label, retry), timeout)).items:
+                total += settled.items
+            return total
+        is_one = hasattr(items, "id") or not isinstance(items, Iterable)
+        chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
+        ids = tuple(map(id_of, chosen))
+        for first in range(0, len(ids), MOST_ITEMS):
+            some = SettleSome(label, ids[first : first + MOST_ITEMS], retry)
+            settled = await self._client.submit(some, timeout)
+            total += settled.items
+        return total
+
+    # --- schedules --------------------------------------------------------------------------------
+
+    async def every(
+        self,
+        when: str | float | timedelta,
+        value: V,
+        *,
+        name: str | None = None,
+        zone: str = "UTC",
+        missed: Missed = "latest",
+        priority: int = 0,
+        expires: float | None = None,
+        timeout: float | None = None,
+    ) -> Schedule:
+        """Put `value` once at each tick of a schedule, until `unschedule`; this program may end.
+
+        Args:
+            when: a cron expression, or an interval in seconds, which ticks at its multiples.
+            value: what the worker gets; `item.tick` has the time.
+            name: the name of the schedule; None: `when`, as text. It replaces the queue's schedule
+                with the same name, so a program can make this call whenever it starts. Without a
+                name, it warns if that schedule had another value or zone.
+            zone: the time zone whose clocks the schedule follows, such as "Europe/Berlin".
+            missed: which of the ticks enter that are more than 10 s late, as after a stop of the
+                cluster: the "latest" (unless a later one is on time), "all", or none: "skip".
+            priority: as for `put`.
+            expires: as for `put`; from when the item enters the queue.
+            timeout: the seconds to wait for the cluster.
+        """
+        builder, rule = self._builder, Rule.of(when, zone, missed)
+        is_named = name is not None
+        name = default_name(when) if name is None else name
+        terms = builder.terms(priority, 0.0, expires, kept=False)
+        named, data = name_bytes("a schedule", name), builder.encoded(value)
+        fields = builder.label, named, rule.stored(), wall_us(), data, terms
+        try:
+            ticked: Ticked = await self._client.submit(ReplaceSchedule(*fields), timeout)
+        except errors.Unsupported:  # by a member of an earlier release
+            ticked = await self._client.submit(SetSchedule(*fields), timeout)
+        if isinstance(ticked, Replaced) and not is_named:
+            if change := _change(ticked, rule, data, builder.codec):
+                warnings.warn(
+                    f"schedule {name!r} of queue {self.name!r} has replaced one with {change},"
+                    " which ticks no more; to keep both, give each its own name=",
+                    RuntimeWarning,
+                    stacklevel=2,
+                )
+        return rule.schedule(self.name, name, ticked.last_us)
+
+    async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
+        """The schedules of this queue, by name."""
+        return [each for each in await schedules(self._client, timeout) if each.queue == self.name]
+
+    async def resume(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
+        """Let a paused schedule tick from now on; returns whether it was paused."""
+        resume = ResumeSchedule(self._builder.label, _schedule_name(name), wall_us())
+        resumed: Ended = await self._client.submit(resume, timeout)
+        return resumed.ended
+
+    async def unschedule(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
+        """Cancel a schedule; returns whether it existed. Its items stay in the queue."""
+        unschedule = Unschedule(self._builder.label, _schedule_name(name))
+        ended: Ended = await self._client.submit(unschedule, timeout)
+        return ended.ended
+
+
+async def schedules(client: AsyncClient, timeout: float | None = None) -> list[Schedule]:
+    """The schedules of all queues."""
+    listing: SchedulesDone = await client.ask(Schedules(), timeout)
+    return [_schedule(each) for each in listing.schedules]
+
+
+def _schedule(listed: Scheduled) -> Schedule:
+    queue, name = listings.queue_name(listed.queue), name_of(listed.name)
+    schedule = Rule.read(listed.rule).schedule(queue, name, listed.last_us)
+    if listed.paused:
+        schedule = schedule._replace(next=None)
+        schedule.paused = True
+    return schedule
+
+
+def _schedule_name(name: Schedule | str) -> bytes:
+    return name_bytes("a schedule", name.name if isinstance(name, Schedule) else name)
+
+
+def _change(old: Replaced, rule: Rule, data: bytes, codec: ValueCodec[Any]) -> str:
+    """The value or zone of a replaced schedule in words, if the new one has another; else ""."""
+    try:
+        if old.value is not None:
+            value = codec.decode(old.value)
+            # Equal values may have different pickles, and some values are equal only as pickles.
+            if codec.encode(value) != data and value != codec.decode(data):
+                return f"the value {brief(value)}"
+        zone = Rule.read(old.rule).zone
+    except Exception:  # noqa: BLE001 - a codec or a comparison may raise anything
+        return "another value or zone"
+    return "" if zone == rule.zone else f"the zone {zone!r}"

@@ -1,0 +1,142 @@
+"""The lengths of queues, and the items in them."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from raycons import errors
+from raycons.client.names import name_of
+from raycons.client.shell import AsyncClient
+from raycons.compatibility.constructors import former_class
+from raycons.machines.kv.coordination import Aside, AsideDone, Lengths, LengthsDone
+from raycons.machines.kv.queues.messages import Contents, ContentsDone, Listed, Stage
+from raycons.serialization.codecs import ValueCodec
+
+V = TypeVar("V")
+
+
+class _Length(NamedTuple):
+    name: str
+    free: int
+    taken: int
+    aside: int
+    """@private The former name of `failed`, which `_asdict` and `_replace` still use."""
+
+
+class Length(_Length):
+    """The number of items in a queue: the tuple `name`, `free`, `taken`, `failed`.
+
+    The attribute `delayed` counts the items that wait for their time, or for their next attempt.
+    """
+
+    delayed = 0
+
+    @property
+    def failed(self) -> int:
+        """The items that have no attempts left."""
+        return self.aside
+
+    def __repr__(self) -> str:
+        counts = f"free={self.free}, taken={self.taken}, failed={self.failed}"
+        delayed = f", delayed={self.delayed}" if self.delayed else ""
+        return f"Length(name={self.name!r}, {counts}{delayed})"
+
+
+class _FailedItem(NamedTuple, Generic[V]):
+    value: V
+    deliveries: int
+
+
+class FailedItem(_FailedItem[V]):
+    """An item without attempts left (a dead letter): the tuple `value`, `deliveries`.
+
+    The attribute `error` is that of its last attempt, and `id` is as in its ticket.
+    """
+
+    id = 0
+    error = ""
+
+    def __repr__(self) -> str:
+        return f"{super().__repr__()[:-1]}, error={self.error!r})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return former_class("raycons.client.queues:SetAside"), (*self,), vars(self)
+
+
+SetAside = FailedItem  # the former name
+
+
+class Queued(NamedTuple, Generic[V]):
+    """An item in a queue."""
+
+    id: int
+    state: str  # "delayed", "free", "taken", or "aside" for a failed item
+    value: V
+    priority: int
+    key: str | None
+    deliveries: int  # how often it has returned
+    error: str  # of its last attempt
+
+    @property
+    def failed(self) -> bool:
+        """Whether it has no attempts left."""
+        return self.state == "aside"
+
+
+async def lengths(
+    client: AsyncClient, prefix: bytes = b"queue/", *, timeout: float | None = None
+) -> list[Length]:
+    """The queues that have items, by name."""
+    answer: LengthsDone = await client.ask(Lengths(prefix), timeout)
+    found = []
+    for each in answer.queues:
+        found.append(Length(queue_name(each.name), each.free, each.taken, each.aside))
+        found[-1].delayed = each.delayed
+    return found
+
+
+async def listed(
+    client: AsyncClient, label: bytes, *, only_aside: bool, timeout: float | None
+) -> AsyncGenerator[Listed, None]:
+    """The items of a queue in the order in which they were put, read a part at a time."""
+    after = 0
+    while part := await _part(client, Contents(label, after, only_aside), timeout):
+        for item in part:
+            yield item
+        after = part[-1].place
+
+
+async def _part(client: AsyncClient, asked: Contents, timeout: float | None) -> tuple[Listed, ...]:
+    try:
+        contents: ContentsDone = await client.ask(asked, timeout)
+    except errors.Unsupported:  # by a member of an earlier release
+        if not asked.only_aside:
+            raise
+    else:
+        return contents.items
+    aside: AsideDone = await client.ask(Aside(asked.name, asked.after), timeout)
+    return tuple(
+        Listed(each.place, Stage.ASIDE, each.deliveries, each.value, b"", 0, "")
+        for each in aside.items
+    )
+
+
+def failed(item: Listed, codec: ValueCodec[V]) -> FailedItem[V]:
+    """A failed item in readable form."""
+    made = FailedItem(codec.decode(item.value), item.deliveries)
+    made.id, made.error = item.place, item.error
+    return made
+
+
+def queued(item: Listed, codec: ValueCodec[V]) -> Queued[V]:
+    """An item in readable form."""
+    state, value, key = item.stage.name.lower(), codec.decode(item.value), name_of(item.key) or None
+    return Queued(item.place, state, value, item.priority, key, item.deliveries, item.error)
+
+
+def queue_name(label: bytes) -> str:
+    """The name of the queue with this label."""
+    return name_of(label).removeprefix("queue/")

@@ -1,0 +1,35 @@
+"""The supervisor proposes the ticks of schedules, so they need no program of the user.
+
+Ray starts a supervisor again that has ended, and the next one goes on after each schedule's last
+tick, which the cluster has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from raycons.client.shell import AsyncClient
+from raycons.queues.ticker import Ticker
+
+log = logging.getLogger(__name__)
+
+
+class Ticking:
+    """Runs a `Ticker` with the supervisor's client, until that is closed."""
+
+    def __init__(self) -> None:
+        self._client: AsyncClient | None = None
+        self._task: asyncio.Task[None] | None = None
+
+    def follow(self, client: AsyncClient) -> None:
+        """Propose ticks through this client, unless that is under way."""
+        if client is not self._client or self._task is None or self._task.done():
+            self._client, self._task = client, asyncio.create_task(_run(client))
+
+
+async def _run(client: AsyncClient) -> None:
+    try:
+        await Ticker(client).run()
+    except Exception:
+        log.exception("event=ticking-failed")  # the next `follow` begins again

@@ -1,0 +1,86 @@
+"""Steps of a transaction that change a queue together with keys; made by `queue.op`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from raycons.errors import BadArgument
+from raycons.kv.queue_steps import ItemStep
+from raycons.legible import brief
+from raycons.machines.kv.queues.messages import Ending, Enqueued, Finish, QueueStep, SettleSome
+from raycons.queues.builder import Identified, QueueBuilder, id_of
+from raycons.queues.items import AsyncItem
+from raycons.queues.taking import Taking
+
+if TYPE_CHECKING:
+    from raycons.queues.blocking import Item
+
+V = TypeVar("V")
+
+
+class QueueSteps(Generic[V]):
+    """Builds steps for `kv.txn()`; the arguments are those of the methods of a queue or an item."""
+
+    def __init__(self, builder: QueueBuilder[V]) -> None:
+        self._builder = builder
+
+    def put(
+        self,
+        value: V,
+        *,
+        key: str | None = None,
+        priority: int = 0,
+        after: float = 0.0,
+        expires: float | None = None,
+    ) -> ItemStep:
+        """Add an item; its result is the item's id, for `queue.ticket`."""
+        builder = self._builder
+        put = builder.put(value, key, builder.terms(priority, after, expires))
+        return ItemStep(put, builder.cluster, first_id)
+
+    def done(self, item: AsyncItem[V] | Item[V], result: Any = None) -> ItemStep:
+        """Remove an item that this program has taken; its result is None.
+
+        The transaction raises LockLost, and changes nothing, if another program has had the item.
+        """
+        taken = getattr(item, "asynchronous", item)
+        if not isinstance(taken, AsyncItem) or taken.taker.builder.label != self._builder.label:
+            raise BadArgument(f"{brief(item)} was not taken from queue {self._builder.name!r}")
+        return _Done(taken, self._builder.result(taken.stored, result))
+
+    def discard(self, item: Identified | int) -> ItemStep:
+        """Delete an item that nobody has taken; its result is the number of deleted items."""
+        discard = SettleSome(self._builder.label, (id_of(item),), retry=False)
+        return ItemStep(discard, self._builder.cluster, lambda settled: int(settled.items))
+
+
+class _Done(ItemStep):
+    """Finishes an item, whose claim is known only at the commit: it may be resumed then."""
+
+    def __init__(self, item: AsyncItem[Any], result: bytes | None) -> None:
+        self._item, self._result = item, result
+        super().__init__(self._finish(0, 0), item.taker.builder.cluster, lambda finished: None)
+
+    def _finish(self, lease: int, number: int) -> Finish:
+        return Finish(lease, (number,), Ending.DONE, (self._result,))
+
+    async def prepare(self) -> QueueStep:
+        self._item.taking.check_loop()
+        await self._item.resume()
+        return self._finish(*self._item.claim.id)
+
+    def carried_out(self) -> None:
+        self._item.finished = True
+        self._item.taking.ended_elsewhere()
+
+    def doubted(self) -> None:
+        # The end of a `with` block must not remove the item without the keys' changes.
+        if not self._item.finished:
+            self._item.finished = True
+            error = "the outcome of the transaction that finished it was unknown"
+            Taking.begin_ends([self._item.taking], done=False, error=error)
+
+
+def first_id(enqueued: Enqueued) -> int:
+    """The id of the first item of an `Enqueue`, or of the earlier item with its key."""
+    return dict(enqueued.known).get(0, enqueued.first)

@@ -1,0 +1,125 @@
+"""Tickets, with which any program can wait for the result of an item."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from raycons import errors
+from raycons.client.claims.leases import RETRY_S, is_passing
+from raycons.client.not_picklable import BY_NAME, Origin, refusal
+from raycons.client.shell import QUESTION_S, AsyncClient
+from raycons.locks.handles import label_of
+from raycons.machines.kv.queues.messages import Stage, Track, Tracked
+from raycons.queues.builder import checked_timeout
+from raycons.serialization.codecs import ValueCodec
+
+_FAILURES = {
+    Stage.ASIDE: "has failed",
+    Stage.EXPIRED: "has expired",
+    Stage.DISCARDED: "was discarded",
+}
+
+
+class Receipt:
+    """What the tickets of both faces have: the name of the `queue`, and the item's `id`."""
+
+    def __init__(self, queue: str, id: int, codec: ValueCodec[Any], origin: Origin | None) -> None:
+        self.queue = queue
+        self.id = id
+        self._codec = codec
+        self._origin = origin
+
+    def __repr__(self) -> str:
+        return f"<ticket {self.id} of queue {self.queue!r}>"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Receipt) and (self.queue, self.id) == (other.queue, other.id)
+
+    def __hash__(self) -> int:
+        return hash((self.queue, self.id))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self._origin is None:
+            raise refusal(self, BY_NAME)
+        blocking = not isinstance(self, AsyncTicket)
+        return self._origin.remade_ticket(self.queue, self.id, self._codec, blocking=blocking)
+
+
+class AsyncTicket(Receipt):
+    """Stands for an item that was put; made by `AsyncQueue.put`.
+
+    It can be passed to tasks and actors. Other programs make it from its `id`: `queue.ticket(id)`.
+    """
+
+    def __init__(
+        self,
+        client: Callable[[], AsyncClient],
+        queue: str,
+        id: int,
+        codec: ValueCodec[Any],
+        origin: Origin | None = None,
+    ) -> None:
+        super().__init__(queue, id, codec, origin)
+        self._client = client
+
+    async def result(self, *, timeout: float | None = None) -> Any:
+        """Wait until the item is done; returns what its worker gave to `done`.
+
+        Raises:
+            ItemFailed: the item has failed or expired, or was discarded.
+            ResultGone: the item has left the queue longer ago than the queue's `keep` seconds.
+            TimeoutError: the item has not left its queue within `timeout` seconds.
+        """
+        timeout = checked_timeout(timeout)
+        try:
+            async with asyncio.timeout(timeout or None) as limit:
+                tracked = await (self._track(None) if timeout == 0 else self._end())
+        except TimeoutError:
+            if not limit.expired():
+                raise
+            tracked = Tracked(Stage.TAKEN)
+        item = f"item {self.id} of queue {self.queue!r}"
+        match tracked.stage:
+            case Stage.DONE:
+                return None if tracked.result is None else self._codec.decode(tracked.result)
+            case Stage.ASIDE | Stage.EXPIRED | Stage.DISCARDED:
+                last = f"; its last error: {tracked.error}" if tracked.error else ""
+                raise errors.ItemFailed(f"{item} {_FAILURES[tracked.stage]}{last}")
+            case Stage.UNKNOWN:
+                raise errors.ResultGone(
+                    f"{item} is not in the queue, and no result of it is kept; to keep results for"
+                    " longer, put items through cluster.queue(name, keep=seconds)"
+                )
+            case _:
+                raise TimeoutError(
+                    f"{item} has no result after {timeout:g} s; it may get one later"
+                )
+
+    async def state(self, *, timeout: float | None = None) -> str:
+        """Where the item is: "delayed", "free", "taken", or "aside" if it has failed.
+
+        Or how it has left: "done", "expired" or "discarded"; "unknown" once that is not kept.
+        """
+        return (await self._track(timeout)).stage.name.lower()
+
+    async def _track(self, timeout: float | None, *, waits: bool = False) -> Tracked:
+        question = Track(label_of("queue", self.queue), self.id, waits)
+        tracked: Tracked = await self._client().ask(question, timeout)
+        return tracked
+
+    async def _end(self) -> Tracked:
+        """Wait until the item has left its queue or has failed, also while there is no leader."""
+        while True:
+            try:
+                tracked = await self._track(QUESTION_S, waits=True)
+            except errors.NotApplied as error:
+                if not is_passing(error) or isinstance(error, errors.Unreachable):
+                    raise
+                await asyncio.sleep(RETRY_S)
+                continue
+            if tracked.stage not in (Stage.FREE, Stage.DELAYED, Stage.TAKEN):
+                return tracked

@@ -1,0 +1,173 @@
+"""Steps that run once, for blocking code and as Ray tasks; see `raycons.steps.handle`."""
+
+from __future__ import annotations
+
+import functools
+import threading
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+
+from raycons.client.blocking import BlockingClient
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.retrying import served
+from raycons.client.shell import AsyncClient
+from raycons.cluster.runtime.private_ray import refuse_ended_ray
+from raycons.errors import BadArgument, ClusterLost, RayconsError
+from raycons.forks import refuse_fork
+from raycons.locks.blocking import Lock
+from raycons.serialization.classes import adopt_classes
+from raycons.steps.handle import (
+    LOST,
+    Answer,
+    Answers,
+    check_step,
+    lock_of,
+    plain,
+    refuse_own_result,
+    warn_of_step,
+)
+from raycons.steps.nesting import Run, Runs, inside, runs
+from raycons.steps.wait_warnings import actor
+
+if TYPE_CHECKING:
+    from raycons.api.blocking import Cluster
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Once(NotPicklable):
+    """Runs steps only once; returned by `cluster.once`."""
+
+    def __init__(
+        self, client: BlockingClient, cluster: str, outer: Runs = (), **options: Any
+    ) -> None:
+        """`outer` are the steps from which this handle was passed on."""
+        self._client = client
+        self._cluster = cluster
+        self._outer = outer
+        self._options = options
+
+    def __call__(
+        self, name: str, step: Callable[P, T], /, *arguments: P.args, **named: P.kwargs
+    ) -> T:
+        """The result of `step(*arguments, **named)`.
+
+        If a step has run under this name, this returns its result instead. A step that raises has
+        no result, and runs again the next time. Raises BadArgument if the result is from another
+        function.
+        """
+        function = plain(step)
+        finished: list[T] = []  # the result, until it is stored
+        outer = (*self._outer, *runs())
+        while True:
+            found = self._find(name, function, finished)
+            if found is not None:
+                return found.value()  # type: ignore[no-any-return]
+            if any(run.name == name for run in outer):
+                self._client.run(lambda client: refuse_own_result(client, name, outer))
+            if waiting := actor.get():
+                self._client.run(partial(warn_of_step, name=name, waiting=waiting))
+            lock = Lock(self._client, name, lock_of(name), None)
+            failed: RayconsError | None = None
+            try:
+                with lock:
+                    if self._find(name, function, finished) is not None:
+                        continue
+                    token, run = lock.token, Run(lock.claim.cluster, name, lock.token)
+                    try:
+                        if not finished:
+                            with inside(*self._outer, run):
+                                finished.append(function(*arguments, **named))
+                    except LOST as error:  # of a lock that the step itself held
+                        failed = error
+                        raise
+                    self._keep(name, function, finished[0], lock, token)
+                    return finished[0]
+            except LOST:
+                if failed is not None:
+                    raise
+                continue  # another program may run the step now: the first result counts
+
+    def remote(self, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
+        """Run the step in a Ray task; returns an ObjectRef."""
+        refuse_fork("once.remote()")
+        refuse_ended_ray()
+        check_step(name, self._client.settings)
+        outer = (*self._outer, *runs())
+        task = _task(run_nested if outer else run_in_task).options(**self._options)
+        try:
+            start = partial(task.remote, outer) if outer else task.remote
+            return start(self._cluster, name, plain(step), *arguments, **named)
+        except TypeError as error:
+            if "serialize" not in str(error):
+                raise
+            raise BadArgument(f"step {name!r} cannot be sent to a task: {error}") from error
+
+    def options(self, **options: Any) -> Once:
+        """The same object, whose `remote` uses these options of Ray tasks, such as `num_gpus`."""
+        return Once(self._client, self._cluster, self._outer, **{**self._options, **options})
+
+    def delete(self, name: str, *, timeout: float | None = None) -> bool:
+        """Delete the result, so that the step runs again; returns whether there was one."""
+        return self._client.run(lambda client: Answers(client).delete(name, timeout))
+
+    forget = delete
+    """@private The former name."""
+
+    def _find(self, name: str, step: Callable[..., Any], finished: list[Any]) -> Answer | None:
+        """The stored result; with a finished one, wait until the cluster answers."""
+
+        def find(client: AsyncClient) -> Coroutine[Any, Any, Answer | None]:
+            find = partial(Answers(client).find, name, step)
+            return served(find) if finished else find()
+
+        return self._client.run(find)
+
+    def _keep(
+        self, name: str, step: Callable[..., Any], answer: Any, lock: Lock, token: int
+    ) -> None:
+        self._client.run(
+            lambda client: served(partial(Answers(client).keep, name, step, answer, lock, token))
+        )
+
+
+@functools.cache
+def _task(run: Callable[..., Any]) -> Any:
+    """The Ray task. Ray sends each new one to all workers, even if it is the same function."""
+    import ray
+
+    return ray.remote(run)
+
+
+def run_nested(outer: Runs, /, *arguments: Any, **named: Any) -> Any:
+    """Run a step inside a Ray task that these steps began."""
+    with inside(*outer):
+        return run_in_task(*arguments, **named)
+
+
+_lock = threading.Lock()
+_clusters: dict[str, Cluster] = {}  # that tasks in this process are connected to
+
+
+def run_in_task(
+    cluster: str, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any
+) -> Any:
+    """Run a step inside a Ray task. The process keeps its connection for later tasks."""
+    from raycons.api.blocking import connect
+
+    adopt_classes(step)
+    while True:
+        with _lock:
+            known = _clusters.get(cluster)
+            is_new = known is None
+            if known is None:
+                known = _clusters[cluster] = connect(cluster)
+        try:
+            return known.once(name, step, *arguments, **named)
+        except RayconsError as error:
+            with _lock:
+                _clusters.pop(cluster, None)
+            if is_new or not isinstance(error, ClusterLost):  # else another may have its name now
+                raise

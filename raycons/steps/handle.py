@@ -1,0 +1,230 @@
+"""Steps that run only once: the result is stored under a name, and later calls return it.
+
+    raycons/once/NAME                  the function, and its result or the number of parts
+    raycons/once/NAME/TOKEN/NUMBER     a part of a result that exceeds the limit for values
+
+One program runs a step under a lock, and others wait for its result. If that program dies before
+the result is stored, the next one runs the step again, so effects outside raycons may happen twice.
+"""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+
+from raycons.client.names import check_quoted, quoted
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.retrying import served
+from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument, LockLost, OutcomeUnknown, RayconsError
+from raycons.kv.fencing import Held
+from raycons.kv.handle import AsyncKv
+from raycons.locks.handles import AsyncLock, wanted
+from raycons.serialization.classes import learn_from
+from raycons.serialization.origins import origin_of
+from raycons.serialization.pickles import dumps, loads
+from raycons.steps.nesting import Run, Runs, inside, refuse_circle, runs
+from raycons.steps.wait_warnings import actor, warn_of_wait
+
+T = TypeVar("T")
+
+LOST = LockLost, OutcomeUnknown  # another program may have run the step, too
+_ROOT = b"raycons/once/"
+_PART_BYTES = 64  # the end of a part's key, rounded up
+
+
+class _Stored(msgspec.Struct, array_like=True):
+    """The record of a step that has run."""
+
+    step: str  # module.name of the function
+    answer: bytes
+    token: int = 0  # the fencing token in the keys of the parts
+    parts: int = 0  # 0: `answer` has the whole result
+    file: str = ""  # of the function
+
+
+class Answer:
+    """A stored result."""
+
+    def __init__(self, name: str, data: bytes) -> None:
+        self._name = name
+        self._data = data
+
+    def value(self) -> Any:
+        """The result, as a new object each time."""
+        try:
+            return loads(self._data)
+        except Exception as error:  # a module is missing, or a user's class raises
+            error.add_note(
+                f"this program cannot unpickle the result of step {self._name!r}; after "
+                f"cluster.once.delete({self._name!r}) the step runs again"
+            )
+            raise
+
+
+class Answers:
+    """Stores and reads the results of steps."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
+        self._part_bytes = client.settings.max_value_bytes
+        self._settings = client.settings
+
+    async def find(self, name: str, step: Callable[..., Any]) -> Answer | None:
+        """The result under `name`, if any; raises BadArgument if it is from another function."""
+        key = self._key(name)
+        found = await self._kv.get(key)
+        if found is None:
+            return None
+        stored = msgspec.msgpack.decode(found, type=_Stored)
+        origin = origin_of(step)
+        if not origin.is_stored_as(stored.step, stored.file):
+            raise BadArgument(
+                f"{name!r} is the name of {stored.step}, which has run, and this is {origin}: "
+                "choose another name for it"
+            )
+        learn_from(step)
+        parts = [stored.answer]
+        for number in range(stored.parts):
+            part = await self._kv.get(key + b"/%d/%d" % (stored.token, number))
+            if part is None:
+                return None  # it was deleted in the meantime
+            parts.append(part)
+        return Answer(name, b"".join(parts))
+
+    async def keep(
+        self, name: str, step: Callable[..., Any], answer: Any, holding: Held, token: int
+    ) -> None:
+        """Store a result atomically; raises LockLost."""
+        try:
+            data = dumps(answer)
+        except Exception as error:
+            raise BadArgument(
+                f"step {name!r} has run, and its answer cannot be stored ({error}), so it will run "
+                "again: have it return what can be pickled"
+            ) from error
+        kv, key = self._kv, self._key(name)
+        origin = origin_of(step)
+        stored = _Stored(str(origin), data, file=origin.file)
+        if len(data) > self._part_bytes - 1024:  # the record has other fields
+            # First delete the parts that a program left if it died here.
+            await kv.delete_range(prefix=key + b"/", holding=holding)
+            starts = range(0, len(data), self._part_bytes)
+            for number, start in enumerate(starts):
+                part = data[start : start + self._part_bytes]
+                await kv.put(key + b"/%d/%d" % (token, number), part, holding=holding)
+            stored = _Stored(str(origin), b"", token, len(starts), origin.file)
+        await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
+
+    async def delete(self, name: str, timeout: float | None) -> bool:
+        """Delete a result; returns whether there was one."""
+        key = self._key(name)
+        kv = self._kv
+        txn = kv.txn().when(kv.key(key).version > 0)
+        parts = kv.op.delete_range(prefix=key + b"/")
+        done = await txn.then(kv.op.delete(key), parts).otherwise(parts).commit(timeout=timeout)
+        return done.succeeded
+
+    def _key(self, name: Any) -> bytes:
+        check_step(name, self._settings)
+        return _ROOT + quoted(name).encode()
+
+
+def check_step(name: Any, settings: ClientSettings) -> None:
+    """Raise BadArgument for a name that no step can have."""
+    check_quoted("a step", name, settings.max_key_bytes - len(_ROOT) - _PART_BYTES)
+
+
+class AsyncOnce(NotPicklable):
+    """Runs steps only once; `cluster.once` of `raycons.aio`."""
+
+    holder: object = None  # the handle, which would close the client if nothing referred to it
+
+    def __init__(self, client: AsyncClient, outer: Runs = ()) -> None:
+        """`outer` are the steps from which this handle was passed on."""
+        self._client = client
+        self._answers = Answers(client)
+        self._outer = outer
+
+    async def __call__(
+        self, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any
+    ) -> Any:
+        """The result of `step(*arguments, **named)`, which may be a coroutine function.
+
+        If a step has run under this name, this returns its result instead. A step that raises has
+        no result, and runs again the next time. Raises BadArgument if the result is from another
+        function.
+        """
+        step = plain(step)
+        finished: list[Any] = []  # the result, until it is stored
+        find = partial(self._answers.find, name, step)
+        outer = (*self._outer, *runs())
+        while True:
+            found = await (served(find) if finished else find())
+            if found is not None:
+                return found.value()
+            if any(run.name == name for run in outer):
+                await refuse_own_result(self._client, name, outer)
+            lock = AsyncLock(self._client.coordinator.presence, name, lock_of(name))
+            if actor.get():
+                await warn_of_wait(lock, actor.get())
+            failed: RayconsError | None = None
+            try:
+                async with lock:
+                    if await (served(find) if finished else find()) is not None:
+                        continue
+                    token, run = lock.token, Run(lock.claim.cluster, name, lock.token)
+                    try:
+                        if not finished:
+                            with inside(*self._outer, run):
+                                answer = step(*arguments, **named)
+                                answer = await answer if inspect.isawaitable(answer) else answer
+                            finished.append(answer)
+                    except LOST as error:  # of a lock that the step itself held
+                        failed = error
+                        raise
+                    await served(partial(self._answers.keep, name, step, finished[0], lock, token))
+                    return finished[0]
+            except LOST:
+                if failed is not None:
+                    raise
+                continue  # another program may run the step now: the first result counts
+
+    async def delete(self, name: str, *, timeout: float | None = None) -> bool:
+        """Delete the result, so that the step runs again; returns whether there was one."""
+        return await self._answers.delete(name, timeout)
+
+    forget = delete
+    """@private The former name."""
+
+
+async def refuse_own_result(client: AsyncClient, name: str, runs: Runs) -> None:
+    """Raise Deadlock if code that runs in a step asks for the result of that step."""
+    presence = client.coordinator.presence
+    claimants = await AsyncLock(presence, name, lock_of(name)).claimants()
+    refuse_circle(presence.cluster, name, claimants, runs)
+
+
+async def warn_of_step(client: AsyncClient, name: str, waiting: str) -> None:
+    """See `warn_of_wait`."""
+    await warn_of_wait(AsyncLock(client.coordinator.presence, name, lock_of(name)), waiting)
+
+
+def lock_of(name: str) -> Any:
+    """The lock that a program holds while it runs a step."""
+    return wanted("once", name, 1, 1, None)
+
+
+def plain(step: Any) -> Callable[..., Any]:
+    """The plain function, if `step` is a Ray task."""
+    function = getattr(step, "_function", step)
+    if callable(function):
+        return function  # type: ignore[no-any-return]
+    raise BadArgument(f"a step is a function, not {step!r}: once(name, function, *arguments)")

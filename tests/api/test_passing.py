@@ -1,0 +1,224 @@
+"""Handles that are passed to tasks and actors, and what they bring along."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import multiprocessing
+import os
+import pickle
+import subprocess
+import sys
+import warnings
+from collections.abc import Iterator
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import ray
+
+import raycons
+from raycons import aio
+from raycons.api import shared_clients
+from raycons.api.blocking import Cluster
+from raycons.kv.handle import AsyncKv
+from tests.cluster.yard import Yard
+
+
+@pytest.fixture(scope="module")
+def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """One cluster for all of them; each test uses keys of its own."""
+    yard = Yard(tmp_path_factory.mktemp("passing"))
+    yield yard.start(storage="memory", replicas=3)
+    yard.clear()
+
+
+@ray.remote(num_cpus=0)
+def read(kv: Any, key: str, **options: Any) -> tuple[int, Any]:
+    return os.getpid(), kv.get(key, **options)
+
+
+def test_a_task_reads_what_its_caller_has_written(cluster: Cluster) -> None:
+    kv = cluster.kv("json")
+    for number in range(20):
+        kv.put("counter", {"is": number})
+        process, value = ray.get(read.remote(kv, "counter", level="session"))
+        assert process != os.getpid()
+        assert value == {"is": number}
+
+
+def test_a_cluster_serves_in_a_task_as_it_does_here(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    def work(there: Cluster) -> tuple[str, Any]:
+        with there.lock("passing"):
+            there.kv().put("done", b"yes")
+        return there.uuid, there.kv()
+
+    uuid, kv = ray.get(work.remote(cluster))
+    assert uuid == cluster.uuid
+    assert kv.get("done", level="session") == b"yes"  # a handle that comes back knows the write
+    assert cluster.lock("passing").acquire(timeout=5)
+
+
+def test_a_handle_that_comes_back_closed_knows_the_write_too(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    def work(there: Cluster) -> Cluster:
+        with there:
+            there.kv().put("closed", b"yes")
+        return there
+
+    before = cluster._cluster.passport().mark.revision
+    assert ray.get(work.remote(cluster))._cluster.passport().mark.revision > before
+
+
+def test_a_forked_child_passes_on_what_it_has_written(cluster: Cluster) -> None:
+    kv = cluster.kv()
+    kv.put("forked", b"parent")
+
+    def child(answer: Any) -> None:
+        kv.put("forked", b"child")
+        answer.send_bytes(pickle.dumps(kv))
+
+    here, there = multiprocessing.Pipe()
+    forked = multiprocessing.get_context("fork").Process(target=child, args=(there,), daemon=True)
+    forked.start()
+    assert here.poll(timeout=30)
+    sent = here.recv_bytes()
+    forked.join(timeout=30)
+    for _ in range(30):  # any member may serve
+        assert pickle.loads(sent).get("forked", level="session") == b"child"
+
+
+def test_handles_for_asyncio_serve_in_an_actor(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    class Reader:
+        async def read(self, kv: AsyncKv[bytes], there: aio.AsyncCluster) -> list[Any]:
+            return [await kv.get("a", level="session"), await there.kv().get("a", max_lag=5.0)]
+
+    async def main() -> None:
+        async with await aio.connect(cluster.name) as here:
+            kv = here.kv()
+            reader = Reader.remote()
+            for value in (b"1", b"2"):
+                await kv.put("a", value)
+                assert await reader.read.remote(kv, here) == [value, value]
+
+    asyncio.run(main())
+
+
+def test_a_received_handle_can_be_passed_on(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    def relay(kv: Any) -> Any:
+        return ray.get(read.remote(kv, "on", level="session"))[1]  # before it was used here
+
+    kv = cluster.kv()
+    kv.put("on", b"and on")
+    assert ray.get(relay.remote(kv)) == b"and on"
+
+
+def test_a_dropped_handle_closes_without_a_warning(cluster: Cluster) -> None:
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        copy = pickle.loads(pickle.dumps(cluster))
+        copy.kv().put("dropped", b"")
+        del copy
+        gc.collect()
+
+
+def test_a_closed_handle_releases_what_it_held(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    def hold(there: Cluster) -> bool:
+        with there:
+            return there.lock("held").acquire(timeout=5)
+
+    assert ray.get(hold.remote(cluster))
+    assert cluster.lock("held").acquire(timeout=5)
+
+
+def test_a_worker_keeps_no_clients_of_loops_that_have_ended(cluster: Cluster) -> None:
+    @ray.remote(num_cpus=0)
+    class Worker:
+        def read(self, there: aio.AsyncCluster) -> int:
+            async def main() -> None:
+                async with there:
+                    await there.kv().get("a", level="session")
+
+            asyncio.run(main())
+            return len(shared_clients._spare)
+
+    async def handle() -> bytes:
+        async with await aio.connect(cluster.name) as here:
+            return pickle.dumps(here)
+
+    worker, sent = Worker.remote(), asyncio.run(handle())
+    assert [ray.get(worker.read.remote(pickle.loads(sent))) for _ in range(4)] == [1, 1, 1, 1]
+
+
+def test_a_client_that_another_thread_adds_meanwhile_is_kept(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    spares: list[Any] = []
+    late = SimpleNamespace(stranded=False, fits=lambda passport: True, take=lambda: None)
+
+    class Early:
+        @property
+        def stranded(self) -> bool:
+            spares.append(late)
+            return True
+
+    spares.append(Early())
+    monkeypatch.setattr(shared_clients, "_spare", spares)
+    monkeypatch.setattr(shared_clients, "SpareClient", lambda passport: None)
+    shared_clients.client_for(Any)
+    assert spares == [late]
+
+
+def test_an_object_that_cannot_be_pickled_says_why(cluster: Cluster) -> None:
+    kv = cluster.kv()
+    for handle in (cluster.lock("mine"), kv.txn(), cluster.queue("jobs")):
+        with pytest.raises(raycons.BadArgument, match=r"raycons\.connect\(name\)"):
+            pickle.dumps(handle)
+
+
+def test_without_ray_the_error_says_so(cluster: Cluster, tmp_path: Path) -> None:
+    stored = tmp_path / "handle"
+    stored.write_bytes(pickle.dumps(cluster))
+    program = f"import pickle; pickle.load(open({str(stored)!r}, 'rb')).kv().get('a')"
+    away = {**os.environ, "RAY_TMPDIR": str(tmp_path), "RAY_ADDRESS": "local"}
+    ended = subprocess.run(
+        [sys.executable, "-c", program],
+        check=False,
+        capture_output=True,
+        text=True,
+        env=away,
+        timeout=60,
+    )
+    assert "ClusterNotFound" in ended.stderr
+    assert "no Ray runs here" in ended.stderr
+
+
+def test_a_worker_that_served_the_destroyed_cluster_says_so_too(yard: Yard) -> None:
+    @ray.remote(num_cpus=0)
+    class Worker:
+        def read(self, kv: Any) -> Any:
+            return kv.get("a", level="session")
+
+    worker, kv = Worker.remote(), yard.start(replicas=1).kv()
+    kv.put("a", b"1")
+    assert ray.get(worker.read.remote(kv)) == b"1"
+    sent = pickle.dumps(kv)
+    raycons.stop(yard.name, destroy=True)
+    with pytest.raises(raycons.ClusterLost, match=r"was stopped or destroyed"):
+        ray.get(worker.read.remote(pickle.loads(sent)))
+
+
+def test_after_the_cluster_was_destroyed_the_error_says_so(yard: Yard) -> None:
+    first = yard.start(replicas=1)
+    sent = pickle.dumps(first.kv())
+    raycons.stop(yard.name, destroy=True)
+    with pytest.raises(raycons.ClusterLost, match=r"was stopped or destroyed"):
+        pickle.loads(sent).get("a")
+    yard.start(storage="memory", replicas=1)
+    with pytest.raises(raycons.ClusterLost, match="another one was started under its name"):
+        pickle.loads(sent).get("a")

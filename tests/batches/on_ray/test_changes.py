@@ -1,0 +1,120 @@
+"""Maps whose function or inputs change, or whose results cannot be read, on a real Ray."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy
+import pandas
+import pytest
+import ray
+
+import raycons
+from raycons.api.blocking import Cluster
+from tests.batches.on_ray.test_batches import eventually
+
+
+@pytest.fixture(scope="module")
+def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    root = tmp_path_factory.mktemp("changes")
+    with raycons.start("changes", replicas=1, path=root) as cluster:
+        yield cluster
+    raycons.stop("changes", destroy=True, path=root)
+
+
+def test_results_of_other_code_are_kept_refused_or_redone(cluster: Cluster) -> None:
+    def run(exponent: int, **options: Any) -> tuple[list[int], list[str]]:
+        with warnings.catch_warnings(record=True) as seen:
+            warnings.simplefilter("default")
+            for _ in range(2):
+                found = list(cluster.map("powers", partial(pow, exp=exponent), [2, 3], **options))
+        return found, [str(each.message) for each in seen if each.filename == __file__]
+
+    assert run(2) == ([4, 9], [])
+    found, said = run(3)
+    assert found == [4, 9]
+    assert ["other code has computed 2 results" in each for each in said] == [True, True]
+    with pytest.raises(raycons.BadArgument, match="other code has computed 2 results"):
+        run(3, if_changed="raise")
+    assert run(3, if_changed="redo") == ([8, 27], [])
+    assert run(3, if_changed="raise") == ([8, 27], [])
+
+
+def test_a_unit_that_runs_during_a_change_gets_the_new_function(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def label(code: str, number: int) -> str:
+        (tmp_path / code).touch()
+        eventually((tmp_path / "go").exists)
+        return code
+
+    cluster.map("running", partial(label, "old"), [1])
+    eventually((tmp_path / "old").exists)
+    batch = cluster.map("running", partial(label, "new"), [1])
+    (tmp_path / "go").touch()
+    assert list(batch) == ["new"]
+
+
+def test_new_references_and_handles_are_no_change(cluster: Cluster) -> None:
+    def run() -> list[int]:
+        weights = ray.put([5])
+
+        def weighted(number: int) -> int:
+            return int(ray.get(weights)[0] * number) if cluster.name else 0
+
+        return list(cluster.map("references", weighted, [2], if_changed="raise"))
+
+    assert run() == run() == [10]
+
+
+@pytest.mark.parametrize("key", [None, int])
+def test_a_result_that_cannot_be_unpickled_names_its_unit(cluster: Cluster, key: Any) -> None:
+    class HttpError(Exception):
+        def __init__(self, url: str, status: int) -> None:
+            super().__init__(f"{url}: {status}")
+
+    def fetch(number: int) -> object:
+        return HttpError("page", 404) if number == 7 else number
+
+    name = f"unreadable {key}"
+    if key is not None:  # the units then have other numbers than the inputs
+        cluster.map(name, fetch, [7], key=key)
+    first, error, last = cluster.map(name, fetch, [6, 7, 8], key=key, errors="return")
+    assert (first, last) == (6, 8)
+    assert isinstance(error, raycons.UnitFailed)
+    assert str(error).startswith(f"unit 1 of batch {name!r} has a result")
+    assert isinstance(error.__cause__, TypeError)
+    results = iter(cluster.batch(name))
+    assert next(results) == 6
+    with pytest.raises(raycons.UnitFailed, match="unit 1 of"):
+        next(results)
+    assert list(results) == [8]
+
+
+def test_a_step_whose_result_cannot_be_unpickled_is_named(cluster: Cluster) -> None:
+    class Unloadable:
+        def __reduce__(self) -> Any:
+            return int, ("no number",)
+
+    cluster.once("unloadable", Unloadable)
+    with pytest.raises(ValueError, match="result of step 'unloadable'"):
+        cluster.once("unloadable", Unloadable)
+    assert [cluster.once.forget("unloadable") for _ in range(2)] == [True, False]
+
+
+def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
+    with pytest.raises(raycons.BadArgument, match=r"gets its columns.*itertuples"):
+        cluster.map("table", len, pandas.DataFrame({"a": [1]}))
+    unknown: Any = "again"
+    with pytest.raises(raycons.BadArgument, match='give "keep", "redo" or "raise"'):
+        cluster.map("table", len, [], if_changed=unknown)
+    assert "table" not in [each.name for each in cluster.batches()]
+
+
+def test_numbers_may_have_any_type(cluster: Cluster) -> None:
+    numbers: Any = {"parallel": numpy.int64(1), "attempts": 2.0, "delay": numpy.float32(0.5)}
+    assert list(cluster.map("numbers", abs, [], **numbers)) == []

@@ -1,0 +1,38 @@
+"""Units run with the options of their function, in the runtime environment of their program."""
+
+from __future__ import annotations
+
+import json
+import pickle
+from typing import Any
+
+from raycons.batches.running.ray_options import RayOptions
+from raycons.batches.storage.spec import Description
+
+JOB = {"pip": ["torch"], "env_vars": {"A": "1"}, "working_dir": "gcs://files.zip"}
+OWN = {"num_gpus": 1, "runtime_env": {"env_vars": {"B": "2"}}}
+
+
+def described(job: object) -> Description:
+    return Description("a", 1, options=pickle.dumps(OWN), environment=json.dumps(job).encode())
+
+
+def environment(options: RayOptions, job: object) -> dict[str, Any]:
+    """That of the tasks, without raycons' own variables."""
+    made = options.of(described(job))
+    assert made["num_gpus"] == 1
+    variables = made["runtime_env"]["env_vars"]
+    kept = {name: value for name, value in variables.items() if not name.startswith("RAY")}
+    return {**made["runtime_env"], "env_vars": kept}
+
+
+def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
+    options = RayOptions(inherited=b"")
+    both = {"pip": ["torch"], "env_vars": {"A": "1", "B": "2"}}
+    assert environment(options, JOB) == JOB | both
+    before = options.version(described(JOB))
+    options.give_up_files(described(JOB))
+    assert environment(options, JOB) == both
+    assert options.version(described(JOB)) != before
+    next_job = JOB | {"working_dir": "gcs://other.zip"}
+    assert environment(options, next_job) == next_job | both

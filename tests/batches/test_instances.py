@@ -1,0 +1,156 @@
+"""Instances of a class get the runs as soon as they are ready, and end without work."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+
+from raycons.batches.running import instances as module
+from raycons.batches.running.instances import Instances
+from raycons.batches.running.worker import CannotRun
+
+
+class Room:
+    """Actors on a cluster with room for some of them; `faults` are raised by the first loads."""
+
+    def __init__(self, room: int, faults: tuple[Exception, ...] = ()) -> None:
+        self.room = room
+        self.faults = [*faults]
+        self.made = 0
+        self.alive: set[int] = set()
+
+    def make(self) -> int:
+        self.made += 1
+        self.alive.add(self.made)
+        return self.made
+
+    async def load(self, actor: int) -> None:
+        if self.faults:
+            raise self.faults.pop(0)
+        if actor not in sorted(self.alive)[: self.room]:
+            await asyncio.Event().wait()
+
+    def end(self, actor: int) -> None:
+        self.alive.remove(actor)
+
+
+def played(room: Room, story: Callable[[Instances], Awaitable[None]], most: int = 4) -> None:
+    async def play() -> None:
+        async with asyncio.timeout(20):
+            await story(Instances(room, most))
+
+    asyncio.run(play())
+
+
+def test_runs_go_to_the_instances_for_which_there_is_room() -> None:
+    room = Room(2)
+    done: list[int] = []
+
+    async def story(instances: Instances) -> None:
+        async def run(number: int) -> None:
+            actor = await instances.take()
+            await asyncio.sleep(0)
+            done.append(number)
+            instances.give_back(actor)
+
+        await asyncio.gather(*map(run, range(20)))
+        assert room.made <= 4
+        instances.end()
+
+    played(room, story)
+    assert sorted(done) == [*range(20)]
+    assert room.alive == set()
+
+
+def test_no_more_instances_start_than_there_are_runs() -> None:
+    room = Room(4)
+
+    async def story(instances: Instances) -> None:
+        for _ in range(5):
+            instances.give_back(await instances.take())
+
+    played(room, story)
+    assert room.made == 1
+
+
+def test_an_instance_ends_that_has_no_work(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "IDLE_S", 0.01)
+    room = Room(2)
+
+    async def story(instances: Instances) -> None:
+        busy, idle = await instances.take(), await instances.take()
+        instances.give_back(idle)
+        while idle in room.alive:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        assert room.alive == {busy}
+        instances.drop(busy)
+        assert await instances.take() == 3
+
+    played(room, story)
+
+
+def test_a_failed_start_is_reported_only_if_no_instance_works() -> None:
+    room = Room(2, faults=(MemoryError("too large"),))
+
+    async def story(instances: Instances) -> None:
+        with pytest.raises(MemoryError):
+            await instances.take()
+        actor = await instances.take()
+        room.faults.append(MemoryError("too large"))
+        waiting = asyncio.create_task(instances.take())
+        while room.faults:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        instances.give_back(actor)
+        assert await waiting == actor
+
+    played(room, story)
+
+
+def test_runs_that_wait_end_with_the_work() -> None:
+    room = Room(0)
+
+    async def story(instances: Instances) -> None:
+        waiting = asyncio.create_task(instances.take())
+        await asyncio.sleep(0)
+        instances.end()
+        with pytest.raises(CannotRun, match="was stopped"):
+            await waiting
+
+    played(room, story)
+    assert room.alive == set()
+
+
+def test_a_retired_instance_ends_after_its_run() -> None:
+    room = Room(2)
+
+    async def story(instances: Instances) -> None:
+        busy, idle = await asyncio.gather(instances.take(), instances.take())
+        instances.give_back(idle)
+        instances.retire()
+        assert room.alive == {busy}
+        instances.give_back(busy)
+        assert instances.is_gone
+        assert not room.alive
+
+    played(room, story)
+
+
+def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
+    room = Room(1)
+
+    async def play() -> None:
+        instances = Instances(room, 1, concurrency=2)
+        first, second, third = (asyncio.create_task(instances.take()) for _ in range(3))
+        assert await first == await second == 1
+        assert not third.done()
+        instances.give_back(1)
+        assert await third == 1
+        instances.retire()
+        instances.give_back(1)
+        assert room.alive == {1}
+        instances.give_back(1)
+        assert room.alive == set()
+
+    asyncio.run(asyncio.wait_for(play(), 20))

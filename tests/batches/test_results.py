@@ -1,0 +1,47 @@
+"""Those who read the results of a batch wait while the cluster has no leader."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from raycons.batches import results as batch_results
+from raycons.batches.bar import Bar
+from raycons.batches.core.execution import Answer
+from raycons.batches.results import Results
+from raycons.batches.storage.records import with_inlined
+from raycons.errors import Unavailable, Unreachable
+from raycons.serialization.pickles import dumps
+
+
+class Read:
+    """Answers, between which the cluster has problems."""
+
+    def __init__(self, *answers: int | Exception) -> None:
+        self._answers = [*answers]
+
+    async def next(self) -> list[tuple[int, Answer]]:
+        if not self._answers:
+            return []
+        answer = self._answers.pop(0)
+        if isinstance(answer, Exception):
+            raise answer
+        return [(answer, Answer(with_inlined(dumps(answer))))]
+
+
+def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batch_results, "RETRY_S", 0.0)
+    records: Any = None
+
+    async def read(reading: Any) -> list[int]:
+        results: Any = Results(reading, records, "raise", Bar("a", None), records)
+        return [result async for result in results]
+
+    assert asyncio.run(read(Read(1, Unavailable("no leader"), Unavailable("no leader"), 2))) == [
+        1,
+        2,
+    ]
+    with pytest.raises(Unreachable):
+        asyncio.run(read(Read(1, Unreachable("no member"))))

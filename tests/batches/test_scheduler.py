@@ -1,0 +1,319 @@
+"""A conductor runs its batch to the end, whatever happens to the processes that do the work."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.batches.core.planner import LEAST_DEATHS, Report, Run
+from raycons.batches.failures import release_failures
+from raycons.batches.reading import AsTheyCome, InOrder, Reading
+from raycons.batches.running import scheduler as module
+from raycons.batches.running.scheduler import Conductor, SharedDeath, WorkerDied
+from raycons.batches.running.worker import Worker
+from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.spec import Deleted, Description
+from raycons.client.blocking import BlockingClient
+from raycons.client.shell import AsyncClient
+from raycons.errors import NoRoom, UnitFailed
+from tests.batches.house import Killed, house, make, results
+
+TOTAL = 40
+SQUARES = Description("squares", TOTAL)
+
+
+class Threads:
+    """Hands whose processes are threads."""
+
+    shortage = ""
+    has_single_units = False
+
+    def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
+        self._worker = Worker(client, id, attempts=1)
+        self._refuse = refuse
+
+    async def slots(self, description: Description) -> int:
+        return 2
+
+    async def carry_out(self, run: Run, description: Description) -> Report:
+        self._refuse()
+        try:
+            return await asyncio.to_thread(self._worker.carry_out, run)
+        except Killed:
+            raise WorkerDied("out of memory") from None
+
+    def stop(self) -> None:
+        """Threads cannot be ended."""
+
+
+def square(number: int) -> int:
+    """A unit."""
+    return number * number
+
+
+def square_or_die(number: int) -> int:
+    """A unit, one of which is deadly."""
+    if number == 7:
+        raise Killed
+    return number * number
+
+
+def conducted(
+    story: Callable[[AsyncClient, BatchRecords, Conductor], Awaitable[Any]],
+    function: Callable[[int], int] = square,
+    refuse: Callable[[], None] = lambda: None,
+) -> list[Any]:
+    """Conduct a batch during a story; returns its answers."""
+    with house() as client:
+        id = make(client, "squares", function, range(TOTAL))
+        hands = Threads(client, id, refuse)
+
+        async def scenario(client: AsyncClient) -> None:
+            records = BatchRecords(client, id)
+            conductor = Conductor(client, id, SQUARES, hands)
+            task = asyncio.create_task(conductor.conduct())
+            try:
+                async with asyncio.timeout(20):
+                    await story(client, records, conductor)
+            finally:
+                task.cancel()
+
+        client.run(scenario)
+        return results(client, id)
+
+
+async def units_of(reading: Reading) -> list[int]:
+    units: list[int] = []
+    while answers := await reading.next():
+        units += [unit for unit, _ in answers]
+    return units
+
+
+async def read(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+    """Read all answers while they come, in both orders."""
+    in_order, as_they_come = await asyncio.gather(
+        units_of(InOrder(records, SQUARES)), units_of(AsTheyCome(records, SQUARES))
+    )
+    assert in_order == [*range(TOTAL)]
+    assert sorted(as_they_come) == in_order
+    assert sorted(await units_of(AsTheyCome(records, SQUARES))) == in_order  # now all are there
+    assert conductor.trouble == ""
+
+
+def test_a_batch_runs_to_its_end() -> None:
+    assert conducted(read) == [square(n) for n in range(TOTAL)]
+
+
+def test_a_unit_that_kills_its_workers_is_recorded_as_failed() -> None:
+    found = conducted(read, square_or_die)
+    assert isinstance(found[7], UnitFailed)
+    assert "the last one: out of memory" in str(found[7])
+    others = [n for n in range(TOTAL) if n != 7]
+    assert [found[n] for n in others] == [square(n) for n in others]
+
+
+def test_a_missing_module_fails_no_unit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "FIRST_PAUSE_S", 0.01)
+    refusals = 5
+
+    def refuse() -> None:
+        nonlocal refusals
+        if refusals:
+            refusals -= 1
+            raise ModuleNotFoundError("no module named 'torch'")
+
+    assert conducted(read, refuse=refuse) == [square(n) for n in range(TOTAL)]
+    assert refusals == 0
+
+
+def test_readers_learn_why_a_batch_waits(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(module, "LOOK_S", 0.01)
+    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
+
+    def never() -> None:
+        raise ModuleNotFoundError("no module named 'torch'")
+
+    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+        reading = asyncio.create_task(units_of(InOrder(records, SQUARES)))
+        while "raycons.batches.liveness" not in {each.name for each in caplog.records}:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        reading.cancel()
+
+    assert conducted(story, refuse=never) == []
+    assert "event=batch-waits batch=squares reason=no module named 'torch'" in caplog.text
+
+
+@pytest.mark.parametrize("stopped", [{"is_cancelled": True}, {"paused": "it was restored"}])
+def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, Any]) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+        conductor.update(msgspec.structs.replace(SQUARES, **stopped))
+        await asyncio.sleep(0.05)
+        assert await records.pages() == {}
+        conductor.update(SQUARES)
+        await read(client, records, conductor)
+
+    assert len(conducted(story)) == TOTAL
+
+
+def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
+    """As if there were one instance of a class, for which the second run waits."""
+
+    class Instance(Threads):
+        began = 0
+        free = asyncio.Lock()
+        stopped = asyncio.Event()
+
+        async def carry_out(self, run: Run, description: Description) -> Report:
+            async with self.free:
+                self.began += 1
+                await self.stopped.wait()
+                raise RuntimeError("the instance was killed")
+
+        def stop(self) -> None:
+            self.stopped.set()
+
+    async def scenario(client: AsyncClient) -> None:
+        conductor = Conductor(client, id, SQUARES, hands)
+        task = asyncio.create_task(conductor.conduct())
+        async with asyncio.timeout(20):
+            while not hands.began:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        conductor.update(msgspec.structs.replace(SQUARES, is_cancelled=True))
+        await asyncio.sleep(0.05)
+        assert hands.began == 1
+        assert conductor.trouble == ""
+        task.cancel()
+
+    with house() as client:
+        id = make(client, "squares", square, range(TOTAL))
+        hands = Instance(client, id, lambda: None)
+        client.run(scenario)
+
+
+def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "FIRST_PAUSE_S", 0.01)
+    is_full = True
+
+    async def release(records: BatchRecords, until: int) -> None:
+        if is_full:
+            raise NoRoom("the disks are full")
+
+    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+        nonlocal is_full
+        retried = msgspec.structs.replace(SQUARES, retried=1)
+        conductor.update(retried)
+        while conductor.trouble != "the disks are full":  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        assert (await records.pace()).trouble == "the disks are full"
+        is_full = False
+        await read(client, records, conductor)
+
+    monkeypatch.setattr(module, "release_failures", release)
+    assert conducted(story) == [square(n) for n in range(TOTAL)]
+
+
+def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.05)
+
+    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+        readings = [
+            asyncio.create_task(units_of(kind(records, SQUARES))) for kind in (InOrder, AsTheyCome)
+        ]
+        await asyncio.sleep(0.05)
+        await Batches(client).delete("squares", records.id)
+        for reading in readings:
+            with pytest.raises(Deleted):
+                await reading
+
+    def never() -> None:
+        raise ModuleNotFoundError
+
+    assert conducted(story, refuse=never) == []
+
+
+def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
+    class OneHangs(Threads):
+        hanging: Run | None = None
+        released = asyncio.Event()
+
+        async def carry_out(self, run: Run, description: Description) -> Report:
+            self.hanging = self.hanging or run
+            if description.attempts == 1:
+                await self.released.wait()
+            return await super().carry_out(run, description)
+
+    async def scenario(client: AsyncClient) -> None:
+        records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
+        conductor = Conductor(client, id, two, hands)
+        task = asyncio.create_task(conductor.conduct())
+        async with asyncio.timeout(20):
+            while hands.hanging is None:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            assert len(conductor._running) == 2  # `parallel` is a limit
+            conductor.update(msgspec.structs.replace(SQUARES, attempts=2))
+            await records.wait_for_answer(TOTAL - 1)
+            assert await records.pages()
+            hands.released.set()
+            await read(client, records, conductor)
+        task.cancel()
+
+    with house() as client:
+        id = make(client, "squares", square, range(TOTAL))
+        hands = OneHangs(client, id, lambda: None)
+        client.run(scenario)
+
+
+@pytest.mark.parametrize("death", [WorkerDied, SharedDeath])
+def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[WorkerDied]) -> None:
+    class Deadly(Threads):
+        deaths = 0
+        has_died = False
+        ended: asyncio.Event
+
+        async def carry_out(self, run: Run, description: Description) -> Report:
+            if self.has_died:
+                self.ended.set()
+                await asyncio.Event().wait()
+            try:
+                return await super().carry_out(run, description)
+            except WorkerDied:
+                self.deaths += 1
+                self.has_died = True
+                raise death("out of memory") from None
+
+    async def conduct_until_failed(client: AsyncClient, description: Description) -> None:
+        records = BatchRecords(client, id)
+        reading = asyncio.create_task(units_of(InOrder(records, description)))
+        while not reading.done():
+            assert hands.deaths <= 1 + LEAST_DEATHS  # the first one does not show the unit
+            hands.has_died, hands.ended = False, asyncio.Event()
+            task = asyncio.create_task(Conductor(client, id, description, hands).conduct())
+            ended = asyncio.create_task(hands.ended.wait())
+            await asyncio.wait([reading, ended], return_when=asyncio.FIRST_COMPLETED)
+            task.cancel()
+            ended.cancel()
+
+    async def scenario(client: AsyncClient) -> None:
+        records, one = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=1)
+        async with asyncio.timeout(60):
+            await conduct_until_failed(client, one)
+            assert hands.deaths == 1 + LEAST_DEATHS
+            hands.deaths, until = 0, await records.revision()
+            await release_failures(records, until)
+            await conduct_until_failed(client, msgspec.structs.replace(one, retried=until))
+            assert hands.deaths == LEAST_DEATHS  # `retry` counts anew
+
+    with house() as client:
+        id = make(client, "squares", square_or_die, range(TOTAL))
+        hands = Deadly(client, id, lambda: None)
+        hands.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
+        client.run(scenario)
+        failed = [n for n, each in enumerate(results(client, id)) if isinstance(each, UnitFailed)]
+        assert failed == [7]

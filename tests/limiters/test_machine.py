@@ -1,0 +1,222 @@
+"""The state machine's part, one draw at a time."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from raycons.machines.contract import VERSION, Command, Table
+from raycons.machines.kv import KeyValueMachine
+from raycons.machines.kv.commands import Failed
+from raycons.machines.kv.formats import AnyOperation, AnyResult, AnyResults
+from raycons.machines.kv.rate_limits.messages import (
+    LONGEST_LOAN_US,
+    LONGEST_WINDOW_US,
+    MOST_PERMITS,
+    Age,
+    Draw,
+    Drawn,
+    Place,
+    Postponed,
+    Rule,
+)
+from raycons.machines.kv.rate_limits.quota import MOST_RULES
+from raycons.machines.restored import restored
+from tests.machines.dict_state import DictState, rows
+
+SECOND_US = 10**6
+TEN = (Rule(10, SECOND_US),)
+
+
+class Group:
+    def __init__(self) -> None:
+        self.state = DictState()
+        self.machine = KeyValueMachine(self.state)
+        self.index = self.now_us = 0
+        self.term = 1
+
+    def do(self, *operations: AnyOperation, version: int = VERSION) -> tuple[AnyResult, ...]:
+        self.index += 1
+        data = msgspec.msgpack.encode(operations)
+        answer = self.machine.apply(Command(self.index, self.term, self.now_us, version, data))
+        return msgspec.msgpack.decode(answer, type=AnyResults)
+
+    def lent(self, at_s: float, taker: int, need: int = 0, **fields: Any) -> int:
+        self.now_us = round(at_s * SECOND_US)
+        (drawn,) = self.do(draw(taker, need, number=self.index + 1, **fields))
+        assert isinstance(drawn, Drawn)
+        return drawn.lent
+
+    def quotas(self) -> list[tuple[Table, bytes, bytes]]:
+        return [row for row in rows(self.state) if row[1] >= b"\x40"]
+
+
+def draw(taker: int = 1, need: int = 1, /, **fields: Any) -> Draw:
+    places = (Place(need, 0),) if need else ()
+    plain = Draw(b"llm", TEN, taker, 1, 0, 0, 0, SECOND_US, need, places)
+    return msgspec.structs.replace(plain, **fields)
+
+
+def test_used_permits_count_for_a_window_and_a_margin_for_a_fast_leader() -> None:
+    group = Group()
+    assert group.lent(0, 1, 10) == 10
+    assert group.lent(0.5, 1, used=10, idle_us=300_000) == 0
+    assert group.lent(1.2009, 2, 10) == 0
+    assert group.lent(1.2011, 2, 10) == 10
+
+
+def test_a_loan_that_has_ended_is_not_renewed() -> None:
+    group = Group()
+    assert group.lent(0, 1, 10) == 10
+    assert group.lent(0.9, 1, kept=10) == 10
+    assert group.lent(2.0, 1, kept=10) == 0
+    assert group.lent(2.8, 2, 1) == 0  # it may have used them until 1.9
+    assert group.lent(3.0, 2, 10) == 10
+
+
+def test_a_renewal_never_shortens_a_loan() -> None:
+    group = Group()
+    assert group.lent(0, 1, 10, loan_us=5 * SECOND_US) == 10
+    assert group.lent(0.1, 1, kept=10) == 10  # the taker may never learn of this
+    assert group.lent(5.9, 2, 1) == 0
+    assert group.lent(6.1, 2, 10) == 10
+
+
+def test_a_call_keeps_its_rank_although_the_clock_of_its_process_is_slow() -> None:
+    group = Group()
+    group.lent(0, 1, 10, loan_us=1)
+    assert group.lent(0.1, 2, 10, places=(Place(10, 0, call=7),)) == 0
+    assert group.lent(0.15, 3, 10, places=(Place(10, 0, call=7),)) == 0
+    assert group.lent(1.1, 2, 10, places=(Place(10, 900_000, call=7),)) == 10
+
+
+def test_a_taker_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
+    group, rules = Group(), (Rule(300, 100 * SECOND_US),)
+    assert sum(group.lent(0.001 * taker, taker, 1, rules=rules) for taker in range(310)) == 300
+
+
+def test_a_proposal_of_a_former_leader_that_is_chosen_late_has_no_effect() -> None:
+    group = Group()
+    group.term = 2
+    group.lent(0, 1, 10)
+    before = group.quotas()
+    group.term, group.now_us = 1, 50 * SECOND_US
+    assert group.do(draw(2), Age())[0] == Postponed()
+    assert group.quotas() == before
+    group.term = 3
+    assert group.lent(50, 2, 1) == 0
+
+
+def test_a_restored_cluster_counts_the_permits_of_its_backup_for_the_rest_of_their_window() -> None:
+    old, new = Group(), Group()
+    old.lent(0, 1, 10)
+    old.lent(0.4, 1, used=10, idle_us=400_000)
+    new.state.put_all(Table.CURRENT, dict(restored(old.state.tables[Table.CURRENT].items())))
+    new.machine.load()
+    new.term = 2
+    assert new.lent(7.0, 2, 1) == 0
+    assert new.lent(7.55, 2, 1) == 0
+    assert new.lent(7.65, 2, 10) == 10
+
+
+def test_a_restored_cluster_lends_permits_although_its_terms_are_lower() -> None:
+    old, new = Group(), Group()
+    old.term = 9  # the backup's last entry is a proposal of an earlier term that was chosen late
+    old.lent(0, 1, 4)
+    new.state.put_all(Table.CURRENT, dict(restored(old.state.tables[Table.CURRENT].items())))
+    new.machine.load()
+    assert new.lent(7.0, 2, 6) == 6
+    assert new.lent(7.0, 3, 1) == 0
+
+
+def test_names_that_expire_all_the_time_leave_the_leader_turns_for_other_work() -> None:
+    group, ages = Group(), 0
+    for step in range(500):  # as often as a leader proposes what is due
+        group.lent(0.02 * step, 1, 1, name=b"user/%d" % step)
+        if group.machine.due(group.now_us):
+            group.do(Age())
+            ages += 1
+    assert 0 < ages <= 10
+    assert len(group.quotas()) < 2 * 160
+
+
+def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
+    running, restarting = Group(), Group()
+    for step in range(60):
+        restarting.machine = KeyValueMachine(restarting.state)
+        restarting.machine.load()
+        asked = draw(step % 3, 4, number=step + 1, used=step, name=b"%d" % (step // 20))
+        answers = []
+        for group in (running, restarting):
+            group.now_us += 300_000
+            due = group.machine.due(group.now_us)
+            answers.append((due, group.do(asked, *([Age()] if due else [])), group.quotas()))
+        assert answers[0] == answers[1]
+
+
+def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
+    group = Group()
+    results = group.do(*(draw(name=b"%d" % number) for number in range(4000)))
+    assert sum(isinstance(result, Drawn) for result in results) == 256
+    assert set(results[256:]) == {Postponed()}
+    for first in range(256, 1024, 256):
+        group.do(*(draw(name=b"%d" % number) for number in range(first, first + 256)))
+    group.now_us, entries = 10 * SECOND_US, 0
+    while group.machine.due(group.now_us):
+        group.do(Age())
+        entries += 1
+    assert (entries, group.quotas()) == (4, [])
+
+
+def test_a_quota_has_few_rules() -> None:
+    group = Group()
+    for number in range(MOST_RULES):
+        group.lent(0, number, 1, rules=(Rule(100 + number, SECOND_US),))
+    (refused,) = group.do(draw(99))
+    assert isinstance(refused, Failed)
+    assert "8 different limits" in refused.message
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"name": b""},
+        {"rules": ()},
+        {"rules": (Rule(0, 1),)},
+        {"rules": (Rule(1, 0),)},
+        {"rules": (Rule(1, 2**63),)},
+        {"loan_us": 0},
+        {"loan_us": 2**63},
+        {"need": 0},
+        {"need": 2},
+        {"need": 11, "places": (Place(11, 0),)},
+        {"places": ()},
+        {"places": (Place(1, 0),) * 9},
+        {"places": (Place(1, 0), Place(0, 0))},
+        {"places": (Place(1, -1),)},
+        *(
+            {field: number}
+            for field in ("used", "kept", "idle_us", "spare")
+            for number in (-1, 2**64 - 1)
+        ),
+    ],
+    ids=str,
+)
+def test_an_invalid_draw_is_refused_and_stores_nothing(fields: dict[str, Any]) -> None:
+    group = Group()
+    assert isinstance(group.do(draw(**fields))[0], Failed)
+    assert not group.quotas()
+
+
+def test_the_largest_numbers_can_be_stored() -> None:
+    group, most = Group(), 2**62 - 1
+    rules, places = (Rule(MOST_PERMITS, LONGEST_WINDOW_US),), (Place(most, most),) * 8
+    fields = {"idle_us": most, "kept": most, "spare": most, "loan_us": LONGEST_LOAN_US}
+    assert group.lent(0, most, 1, rules=rules, places=places, **fields) == MOST_PERMITS
+    assert group.lent(1, most, 1, rules=rules, places=places, used=most, **fields) >= 0
+
+
+def test_earlier_formats_have_no_quotas() -> None:
+    assert isinstance(Group().do(draw(), version=3)[0], Failed)

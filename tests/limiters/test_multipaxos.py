@@ -1,0 +1,64 @@
+"""The clock of the quotas on a log that real Multi-Paxos replicas have chosen."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from raycons.consensus.contract import EntryKind
+from raycons.consensus.paxos.multipaxos.messages import Accept
+from raycons.machines.contract import VERSION
+from raycons.machines.kv import KeyValueMachine
+from raycons.machines.kv.formats import AnyResults
+from raycons.machines.kv.rate_limits.messages import Drawn
+from raycons.machines.sessions import Do, Done, KeepAlive, Open, SessionCommand, Sessions
+from raycons.member.serving.applier import _command
+from tests.consensus.paxos.multipaxos.group import Group, voters
+from tests.machines.dict_state import DictState
+
+from .test_machine import draw
+
+_encode = msgspec.msgpack.encode
+
+
+def test_a_former_leaders_proposal_between_two_draws_does_not_end_the_window() -> None:
+    group = Group(voters(1, 2, 3))
+
+    def propose(leader: int, command: SessionCommand) -> None:
+        group[leader].propose(_encode(command), 0, VERSION, group.now)
+        group.run()
+
+    def take_all(taker: int) -> Do:
+        return Do(1, taker, 0, msgspec.Raw(_encode((draw(taker, 10),))))
+
+    def is_lost(source: int, to: int, message: Any) -> bool:
+        slots = [entry.index for entry in message.entries] if isinstance(message, Accept) else []
+        return 1 in (source, to) or 3 in slots
+
+    group.elect(1)
+    propose(1, Open(bytes(16), 60.0))
+    group.beat(1)
+    group.cut_off(1)
+    group.now += 5  # the next leader's clock lacks this time
+    propose(1, KeepAlive(1, 0))
+    propose(1, KeepAlive(1, 0))  # slot 3
+    group.restart(1)
+    group.elect(2)
+    group.lost = is_lost
+    propose(2, take_all(1))
+    propose(2, KeepAlive(1, 0))  # slot 3
+    propose(2, take_all(2))  # at the same moment as the first
+    group.cut_off(2)
+    group.now += 3
+    group.elect(3)
+
+    entries = [entry for entry in group.nodes[3].applied if entry.kind == EntryKind.COMMAND]
+    assert entries[2].term < entries[1].term == entries[3].term
+    assert entries[3].time_us - entries[1].time_us > 5_000_000
+    state = DictState()
+    machine = Sessions(KeyValueMachine(state), state)
+    answers = [machine.apply(_command(entry)) for entry in entries]
+    bodies = [msgspec.msgpack.decode(answer, type=Done).body for answer in answers[1::2]]
+    results = [msgspec.msgpack.decode(body, type=AnyResults)[0] for body in bodies]
+    assert [result.lent for result in results if isinstance(result, Drawn)] == [10, 0]
