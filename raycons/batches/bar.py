@@ -13,14 +13,11 @@ import time
 from contextlib import suppress
 from typing import Any, Protocol, Self, TextIO
 
-from rich.cells import set_cell_size
-
 from raycons.batches.progress import Progress
 from raycons.legible import printable
 
 FIRST_S = 1.0  # a program that gets all results sooner shows no bar
 BAR_CELLS = 20
-USUAL_COLUMNS = 80
 
 
 class Screen(Protocol):
@@ -85,7 +82,10 @@ def find_screen() -> Screen | None:
 
 
 class Terminal:
-    """One line, which is written again and again."""
+    """One line, which is written again and again.
+
+    `rich.live` would hide the cursor, which a program that is killed cannot undo.
+    """
 
     every_s = 0.5
 
@@ -95,14 +95,25 @@ class Terminal:
 
     def draw(self, name: str, progress: Progress) -> None:
         """See Screen."""
-        columns = USUAL_COLUMNS
-        with suppress(OSError):
-            columns = os.get_terminal_size(self._stream.fileno()).columns or columns
-        words = in_words(progress)
-        cells = min(BAR_CELLS, columns - len(name) - len(words) - 5)
-        bar = f" [{'#' * round(cells * _share(progress)):-<{cells}}]" if cells >= 5 else ":"
-        # A line that is folded could not be written again.
-        self._line = set_cell_size(f"{name}{bar} {words}", columns - 1).rstrip()
+        # Slow to import, and most programs never show a bar.
+        from rich.cells import cell_len
+        from rich.console import Console
+        from rich.progress_bar import ProgressBar
+        from rich.table import Table
+        from rich.text import Text
+
+        console, words = Console(file=self._stream), in_words(progress)
+        columns = console.width - 1  # a line that is folded could not be written again
+        cells = min(BAR_CELLS, columns - cell_len(name) - cell_len(words) - 2)
+        bar = ProgressBar(total=1.0, completed=_share(progress), width=cells)
+        row = [Text(name), bar, Text(words)] if cells >= 5 else [Text(f"{name}: {words}")]
+        grid = Table.grid(padding=(0, 1))
+        for _ in row:
+            grid.add_column(no_wrap=True, overflow="crop")
+        grid.add_row(*row)
+        with console.capture() as captured:
+            console.print(grid, width=columns)
+        self._line = captured.get().rstrip()
         self.unhide()
 
     def hide(self) -> None:

@@ -21,6 +21,12 @@ from raycons.serialization.pickles import dumps
 HALF = Progress(5, 0, 10, per_second=2.0, left_s=2.5)
 
 
+@pytest.fixture(autouse=True)
+def _plain_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("NO_COLOR", "1")
+
+
 def on_screen(written: str) -> list[str]:
     """The lines that a terminal shows in the end."""
     return [line.rpartition("\r")[2].replace("\x1b[K", "") for line in written.split("\n")]
@@ -59,12 +65,12 @@ def test_the_output_of_the_loop_does_not_mix_with_the_bar(monkeypatch: pytest.Mo
             print(f"result {result}", file=stream)
 
     asyncio.run(loop(slow))
-    assert "embed [##########----------] 1 of 2" in stream.getvalue()
+    assert f"embed {'━' * 10:20} 1 of 2" in stream.getvalue()
     assert "\x1b[Kresult 1\n" in stream.getvalue()
     assert on_screen(stream.getvalue()) == [
         "result 1",
         "result 2",
-        "embed [####################] 2 of 2",
+        f"embed {'━' * 20} 2 of 2",
         "",
     ]
     assert slow.fetches == 2  # a look at the progress interrupts no fetch

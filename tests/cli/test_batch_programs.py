@@ -121,8 +121,9 @@ def test_a_terminal_shows_the_progress(running: Sandbox, tmp_path: Path) -> None
             shown += some
     os.close(ours)
     assert ended(program)[0] == TOTAL
-    assert re.search(rb"\rshown \[#+-+\] \d+ of 300, [\d.]+ a second, 0:\d\d left", shown), shown
-    assert b"\rshown [####################] 300 of 300\x1b[K\r\n" in shown
+    text = re.sub(r"\x1b\[[\d;]*m", "", shown.decode())  # without colours
+    assert re.search(r"\rshown .{20} \d+ of 300, [\d.]+ a second, 0:\d\d left", text), text
+    assert f"\rshown {'━' * 20} 300 of 300\x1b[K\r\n" in text
 
 
 def test_a_notebook_shows_the_progress_in_the_cell_that_waits(tmp_path: Path) -> None:
