@@ -25,6 +25,9 @@ from raycons import errors
 from raycons.compatibility import importing
 from raycons.compatibility.moved import MOVED
 from raycons.errors import (
+    ArchiveCorrupt,
+    ArchiveError,
+    ArchiveHeld,
     BadArgument,
     BadHistory,
     BadValueType,
@@ -126,6 +129,9 @@ if TYPE_CHECKING:
 __all__ = [
     "Acceptor",
     "AcceptorStatus",
+    "ArchiveCorrupt",
+    "ArchiveError",
+    "ArchiveHeld",
     "Away",
     "Backup",
     "BadArgument",

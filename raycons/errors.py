@@ -268,6 +268,18 @@ class ClusterHeld(MembersMissing):
     """The cluster runs in another Ray on this host; the message names its program."""
 
 
+class ArchiveError(ClusterError):
+    """The cluster's archive cannot be read or written, or is another's; the message says why."""
+
+
+class ArchiveHeld(ArchiveError):
+    """Another cluster lives and owns the archive; the message names its host."""
+
+
+class ArchiveCorrupt(ArchiveError):
+    """An object of the archive is damaged or missing; the message names it."""
+
+
 class InsideForkedProcess(ClusterError):
     """Ray does not work in a process that was forked from a connected one."""
 

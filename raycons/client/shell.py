@@ -36,7 +36,16 @@ from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
 from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.clock import boottime
-from raycons.member.protocol import HOLD_S, Action, Inspect, Inspected, Managed, ReadLevel
+from raycons.member.protocol import (
+    HOLD_S,
+    Action,
+    ArchiveNews,
+    ArchiveRequest,
+    Inspect,
+    Inspected,
+    Managed,
+    ReadLevel,
+)
 from raycons.numeric import real_number
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 from raycons.transport.late import LateClientTransport
@@ -100,6 +109,7 @@ class AsyncClient(NotPicklable):
             partial(self.ask, timeout_s=QUESTION_S)
         )
         self._lost: errors.ClusterLost | None = None  # the reason, if the cluster is gone for good
+        self.has_archive = False  # members say so before their first answer
         self._make_transport = transport
         self._transport = transport(self)
         self._discovery = Discovery(
@@ -228,13 +238,16 @@ class AsyncClient(NotPicklable):
         digest: bool = False,
         behind: bytes | None = None,
         copy: tuple[int, int] = (0, 0),
+        history: bool = False,
+        archive: ArchiveRequest | None = None,
         timeout_s: float | None = None,
     ) -> dict[str, Any]:
         """The status of `member` (None: the leader; 0: any member); see `raycons.cluster.status`.
 
         With `digest`, it includes a digest of the member's state. In a cluster of registers,
         `behind` requests some of the registers after that key (`raycons.member.caspaxos.holdings`).
-        `copy` requests a piece of a copy of the state instead: the copy's id, and the piece.
+        `copy` requests a piece of a copy of the state instead: the copy's id, and the piece;
+        with `history`, it includes that. `archive` is a request about the cluster's archive.
 
         Raises:
             Unavailable: the member did not answer within the timeout.
@@ -242,7 +255,10 @@ class AsyncClient(NotPicklable):
         done = self._own_future()
         self._join_turn()
         pending = self._core.inspect(
-            member, Inspect(0, digest, behind, *copy), self._deadline(timeout_s), done
+            member,
+            Inspect(0, digest, behind, *copy, history, archive),
+            self._deadline(timeout_s),
+            done,
         )
         inspected: Inspected = await self._outcome(pending)
         return msgspec.msgpack.decode(inspected.status, type=dict[str, Any])
@@ -359,7 +375,16 @@ class AsyncClient(NotPicklable):
         if not self._turn_begun:
             self._begin_turn(self._answers_taken)
             self._answered = True
-        self._core.received(member, message, self._now)
+        if type(message) is ArchiveNews:
+            self._archive_news(message)
+        else:
+            self._core.received(member, message, self._now)
+
+    def _archive_news(self, news: ArchiveNews) -> None:
+        self.has_archive = True
+        if news.superseded and self._closing is None:
+            lost = errors.ClusterLost(news.superseded)
+            self._closing = self._loop.create_task(self._close_as_lost(lost))
 
     # --- turns of the loop ------------------------------------------------------------------------
 

@@ -238,6 +238,9 @@ class LogView(Protocol):
     base: EntryId  # the entry before the first one
     last_index: Index
 
+    def slice(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
+        """Committed entries from `first` to `last`: as many as fit `max_bytes`, at least one."""
+
 
 class FollowerView(Protocol):
     """The part of a leader's record of a follower that the driver may read."""

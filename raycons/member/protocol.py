@@ -8,6 +8,7 @@
     replica --Submit--> leader     for a client (separate roles)  --Placed | Refused-->
     member --Cramped--> members    the sender's disk is nearly full: see `room`
     member --Leader--> clients     after a connection, and after each change of the leader
+    member --ArchiveNews--> clients   the cluster has an archive, or has lost it: see `archiving`
 
 The client chooses `request`, which is unique in its connection and returned in the answer.
 """
@@ -18,6 +19,7 @@ import enum
 
 import msgspec
 
+from raycons.consensus.contract import Entry
 from raycons.transport.contract import Address, PeerId
 
 GROUP = 0  # the number of the only group of a member
@@ -41,6 +43,7 @@ HOLD_S = 30.0  # the longest that such a question waits for news
 # if it were LINEARIZABLE.
 BOUNDED = 3
 COPIED = 4  # in place of a level: a client's copy of the whole state begins (`streams`)
+LOGGED = 5  # in place of a level: the answer has entries of the log (`ReadLog`)
 NO_LOG = 0  # in place of a format of commands, for CASPaxos
 
 
@@ -109,6 +112,7 @@ class Code(enum.IntEnum):
     LAST_VOTER = 7
     INVALID = 8
     NO_ROOM = 9  # the disks are nearly full, and the request would add data; nothing was done
+    ARCHIVE = 10  # the archive is too far behind, or not known to be this cluster's; as UNAVAILABLE
 
 
 class Refused(_Message, frozen=True):
@@ -190,13 +194,81 @@ class Managed(_Message, frozen=True):
     value: int
 
 
+# --- the archive ----------------------------------------------------------------------------------
+
+
+class ArchiveState(enum.IntEnum):
+    """Whether the members of a cluster with an archive serve."""
+
+    STARTING = 0  # not yet: nothing shows that the cluster owns its archive
+    SERVING = 1
+    STOPPING = 2  # no more: the archiver writes the last entries
+    SUPERSEDED = 3  # never again: another run has claimed the archive
+
+
+class ArchiveNews(_Message, frozen=True):
+    """The cluster has an archive; with a reason, it has lost it and stopped for good."""
+
+    superseded: str = ""
+
+
+class ReadLog(_Message, tag=1, frozen=True):
+    """Ask for the committed entries after an index, in a `LogTail`; for none without `max_bytes`.
+
+    The answer's `applied` includes everything that was acknowledged before the request.
+    """
+
+    after: int = 0
+    max_bytes: int = 0  # a larger entry is sent alone
+
+
+class LogTail(msgspec.Struct, frozen=True):
+    """A part of a member's log."""
+
+    applied: int
+    proposed: int  # the last index of the log, which may not be committed
+    compacted: int  # the log begins after this index
+    # The term and the time of the entry `after`; None if the log does not have it.
+    previous: tuple[int, int] | None = None
+    entries: tuple[Entry, ...] = ()
+    store_bytes: int = 0
+
+
+class ArchiveReport(_Message, tag=2, frozen=True):
+    """Archiver to each member: how far the archive is. The answer is a part of the status."""
+
+    token: str  # of the run's claim; members ignore the reports of other runs
+    state: ArchiveState
+    archived: int  # the last index in the archive
+    lag_s: float  # the archive has everything that was committed longer ago
+    trouble: str  # why it is behind, or who has superseded the run
+
+
+class AwaitArchived(_Message, tag=3, frozen=True):
+    """Answer once the archive has this index."""
+
+    index: int
+
+
+class AwaitSync(_Message, tag=4, frozen=True):
+    """Archiver to each member: answer once a client waits for a higher index than `beyond`."""
+
+    beyond: int
+
+
+ArchiveRequest = ReadLog | ArchiveReport | AwaitArchived | AwaitSync
+
+
+# --- status, and copies ---------------------------------------------------------------------------
+
+
 class Inspect(_Message, frozen=True):
     """Ask for a member's status, and with `digest` for a digest of its state, which is slow.
 
     With `copy`, a number that the client chose, ask for a piece of a copy of the state instead: for
     piece 0 first, and for each next one when the last has arrived. The state includes everything
     that was acknowledged before the first request. Earlier releases do not know
-    copies, and answer with their status.
+    copies, and answer with their status; so they do for a request about the `archive`.
     """
 
     request: int
@@ -204,6 +276,8 @@ class Inspect(_Message, frozen=True):
     behind: bytes | None = None  # list the registers after this key (`member.caspaxos.holdings`)
     copy: int = 0
     piece: int = 0
+    history: bool = False  # whether the copy includes the history of the keys
+    archive: ArchiveRequest | None = None
 
 
 class Inspected(_Message, frozen=True):
@@ -239,6 +313,7 @@ CODES: dict[type[msgspec.Struct], int] = {
     Placed: 73,
     Cramped: 74,
     Holds: 75,
+    ArchiveNews: 76,
 }
 
 

@@ -31,6 +31,7 @@ from raycons.member.monitoring.metrics import Exporter, Meter
 from raycons.member.monitoring.trace_recorder import TraceRecorder
 from raycons.member.opening import open_engine
 from raycons.member.protocol import GROUP, Answer, Cramped, Inspect, Inspected, Refused, Submit
+from raycons.member.serving.archiving import Archiving
 from raycons.member.storage.kernel_syncer import make_syncer
 from raycons.member.storage.peers import PeerBook
 from raycons.member.storage.syncer import Syncer
@@ -97,6 +98,7 @@ class Shell:
         self._probe: tuple[ClientId, int, float] | None = None
         self.meter = Meter()
         self._room = GroupRoom()
+        self.archiving = Archiving(self)
         self._recorder: TraceRecorder | None = None  # records events for a tracing tool
         self.engine: GroupEngine = open_engine(
             group=GROUP,
@@ -236,6 +238,7 @@ class Shell:
         """A client connected."""
         if not self._stopped:
             self._guard(self.engine.client_connected, client)
+            self.archiving.connected(client)
 
     def client_received(self, client: ClientId, group: int, message: Any) -> None:
         """A message from a client."""
@@ -247,6 +250,8 @@ class Shell:
             # The engine does not know the process, and Ray may not be there to ask it.
             status = msgspec.msgpack.encode(self.status())
             self.respond(client, Inspected(message.request, status))
+            return
+        if self.archiving.link is not None and self.archiving.takes(client, message, now):
             return
         if type(message) is Submit:
             if self._room.guarded:
@@ -265,6 +270,7 @@ class Shell:
     def client_gone(self, client: ClientId, died: bool = False) -> None:
         """The client's connection ended; `died`: its process certainly ended."""
         if not self._stopped:
+            self.archiving.gone(client)
             self._guard(self.engine.client_gone, client, died)
             self._schedule_turn()
 
@@ -440,7 +446,7 @@ class Shell:
 
     def status(self) -> dict[str, Any]:
         """The engine's status, with the fields of the shell and the process."""
-        status = {**self._process_status(), **self.engine.status(boottime())}
+        status = {**self._process_status(), **self._replica_status()}
         status["connections"] = self.connections
         self.meter.synced(self._syncer.take_durations())
         status["sync_s"] = self.meter.usual_sync_s
@@ -448,6 +454,10 @@ class Shell:
         if self._transport is not None:
             status["transport_counters"] = dict(self._transport.counters)
         return status
+
+    def _replica_status(self) -> dict[str, Any]:
+        now = boottime()
+        return {**self.engine.status(now), **self.archiving.status(now)}
 
     def watch(self, recorder: TraceRecorder | None) -> None:
         """Record events with `recorder`; None: stop recording."""
@@ -457,4 +467,4 @@ class Shell:
         """Publish the metrics in Ray; called about once a second."""
         if not self._stopped:
             self.meter.synced(self._syncer.take_durations())
-            exporter.publish(self.meter, lambda: self.engine.status(boottime()), self._transport)
+            exporter.publish(self.meter, self._replica_status, self._transport)

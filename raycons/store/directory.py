@@ -6,6 +6,7 @@
         settings.json                       the cluster's settings, for resuming it
         secret, address                     of the last start, for clients that cannot ask Ray
         gateways.json                       whether the cluster answers etcd's protocol, and how
+        archive.json                        the cluster's archive, and the run of this store
         lock                                held by the process that serves the store
         db/                                 the RocksDB, and in wal/ its write-ahead log;
                                             `reserve` is space for a full disk
@@ -71,7 +72,7 @@ __all__ = [
 FORMAT = 3
 IDENTITY, SETTINGS = "identity.json", "settings.json"
 SECRET, ADDRESS, GATEWAYS = "secret", "address", "gateways.json"
-LOCK, DATABASE = "lock", "db"
+LINK, LOCK, DATABASE = "archive.json", "lock", "db"
 NONCE_KEY = OWN + b"nonce"
 
 
@@ -263,6 +264,22 @@ class MemberDirectory:
         """Keep the settings of the cluster's etcd gateways, in JSON, durably."""
         try:
             replace_file(self.path / GATEWAYS, order.encode())
+        except OSError as error:
+            raise store_error(error, self.path) from error
+
+    def link(self) -> bytes | None:
+        """What `keep_link` has written; None if nothing. Raises StoreError."""
+        try:
+            return (self.path / LINK).read_bytes()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise store_error(error, self.path) from error
+
+    def keep_link(self, link: bytes) -> None:
+        """Keep the link to the cluster's archive, in JSON, durably."""
+        try:
+            replace_file(self.path / LINK, link)
         except OSError as error:
             raise store_error(error, self.path) from error
 

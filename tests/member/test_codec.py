@@ -33,6 +33,7 @@ SAMPLES: dict[Any, Any] = {
     bool: True,
     str: "näme",
     bytes: b"\x00payload",
+    protocol.ArchiveRequest | None: protocol.ReadLog(7, 1000),
     bytes | None: b"key",
     tuple[int, int]: (7, 2),
     tuple[int, ...]: (0, 3),

@@ -55,6 +55,8 @@ from raycons.member.protocol import (
     AWAITED,
     HOLD_S,
     Action,
+    AwaitArchived,
+    AwaitSync,
     Inspect,
     Manage,
     Read,
@@ -402,4 +404,8 @@ class Inspection(Call):
 
     def impatient(self) -> bool:
         """See Call. A digest reads the whole state, so a second request would only slow it down."""
-        return not self._asked.digest
+        return not self._asked.digest and self.prompt()
+
+    def prompt(self) -> bool:
+        """See Call."""
+        return type(self._asked.archive) not in (AwaitArchived, AwaitSync)

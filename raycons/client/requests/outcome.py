@@ -16,7 +16,9 @@ from raycons.machines.kv.formats import COORDINATION
 from raycons.member.protocol import NO_LOG, Code, Refused
 
 # Refusals after which another attempt may succeed.
-PASSING = frozenset({Code.NOT_LEADER, Code.LEADERSHIP_LOST, Code.OVERLOADED, Code.UNAVAILABLE})
+PASSING = frozenset(
+    {Code.NOT_LEADER, Code.LEADERSHIP_LOST, Code.OVERLOADED, Code.UNAVAILABLE, Code.ARCHIVE}
+)
 
 _RULES: dict[int, type[errors.RayconsError]] = {
     Code.CONFIGURATION_CHANGED: errors.ConfigurationChanged,
@@ -58,6 +60,8 @@ def late(
             f"the leader was overloaded until the timeout ({refusal.message or 'queue full'});"
             " nothing was done; try again later, or with fewer operations in flight"
         )
+    if refusal is not None and refusal.code == Code.ARCHIVE and connected:
+        return errors.Unavailable.timed_out(f"{refusal.message}; nothing was done")
     if not connected and absence:
         return errors.Unavailable.timed_out(f"{absence}; nothing was done")
     if not connected:

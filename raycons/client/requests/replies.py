@@ -161,7 +161,7 @@ class Replies:
             # In a group without a leader, try another member: this one may be disconnected from the
             # others, or removed without knowing it.
             self._routing.redirect(member, NOBODY, now)
-        elif refusal.code in (Code.OVERLOADED, Code.UNAVAILABLE):
+        elif refusal.code in (Code.OVERLOADED, Code.UNAVAILABLE, Code.ARCHIVE):
             self._routing.pushed_back(member, now)
         else:
             self._routing.redirect(member, refusal.leader, now)

@@ -9,6 +9,7 @@ from raycons.member.spec import Introduction, MemberSpec, Witnessed
 
 if TYPE_CHECKING:
     from raycons.consensus.configuration import Configuration
+    from raycons.member.serving.archiving import Link
     from raycons.member.storage.layout import LogBase
     from raycons.transport.contract import Address, PeerId
 
@@ -56,6 +57,10 @@ class Member:
     async def keep_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways, and report them in the status."""
         await self._hosting.local.keep_gateways(order)
+
+    async def keep_link(self, link: Link) -> None:
+        """Record the cluster's archive, and the run that the store belongs to."""
+        await self._hosting.keep_link(link)
 
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a peer, in clusters with transport="actor"."""

@@ -39,6 +39,7 @@ from raycons.member.process.wiring import Wiring, wire
 from raycons.member.protocol import GROUP
 from raycons.member.runtime import rediscovery
 from raycons.member.serving.applier import OutdatedRelease
+from raycons.member.serving.archiving import Link
 from raycons.member.shell import Shell
 from raycons.member.spec import Introduction, MemberSpec, MemberState, Witnessed
 from raycons.member.storage.layout import EMPTY, FIRST_GENERATION, Keys, LogBase, identity_of
@@ -217,6 +218,8 @@ class Hosting:
             process_status=partial(member_status.process_status, self),
         )
         self.shell = shell
+        if self.local.link is not None:
+            shell.archiving.open(self.local.link, boottime())
         self._wiring = self.faults.wiring = await wire(spec, greeting, shell, store)
         self.local.keep_address(self._wiring.transport.address)
         self._serving_since = boottime()
@@ -264,6 +267,14 @@ class Hosting:
         """Learn the addresses of peers, from the caller that started them."""
         if self.shell is not None and self.state is MemberState.SERVING:
             self.shell.locate({id: at for id, at in addresses.items() if id != self.spec.id})
+
+    async def keep_link(self, link: Link) -> None:
+        """Record the archive and the run that the store belongs to, unless it has a later one."""
+        async with self._changing:
+            if self.local.link is None or self.local.link.serial <= link.serial:
+                await self.local.keep_link(link)
+                if self.shell is not None:
+                    self.shell.archiving.keep(link, boottime())
 
     # --- failures and the end ---------------------------------------------------------------------
 

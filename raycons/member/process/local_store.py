@@ -17,8 +17,9 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from raycons.errors import StoreError
+from raycons.errors import StoreCorrupt, StoreError
 from raycons.member.runtime.notices import post
+from raycons.member.serving.archiving import Link
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store
@@ -58,6 +59,7 @@ class LocalStore:
         self.opening = Opening(0, 0)
         self.host = ""
         self.gateways = ""  # see `raycons.etcd.hosting.orders`; members only keep it
+        self.link: Link | None = None  # to the cluster's archive
         self._notice: int | None = None  # the open file, for a store in memory
 
     async def open(self) -> Absence | None:
@@ -89,6 +91,7 @@ class LocalStore:
         held.keep_settings(self._spec.settings)
         held.keep_secret(self._spec.secret)
         self.gateways = held.gateways()
+        self.link = _decode_link(held.link(), self.path)
         await self._open_database(held)
         return None
 
@@ -140,6 +143,15 @@ class LocalStore:
             await _on_thread(lambda: held.keep_gateways(order))
         self.gateways = order
 
+    async def keep_link(self, link: Link) -> None:
+        """Keep the link to the cluster's archive, durably; raises StoreError."""
+        held = self.directory
+        if self.store is None:
+            raise StoreError(f"replica {self._spec.id} has no open store")
+        if held is not None:
+            await _on_thread(lambda: held.keep_link(msgspec.json.encode(link)))
+        self.link = link
+
     def keep_address(self, address: Address) -> None:
         """Record where the member listens, for programs on this host."""
         import ray
@@ -176,6 +188,13 @@ class LocalStore:
             self.directory.close()
             self.directory = None
         self._remove_notice()
+
+
+def _decode_link(stored: bytes | None, path: Path) -> Link | None:
+    try:
+        return None if stored is None else msgspec.json.decode(stored, type=Link)
+    except msgspec.MsgspecError as error:  # without it, the member would serve unchecked
+        raise StoreCorrupt(f"{path / directory.LINK} cannot be read: {error}") from error
 
 
 async def _on_thread(work: Callable[[], T]) -> T:

@@ -16,7 +16,7 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import EntryId, ReadContext, Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.member.ports import Ports
-from raycons.member.protocol import AWAITED, COPIED, Answer, Code, Managed, Read, Refused
+from raycons.member.protocol import AWAITED, COPIED, LOGGED, Answer, Code, Managed, Read, Refused
 from raycons.transport.contract import ClientId
 
 MAX_PREPARED_BYTES = 1024 * 1024  # of answers that were prepared early
@@ -112,7 +112,7 @@ class Requests:
         """Prepare the answers of new reads while others confirm them, up to a memory limit."""
         for context in range(self._last_prepared + 1, self._last_context + 1):
             waiting = self.reads.get(context)
-            if waiting is None or waiting.read.level in (AWAITED, COPIED):
+            if waiting is None or waiting.read.level in (AWAITED, COPIED, LOGGED):
                 continue
             if self._prepared_bytes < MAX_PREPARED_BYTES:
                 waiting.answer, waiting.answer_holds = query(waiting.read.payload), applied

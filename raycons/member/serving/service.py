@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.config import MemberSettings
+from raycons.config import MIB, MemberSettings
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, EntryId, Refusal, Replica, Term
@@ -23,16 +23,19 @@ from raycons.member.protocol import (
     AWAITED,
     BOUNDED,
     COPIED,
+    LOGGED,
     Answer,
     Code,
     Holds,
     Inspect,
     Inspected,
     Leader,
+    LogTail,
     Manage,
     Managed,
     Read,
     ReadLevel,
+    ReadLog,
     Submit,
     Transfer,
 )
@@ -40,10 +43,12 @@ from raycons.member.serving.applier import MACHINE
 from raycons.member.serving.bounded_reads import BoundedReads
 from raycons.member.serving.management import CODES, plan
 from raycons.member.serving.requests import Requests, Waiting, WaitingChange
-from raycons.member.serving.streams import Streams
+from raycons.member.serving.streams import WITH_HISTORY, Streams
 from raycons.member.serving.watches import Watches
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
+
+TAIL_BYTES = MIB  # of the log in one answer, which bounds the work of a turn
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -168,6 +173,10 @@ class Service:
             if read.level == COPIED:
                 self._streams.begin_copy(client, read, now)
                 continue
+            if read.level == LOGGED:
+                tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog), now)
+                self._ports.respond(client, Inspected(read.request, _encode(tail)))
+                continue
             if answer is None:
                 answer = self._machine.query(read.payload)
             self._ports.respond(client, Answer(read.request, answer))
@@ -240,6 +249,10 @@ class Service:
             body = self._machine.query(message.payload)
             self._ports.respond(client, Answer(message.request, body, self.lag_s(now)))
             return
+        if message.level == LOGGED:
+            text = f"there is no level {LOGGED} of reads"
+            self._requests.refuse(client, message.request, Code.INVALID, 0, text)
+            return
         if message.level == BOUNDED:
             self.bounded.asked(client, message, now)
             return
@@ -289,9 +302,28 @@ class Service:
     def _inspect(self, client: ClientId, message: Inspect, now: float) -> None:
         if message.copy:
             if not self._streams.continue_copy(client, message, now):
-                read = Read(message.request, MACHINE, COPIED, b"", revision=message.copy)
+                tables = WITH_HISTORY if message.history else b""
+                read = Read(message.request, MACHINE, COPIED, tables, revision=message.copy)
                 self._replica.read(self._requests.add_read(client, read), now)
+        elif type(message.archive) is ReadLog:
+            read = Read(message.request, MACHINE, LOGGED, _encode(message.archive))
+            self._replica.read(self._requests.add_read(client, read), now)
         elif message.digest:
             self._streams.want_digest(client, message.request)
         else:
             self._ports.respond(client, Inspected(message.request, _encode(self._status(now))))
+
+    def _log_tail(self, asked: ReadLog, now: float) -> LogTail:
+        """The entries that follow `asked.after`, as far as they are applied, and so committed."""
+        log, applied, after = self._replica.log, self._state.applied[0], asked.after
+        compacted = log.base.index
+        if not asked.max_bytes:
+            return LogTail(applied, log.last_index, compacted)
+        previous, entries = None, []
+        if compacted < after <= applied:
+            [entry] = log.slice(after, after, 1)
+            previous = entry.term, entry.time_us
+        if compacted <= after < applied:
+            entries = log.slice(after + 1, applied, min(asked.max_bytes, TAIL_BYTES))
+        store_bytes = self._status(now)["store_bytes"]
+        return LogTail(applied, log.last_index, compacted, previous, (*entries,), store_bytes)

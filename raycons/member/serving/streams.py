@@ -25,6 +25,7 @@ from raycons.transport.contract import ClientId
 
 READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have priority
 COPY_IDLE_S = 60.0  # a copy that its client has not continued for longer is closed
+WITH_HISTORY = b"history"  # the payload of the read that begins such a copy
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -80,11 +81,12 @@ class SnapshotStream:
 
 @dataclass(slots=True)
 class Copy:
-    """A copy of the state without its history, for a client that makes a backup."""
+    """A copy of the state for a client: for a backup, or with the history for an archive."""
 
     id: int  # chosen by the client
     request: int  # the client's last one
     asked_at: float
+    tables: Iterable[Table]
     stream: SnapshotStream | None = None  # None: the view is not open yet
 
 
@@ -183,7 +185,7 @@ class Streams:
         for client in self._copies_wanted():
             copy = self._copies[client]
             copy.stream = SnapshotStream(
-                copy.id, meta, self._state.view(), self._chunk_bytes, (Table.CURRENT,)
+                copy.id, meta, self._state.view(), self._chunk_bytes, copy.tables
             )
             self._send_copy(client, copy, 0)
 
@@ -267,7 +269,8 @@ class Streams:
         if self.continue_copy(client, Inspect(asked.request, copy=asked.revision), now):
             return
         self.client_gone(client)
-        self._copies[client] = Copy(asked.revision, asked.request, now)
+        tables = tuple(Table) if asked.payload == WITH_HISTORY else (Table.CURRENT,)
+        self._copies[client] = Copy(asked.revision, asked.request, now, tables)
         self.in_use = True
 
     def continue_copy(self, client: ClientId, asked: Inspect, now: float) -> bool:

@@ -1,0 +1,63 @@
+"""Waits until a cluster's archive has everything that was committed before.
+
+The client asks for an index that includes all of it, as a linearizable read does, and then waits at
+a member until the archiver has reported that index. Both members belong to the same disks: a client
+never connects to a cluster that was continued from the archive after the client was made.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+
+from raycons.client.shell import AsyncClient
+from raycons.errors import ArchiveError, Unavailable, Unreachable
+from raycons.member.clock import boottime
+from raycons.member.protocol import AwaitArchived, ReadLog
+
+ASK_S = 5.0  # between two attempts, because a request or its answer may be lost
+PAUSE_S = 0.1
+CAUSE_S = 1.0  # to learn why the time ran out
+
+
+async def archived(client: AsyncClient, timeout_s: float | None = None) -> None:
+    """As `sync`, after an answer to `client`; costs nothing in a cluster without an archive."""
+    if client.has_archive:
+        await sync(client, timeout_s)
+
+
+async def sync(client: AsyncClient, timeout_s: float | None = None) -> None:
+    """Return once the archive, if there is one, has all that is committed now.
+
+    Raises ArchiveError after `timeout_s` (None: no limit); ClusterLost if another cluster has
+    continued from the archive.
+    """
+    deadline = math.inf if timeout_s is None else boottime() + timeout_s
+    index: int | None = None
+    cause = ""
+    while (left_s := min(ASK_S, deadline - boottime())) > 0:
+        try:
+            if index is None:
+                said = await client.inspect(archive=ReadLog(), timeout_s=left_s)
+                if not client.has_archive:
+                    return
+                index = said["applied"]
+            elif "archived" in await client.inspect(archive=AwaitArchived(index), timeout_s=left_s):
+                return
+            else:
+                await asyncio.sleep(PAUSE_S)  # a new member, which does not know the archive yet
+        except Unreachable:
+            raise
+        except Unavailable as error:
+            cause = str(error) if index is None else ""
+    raise ArchiveError.timed_out(
+        f"the archive did not confirm the latest writes within {timeout_s:g} s: "
+        f"{cause or await _cause(client)}; they are on the members' disks, and follow when they can"
+    )
+
+
+async def _cause(client: AsyncClient) -> str:
+    with contextlib.suppress(Unavailable):
+        return (await client.inspect(timeout_s=CAUSE_S)).get("archive_trouble") or "it is slow"
+    return "no member answers"
