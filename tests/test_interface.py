@@ -16,7 +16,8 @@ from raycons import aio, errors
 from raycons.batches.arguments import wanted_batch
 from raycons.batches.core.planner import NEVER
 from raycons.queues import SetAside
-from raycons.queues.builder import wanted_item
+from raycons.queues.builder import QueueBuilder
+from raycons.serialization.codecs import plain
 
 KINDS = ("Unavailable", "OutcomeUnknown", "Overloaded", "ClusterError", "MembersMissing")
 
@@ -103,5 +104,5 @@ def test_maps_and_queues_refuse_the_same_arguments(attempts: Any, delay: Any) ->
     with pytest.raises(raycons.BadArgument) as of_map:
         wanted_batch("a", abs, None, attempts, delay)
     with pytest.raises(raycons.BadArgument) as of_queue:
-        wanted_item("a", attempts, None, delay)
+        QueueBuilder("a", plain(), raycons.ClientSettings(), attempts=attempts, delay=delay)
     assert str(of_map.value) == str(of_queue.value)

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raycons.api.features import AsyncCoordination, check_ttl
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.wanted import Wanted
 from raycons.client.names import text_bytes
 from raycons.kv.fencing import AsyncLease
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
 from raycons.locks.claimants import Claimant, claimants
-from raycons.locks.handles import EVERYTHING, OnLost, wanted
+from raycons.locks.handles import EVERYTHING, wanted
 from raycons.machines.kv.coordination import Who
 from raycons.queues import Length, Schedule, lengths
 from raycons.queues.blocking import Queue

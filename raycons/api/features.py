@@ -7,13 +7,14 @@ from __future__ import annotations
 from collections.abc import AsyncIterable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
+from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.wanted import Wanted
 from raycons.client.names import text_bytes
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument
 from raycons.kv.fencing import AsyncLease
 from raycons.locks.claimants import Claimant, claimants
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, OnLost, wanted
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, wanted
 from raycons.machines.kv.coordination import Who
 from raycons.queues import AsyncQueue, Length, Schedule, lengths
 from raycons.queues.builder import KEEP_S, Delay, QueueBuilder

@@ -19,6 +19,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from raycons import errors
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.wanted import Wanted
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import Acquisition, Surrender, starts_uninterrupted
@@ -27,7 +28,7 @@ from raycons.client.shell import AsyncClient
 from raycons.kv.fencing import AsyncLease, Claimed
 from raycons.locks.blocked_loops import check_wait, note_acquired, note_released
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, OnLost
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock
 
 M = TypeVar("M", bound=AsyncLock | AsyncLease)
 T = TypeVar("T")

@@ -15,14 +15,12 @@ outside raycons is safe only if it refuses tokens lower than the highest that it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from functools import cached_property
 from types import TracebackType
 from typing import Any, Self
 
-import msgspec
-
 from raycons import errors
+from raycons.client.claims import acquiring
+from raycons.client.claims.acquiring import ANSWER_S, OnLost
 from raycons.client.claims.leases import RETRY_S, is_passing
 from raycons.client.claims.presence import Holder, Presence
 from raycons.client.claims.wanted import Wanted
@@ -36,10 +34,7 @@ from raycons.locks.claimants import Claimant, claimants
 from raycons.machines.kv.coordination import Claimants, Who
 from raycons.numeric import real_number, whole_number
 
-OnLost = Callable[[str], object]  # called with the reason
-
 EVERYTHING = 2**31  # the units that a writer takes of a read-write lock; a reader takes 1
-ANSWER_S = 10.0  # the timeout of the cluster's answer, if the caller does not wait for the lock
 
 
 class AsyncLock(NotPicklable, OnOneLoop):
@@ -57,6 +52,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
     ) -> None:
         super().__init__()
         self.name = name
+        self.lost = asyncio.Event()
         self._presence = presence
         self._wanted = wanted
         self._on_lost = on_lost
@@ -65,18 +61,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self._reason = ""  # why the last one was lost
         self._last_lost: Holder | None = None
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
-        self.asked: Holder | None = None  # the last claim, which may not be granted
-
-    # Made at their first use: each item of a queue has a lock, and few are ever lost.
-
-    @cached_property
-    def lost(self) -> asyncio.Event:
-        """Set when the lock is lost."""
-        return asyncio.Event()
-
-    @cached_property
-    def _resuming(self) -> asyncio.Lock:
-        return asyncio.Lock()
+        self._resuming = asyncio.Lock()
 
     @property
     def token(self) -> int:
@@ -107,17 +92,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         timeout = timeout_seconds(
             timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
         )
-        waits = blocking and timeout != 0
-        granted: asyncio.Future[int] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if granted.done():
-                return
-            if isinstance(result, int):
-                granted.set_result(result)
-            else:
-                granted.set_exception(outcome.raised(result))
-
+        holder = self._wanted.holder(waits=blocking and timeout != 0)
         lost: list[str] = []
 
         def lose(reason: str) -> None:
@@ -125,25 +100,8 @@ class AsyncLock(NotPicklable, OnOneLoop):
             if holder in self._held:
                 self._lose(holder, reason)
 
-        wants = self._wanted if waits else msgspec.structs.replace(self._wanted, waits=False)
-        self.asked = holder = self._presence.claim(wants, tell, lose)
-        try:
-            async with asyncio.timeout(timeout if waits else timeout or ANSWER_S) as limit:
-                token = await granted
-        except TimeoutError:
-            if not limit.expired():
-                raise
-            self._withdraw(holder)
-            if waits or timeout:
-                return None
-            raise errors.Unavailable.timed_out(
-                f"the cluster did not answer within {ANSWER_S:g} s whether {self.name!r} is free;"
-                " it was not acquired: a majority of the members may be down"
-            ) from None
-        except asyncio.CancelledError:
-            self._withdraw(holder)
-            raise
-        if not token:
+        holder.lost = lose
+        if not await acquiring.acquire(self._presence, holder, self.name, timeout):
             return None
         self.lost.clear()
         self._last_lost = None
@@ -151,10 +109,6 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if lost:  # between the grant and now
             self._lose(holder, lost[0])
         return holder
-
-    def _withdraw(self, holder: Holder) -> None:
-        holder.unseen = True  # an item that was granted at this moment costs no attempt
-        self._presence.release(holder, lambda held: None)
 
     async def release(self, *, timeout: float | None = None) -> None:
         """Release the lock; raises NotHeld if it was not held.
@@ -168,14 +122,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if self._last_lost is not None and not self._held:
             lost, self._last_lost = self._last_lost, None
             await self._ended(asyncio.ensure_future(self._let_go_lost(lost)), timeout)
-        else:
-            await self.end_last(done=False, timeout=timeout)
-
-    async def end_last(self, *, done: bool, timeout: float | None) -> None:
-        """Release the last claim, or learn what became of it if an earlier call did not wait."""
-        if self._held or self._ending is None:
-            await self.give_up(self._last(), done=done, timeout=timeout)
-        else:
+        elif self._held or self._ending is None:
+            await self.give_up(self._last(), timeout=timeout)
+        else:  # an earlier call did not wait
             await self._ended(self._ending, timeout)
 
     async def resume(self) -> None:
@@ -194,7 +143,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
 
     async def _claim_again(self, lost: Holder) -> None:
         # If it was given up, it could not be resumed before.
-        is_held = not lost.given_up and await self._is_resumed(lost)
+        is_held = not lost.given_up and await acquiring.resume(self._presence, lost)
         if self._last_lost is lost:
             self._last_lost = None
         if not is_held:
@@ -202,31 +151,11 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self.lost.clear()
         self._held.append(lost)
 
-    async def _is_resumed(self, lost: Holder) -> bool:
-        """Claim again what was lost with its lease, unless another program has had it since."""
-        resumed: asyncio.Future[bool] = self._loop.create_future()
-
-        def tell(held: bool) -> None:
-            if not resumed.done():
-                resumed.set_result(held)
-
-        self._presence.resume(lost, tell)
-        try:
-            async with asyncio.timeout(ANSWER_S):
-                return await resumed
-        except (TimeoutError, asyncio.CancelledError) as error:
-            self._presence.release(lost, lambda held: None)
-            if isinstance(error, asyncio.CancelledError):
-                raise
-            return False
-
-    async def give_up(
-        self, holder: Holder, *, done: bool = False, timeout: float | None = None
-    ) -> None:
+    async def give_up(self, holder: Holder, *, timeout: float | None = None) -> None:
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
         self._held.remove(holder)
-        await self._ended(asyncio.ensure_future(self._let_go(holder, done)), timeout)
+        await self._ended(asyncio.ensure_future(acquiring.release(self._presence, holder)), timeout)
 
     async def _ended(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
         """Wait for a release, which goes on if the caller does not wait for its end."""
@@ -242,31 +171,13 @@ class AsyncLock(NotPicklable, OnOneLoop):
             raise errors.LockLost(f"{self.name!r} was lost while it was being released")
 
     async def _let_go_lost(self, lost: Holder) -> Any:
-        """As `_let_go`, for a claim that has to be resumed first."""
+        """As `acquiring.release`, for a claim that has to be resumed first."""
         try:
             await self._resume(lost)
         except errors.LockLost as error:
             return error
         self._held.remove(lost)
-        return await self._let_go(lost, False)
-
-    async def _let_go(self, holder: Holder, done: bool) -> Any:
-        """Release a claim; returns False if another program has had the same before.
-
-        If the lease ended before the release arrived, the claim is resumed, and released again. If
-        nobody can tell, this returns OutcomeUnknown.
-        """
-        while True:
-            released: asyncio.Future[Any] = self._loop.create_future()
-
-            def tell(held: Any, released: asyncio.Future[Any] = released) -> None:
-                if not released.done():
-                    released.set_result(held)
-
-            self._presence.release(holder, tell, done=done)
-            held = await released
-            if held or not await self._is_resumed(holder):
-                return held
+        return await acquiring.release(self._presence, lost)
 
     async def locked(self, *, timeout: float = ANSWER_S) -> bool:
         """Whether any program holds it now; raises the same as `claimants`."""

@@ -7,7 +7,6 @@ Each method waits for the asyncio method of the same name (`raycons.queues`).
 
 from __future__ import annotations
 
-import inspect
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from datetime import timedelta  # noqa: F401 - see `forward`
@@ -16,13 +15,12 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, overload
 
 from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.claims.acquiring import OnLost
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.errors import BadArgument
 from raycons.kv.fencing import Claimed
-from raycons.locks.handles import OnLost
 from raycons.queues import (
     AsyncItem,
     AsyncItems,
@@ -34,6 +32,7 @@ from raycons.queues import (
     Schedule,  # noqa: F401
 )
 from raycons.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
+from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, Sigterm
 from raycons.queues.steps import QueueSteps
@@ -288,22 +287,24 @@ class Queue(NotPicklable, Generic[V]):
 
         return _acquired(self._client, take, Items)
 
-    def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
-        if inspect.iscoroutinefunction(function):
-            raise BadArgument("work() cannot await a coroutine function here; use raycons.aio")
-        worker, run = Worker(self._builder, timeout), self._client.run
-        sigterm = Sigterm(worker.stop)
+    def work(
+        self,
+        function: Callable[[Any], Any],
+        *,
+        concurrency: int = 1,
+        batch_size: int | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        worker, calls = Worker(self._builder, timeout, concurrency, batch_size), Calls(function)
+        sigterm = Sigterm(worker.stop, worker.abort)
         leaving = self._client.surrender(lambda _, error: worker.leave(error))
         try:
             sigterm.listen()
-            has_item = run(worker.take)
-            while has_item:
-                try:
-                    result = sigterm.call(function, worker.value)
-                except Exception as error:  # noqa: BLE001 - the queue keeps it
-                    has_item = run(partial(worker.fail, error=error))
-                else:
-                    has_item = run(partial(worker.complete, result=result))
+            if len(worker.slots) == 1:
+                while self._client.run(worker.slots[0].advance):
+                    worker.slots[0].call(partial(sigterm.call, calls.here))
+            else:
+                self._client.run(partial(worker.run_slots, call=calls.on_another_loop))
             sigterm.close()
         except BaseException as error:
             try:
@@ -313,6 +314,8 @@ class Queue(NotPicklable, Generic[V]):
                 sigterm.close()
             if not isinstance(error, Aborted):
                 raise
+        finally:
+            calls.close()
         return worker.done
 
     length = forward(AsyncQueue[V].length)

@@ -6,13 +6,11 @@ import traceback
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Generic, Protocol, TypeVar
 
-from raycons.client.claims.wanted import WantedItem
 from raycons.client.names import text_bytes
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 from raycons.legible import brief, shortened
 from raycons.locks.handles import checked_at_most, label_of
-from raycons.machines.kv.coordination import Item
 from raycons.machines.kv.queues.messages import (
     LONGEST_US,
     MOST_DELAYS,
@@ -23,6 +21,7 @@ from raycons.machines.kv.queues.messages import (
     Terms,
 )
 from raycons.numeric import real_number, whole_number
+from raycons.queues.claims import ItemClaim
 from raycons.serialization.codecs import ValueCodec, encode_within
 
 V = TypeVar("V")
@@ -55,9 +54,12 @@ class QueueBuilder(Generic[V]):
         keep: float = KEEP_S,
         cluster: str = "",
     ) -> None:
-        self.wanted = wanted_item(name, attempts, at_most, delay)
         self.name = name
-        self.label = self.wanted.name
+        self.label = label_of("queue", name)
+        self.attempts = checked_attempts(attempts)
+        delays_us = checked_delays_us(delay)
+        self.delays_us = delays_us if any(delays_us) else ()
+        self.at_most_s = checked_at_most("item", at_most)
         self.codec = codec
         self.cluster = cluster
         self.keep_us = microseconds("keep", keep, "for which results are kept")
@@ -103,25 +105,28 @@ class QueueBuilder(Generic[V]):
         if values:
             yield Enqueue(self.label, tuple(values), tuple(keys), terms)
 
+    def take(self, most: int, *, waits: bool) -> ItemClaim:
+        """The claim on 1 to `most` items."""
+        return ItemClaim.of(
+            self.label,
+            most=most,
+            waits=waits,
+            at_most_s=self.at_most_s,
+            attempts=self.attempts,
+            delays_us=self.delays_us,
+        )
+
     def encoded(self, value: V) -> bytes:
         """The bytes of a value; raises BadArgument."""
         return encode_within(self.codec, value, self._settings.max_value_bytes)
 
-    def result(self, item: Item, result: Any) -> bytes | None:
-        """The bytes of a result, with the codec of the values; None if the queue keeps none."""
-        return None if result is None or not item.keeps_result else self.encoded(result)
 
-
-def wanted_item(name: Any, attempts: Any, at_most: Any, delay: Any = 0.0) -> WantedItem:
-    """The claim for an item of this queue."""
-    label = label_of("queue", name)
-    most_deliveries, delays_us = checked_attempts(attempts), checked_delays_us(delay)
-    return WantedItem(
-        label,
-        at_most_s=checked_at_most("item", at_most),
-        most_deliveries=most_deliveries,
-        delays_us=delays_us if any(delays_us) else (),
-    )
+def checked_count(name: str, count: Any) -> int:
+    """The number of items to take at once, given as argument `name`; raises BadArgument."""
+    whole = whole_number(count)
+    if whole is None or not 0 < whole <= MOST_ITEMS:
+        raise BadArgument(f"{name} is {count!r}; give a whole number from 1 to {MOST_ITEMS}")
+    return whole
 
 
 def checked_attempts(attempts: Any) -> int:

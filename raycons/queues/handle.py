@@ -12,11 +12,11 @@ from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from raycons import errors
+from raycons.client.claims.acquiring import OnLost
 from raycons.client.names import name_bytes, name_of
 from raycons.client.not_picklable import NotPicklable, Origin
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
-from raycons.locks.handles import OnLost
 from raycons.machines.kv.additions import PushOnce
 from raycons.machines.kv.coordination import Ended, Push, Pushed, Settle, Settled
 from raycons.machines.kv.queues.messages import (
@@ -37,7 +37,7 @@ from raycons.machines.kv.queues.messages import (
 from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import Identified, QueueBuilder, id_of, key_bytes
-from raycons.queues.items import AsyncItem, AsyncItems, Taker
+from raycons.queues.items import AsyncItem, AsyncItems, Source, take
 from raycons.queues.listings import FailedItem, Length, Queued
 from raycons.queues.rules import Missed, Rule, Schedule, default_name
 from raycons.queues.steps import QueueSteps, first_id
@@ -65,7 +65,10 @@ class AsyncQueue(NotPicklable, Generic[V]):
         self._client = client
         self._builder = builder
         self._holder = holder
-        self._taker = Taker(lambda: client.coordinator.presence, builder, holder)
+
+    @property
+    def _source(self) -> Source[V]:
+        return Source(self._client, self._builder, self._holder)
 
     # --- putting ----------------------------------------------------------------------------------
 
@@ -152,7 +155,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
         Raises QueueEmpty if there is none and `blocking` is False, or after `timeout` seconds.
         """
-        return (await self._taker.take(1, blocking, timeout, on_lost))[0]
+        return (await take(self._source, 1, blocking, timeout, on_lost))[0]
 
     async def take_many(
         self,
@@ -170,22 +173,39 @@ class AsyncQueue(NotPicklable, Generic[V]):
         one, so that only the one that makes its program raise has failed. But with `attempts=1`
         no item comes twice, so items that return together have all failed.
         """
-        return AsyncItems(await self._taker.take(most, blocking, timeout, on_lost), most)
+        return AsyncItems(await take(self._source, most, blocking, timeout, on_lost), most)
 
-    async def work(self, function: Callable[[V], Any], *, timeout: float | None = None) -> int:
-        """Call `function` with the value of one item after the other; returns how many are done.
+    async def work(
+        self,
+        function: Callable[[Any], Any],
+        *,
+        concurrency: int = 1,
+        batch_size: int | None = None,
+        timeout: float | None = None,
+    ) -> int:
+        """Call `function` with the value of each item; returns how many items are done.
 
         What it returns is the item's result. If it raises, or if the codec cannot decode the value,
-        the item returns with that error, and the work goes on. If the codec cannot encode a result
-        that the queue keeps, the item fails at once, so that its work is not repeated.
+        the item returns with that error, and the work goes on. After `GiveUp`, the item fails at
+        once; so it does if the codec cannot encode a result that the queue keeps, so that its work
+        is not repeated. After `RetryAfter`, it returns later without counting an attempt.
 
-        It ends when no item has come for `timeout` seconds; None: never. In the main thread,
-        SIGTERM also ends it, after the present item. A second SIGTERM interrupts `function`, and
-        the item returns without counting an attempt. The program's own handler is still called.
+        In the main thread, SIGTERM ends the work after the present calls. A second SIGTERM
+        interrupts them, and their items return without counting an attempt. The program's own
+        handler is still called.
 
-        Raises BadArgument if the codec can decode none of several items.
+        Args:
+            function: a plain function or a coroutine function.
+            concurrency: so many calls run at a time: coroutines on one event loop, and plain
+                functions in threads. With 1, a plain function runs in the calling thread.
+            batch_size: `function` gets a list of up to so many values, and returns as many results,
+                or None. A call that raises is halved until the bad item is alone.
+            timeout: the work ends when no call has run for so many seconds; None: never.
+
+        Raises:
+            BadArgument: the codec can decode none of several items.
         """
-        worker = Worker(self._builder, timeout, self._holder)
+        worker = Worker(self._builder, timeout, concurrency, batch_size)
         return await worker.run(self._client, function)
 
     # --- the items in the queue -------------------------------------------------------------------

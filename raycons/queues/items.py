@@ -1,37 +1,52 @@
-"""Items that this program has taken from a queue."""
+"""Takes items from a queue, and finishes them.
+
+`take` makes a claim (`claims`) under the client's lease, and wraps each granted one in an item.
+Items that are finished together end in one operation, which goes on if the caller stops waiting.
+"""
 
 # ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from functools import cached_property
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
-
-import msgspec
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 
 from raycons import errors
-from raycons.client.claims.presence import Presence
+from raycons.client.claims import acquiring
+from raycons.client.claims.acquiring import ANSWER_S, OnLost
+from raycons.client.claims.leases import Then
+from raycons.client.claims.presence import Holder, Presence, ignore
 from raycons.client.not_picklable import NotPicklable
+from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from raycons.kv.fencing import Claimed
-from raycons.locks.handles import ANSWER_S, OnLost
-from raycons.machines.kv.queues.messages import MOST_ITEMS
+from raycons.kv.fencing import Claimed, OnOneLoop, answered
+from raycons.machines.kv.queues.messages import Ending
 from raycons.member.clock import boottime
-from raycons.numeric import whole_number
-from raycons.queues.builder import QueueBuilder, checked_timeout, error_text
+from raycons.queues.builder import QueueBuilder, checked_count, checked_timeout, error_text
+from raycons.queues.claims import DECLINED, DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
 from raycons.queues.rules import time_of
-from raycons.queues.taking import Taking
 
 if TYPE_CHECKING:
     from datetime import datetime
 
 V = TypeVar("V")
 
+_RESULTS_BYTES = 512 * 1024  # an operation ends with the result that reaches this
 
-class AsyncItem(NotPicklable, Generic[V]):
+
+class Source(NamedTuple, Generic[V]):
+    """The queue that items are taken from."""
+
+    client: AsyncClient
+    builder: QueueBuilder[V]
+    holder: object = None  # the cluster's handle, which must live as long as the items do
+
+
+class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
     """An item that this program has taken; made by `AsyncQueue.take`.
 
     Leaving its `async with` block calls `done`, or `give_back` after an exception, unless the block
@@ -39,27 +54,49 @@ class AsyncItem(NotPicklable, Generic[V]):
     LockLost.
     """
 
-    def __init__(self, taking: Taking, taker: Taker[V]) -> None:
-        self.stored = item = taking.item
-        self.value = taker.builder.codec.decode(item.value)
+    value: V
+
+    def __init__(
+        self,
+        source: Source[V],
+        presence: Presence,
+        claim: ItemClaim,
+        on_lost: OnLost | None,
+    ) -> None:
+        super().__init__()
+        item = claim.item
         self.id = item.place  # as in its ticket
         self.deliveries = item.deliveries + 1  # including this one
         # The tick of a schedule that has put it, in UTC.
         self.tick: datetime | None = time_of(item.tick_us) if item.tick_us else None
         self.finished = False  # whether `done` or `give_back` was called
         self.in_doubt = False  # whether that call ended before the cluster had answered
-        self.taking = taking
-        self.taker = taker
+        self._source = source
+        self._presence = presence
+        self._claim = claim
+        self._on_lost = on_lost
+        self._is_held = True
+        self._loss = ""  # the reason, while it is lost
+        self._may_resume = False
+        # The result of its release: True; False if another program has had it; or an exception.
+        self._ending: asyncio.Future[Any] | None = None
+        claim.end, claim.lost = FAILED, self._lose
+
+    # Made at their first use: few items are ever lost.
 
     @cached_property
     def lost(self) -> asyncio.Event:
         """Set when the item is lost."""
-        return self.taking.lost
+        return asyncio.Event()
+
+    @cached_property
+    def _resuming(self) -> asyncio.Lock:
+        return asyncio.Lock()
 
     @property
     def claim(self) -> Claimed:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return self.taking.claim
+        return Claimed(self._held().claim, self._source.builder.name, self._presence.cluster)
 
     @property
     def token(self) -> int:
@@ -67,11 +104,22 @@ class AsyncItem(NotPicklable, Generic[V]):
 
         Raises LockLost, or NotHeld.
         """
-        return self.taking.token
+        return self._held().token
 
     async def resume(self) -> None:
         """If the item was lost, take it again; raises LockLost if another program has had it."""
-        await self.taking.resume()
+        if not self._may_resume:
+            return
+        self.check_loop()
+        async with self._resuming:
+            if self._may_resume:  # another task may have tried meanwhile
+                # If it was given up, an earlier call was cancelled.
+                claim = self._claim
+                self._is_held = not claim.given_up and await acquiring.resume(self._presence, claim)
+                self._may_resume = False
+            self._held()
+            self._loss = ""
+            self.lost.clear()
 
     async def done(self, result: Any = None, *, timeout: float | None = None) -> None:
         """Remove the item from the queue; raises LockLost if another program has had it since.
@@ -82,23 +130,17 @@ class AsyncItem(NotPicklable, Generic[V]):
         Raises OutcomeUnknown after `timeout` seconds, and then goes on in the background; another
         call waits for the same end.
         """
-        timeout = checked_timeout(timeout)
-        _begin([self], done=True, results=[result])
-        await _finished([self], timeout)
+        await finish([self], DONE, [result], checked_timeout(timeout))
 
     async def give_back(
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the item to the queue, which keeps `error` with it; raises the same as `done`."""
-        timeout = checked_timeout(timeout)
-        _begin([self], done=False, error=error)
-        await _finished([self], timeout)
+        await finish([self], failure(error), (), checked_timeout(timeout))
 
     async def decline(self, *, timeout: float | None = None) -> None:
         """Return the item without counting an attempt, as when its worker stops; see `done`."""
-        timeout = checked_timeout(timeout)
-        self.taking.waive_attempt()
-        await self.give_back(timeout=timeout)
+        await finish([self], DECLINED, (), checked_timeout(timeout))
 
     async def next(
         self,
@@ -112,7 +154,7 @@ class AsyncItem(NotPicklable, Generic[V]):
 
         After QueueEmpty, this item is done. `timeout` limits only the wait for the next item.
         """
-        return (await self.taker.after([self], [result], 1, blocking, timeout, on_lost))[0]
+        return (await _next(self._source, [self], [result], 1, blocking, timeout, on_lost))[0]
 
     async def __aenter__(self) -> Self:
         return self
@@ -124,6 +166,46 @@ class AsyncItem(NotPicklable, Generic[V]):
         at: TracebackType | None,
     ) -> None:
         await _leave([self], error)
+
+    def _held(self) -> ItemClaim:
+        if self._is_held:
+            return self._claim
+        name = self._source.builder.name
+        if self._loss:
+            raise errors.LockLost(f"{name!r} was lost: {self._loss}")
+        raise errors.NotHeld(f"item {self.id} of queue {name!r} is not held: it is finished")
+
+    def _lose(self, reason: str) -> None:
+        if self._is_held:
+            self._is_held, self._may_resume, self._loss = False, True, reason
+            self.lost.set()
+            self.report_loss(self._on_lost, reason)
+
+    def _released(self, ending: asyncio.Future[Any], held: Any) -> None:
+        if held:
+            self._claim.lost = ignore  # it refers to this item, and the cycle would be costly
+            ending.set_result(held)
+        else:  # event loops keep only weak references to tasks
+            self._task = asyncio.ensure_future(self._release_again(ending))
+
+    async def _release_again(self, ending: asyncio.Future[Any]) -> None:
+        """The lease ended before the release arrived; the work counts if the claim is resumed."""
+        held: Any = False
+        try:
+            if await acquiring.resume(self._presence, self._claim):
+                held = await acquiring.release(self._presence, self._claim)
+        finally:
+            ending.set_result(held)
+
+    async def _release_lost(self, end: ItemEnd, result: bytes | None) -> Any:
+        try:
+            if end is DONE:
+                await self.resume()
+            claim = self._held()
+        except errors.RayconsError as error:
+            return error
+        self._is_held, claim.end, claim.result = False, end, result
+        return await acquiring.release(self._presence, claim)
 
 
 class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
@@ -160,24 +242,17 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         """
         timeout = checked_timeout(timeout)
         items, chosen = self._open_items(results)
-        _begin(items, done=True, results=chosen)
-        await _finished(items, timeout)
+        await finish(items, DONE, chosen, timeout)
 
     async def give_back(
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the items to the queue, which keeps `error` with them; raises as `done`."""
-        timeout = checked_timeout(timeout)
-        items, _ = self._open_items(None)
-        _begin(items, done=False, error=error)
-        await _finished(items, timeout)
+        await finish(self._open_items(None)[0], failure(error), (), checked_timeout(timeout))
 
     async def decline(self, *, timeout: float | None = None) -> None:
         """Return the items without counting an attempt; raises as `done`."""
-        timeout = checked_timeout(timeout)
-        for item in self._items:
-            item.taking.waive_attempt()
-        await self.give_back(timeout=timeout)
+        await finish(self._open_items(None)[0], DECLINED, (), checked_timeout(timeout))
 
     async def next(
         self,
@@ -191,8 +266,10 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
 
         After QueueEmpty, these items are done. `timeout` limits only the wait for the next ones.
         """
-        (items, chosen), taker, most = self._open_items(results), self._items[0].taker, self._most
-        return AsyncItems(await taker.after(items, chosen, most, blocking, timeout, on_lost), most)
+        (items, chosen), source, most = self._open_items(results), self[0]._source, self._most
+        return AsyncItems(
+            await _next(source, items, chosen, most, blocking, timeout, on_lost), most
+        )
 
     def _open_items(self, results: Iterable[Any] | None) -> tuple[list[AsyncItem[V]], list[Any]]:
         """The items whose end is not known, and their results, if there are any."""
@@ -219,153 +296,215 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         await _leave(self._items, error)
 
 
-def _begin(
-    items: Sequence[AsyncItem[V]],
-    *,
-    done: bool,
-    results: Sequence[Any] = (),
-    error: BaseException | str | None = None,
+# --- taking ---------------------------------------------------------------------------------------
+
+
+async def take(
+    source: Source[V], most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
+) -> list[AsyncItem[V]]:
+    """Take 1 to `most` items; see `AsyncQueue.take_many`."""
+    timeout, most = checked_timeout(timeout), checked_count("most", most)
+    presence, builder = source.client.coordinator.presence, source.builder
+    try:
+        claims = await _claim(presence, builder, most, blocking, timeout)
+    except errors.Unsupported:  # by a member of an earlier release
+        if most == 1 or builder.delays_us:
+            raise
+        claims = await _claim(presence, builder, 1, blocking, timeout)
+        await _claim_one_by_one(presence, builder, claims, most)
+    held = filter(presence.is_held, claims)
+    items = [AsyncItem(source, presence, claim, on_lost) for claim in held]
+    if not items:
+        raise _lost(builder.name, "its lease ended when it was granted")
+    return await _decoded(items, builder)
+
+
+async def _claim(
+    presence: Presence, builder: QueueBuilder[V], most: int, blocking: bool, timeout: float | None
+) -> list[ItemClaim]:
+    first = builder.take(most, waits=blocking and timeout != 0)
+    if not await acquiring.acquire(presence, first, builder.name, timeout):
+        raise errors.QueueEmpty(f"queue {builder.name!r} has no free item")
+    claims, first.beside = [first, *first.beside], ()
+    return claims
+
+
+async def _claim_one_by_one(
+    presence: Presence, builder: QueueBuilder[V], claims: list[ItemClaim], most: int
 ) -> None:
-    """Begin to finish items of one queue; none, if a result cannot be encoded."""
-    if items:
-        pairs = zip(items, results, strict=False)
-        encoded = [item.taker.builder.result(item.stored, result) for item, result in pairs]
-        takings = [item.taking for item in items]
-        Taking.begin_ends(takings, done=done, results=encoded, error=error_text(error))
+    """Add claims to the first, each by an operation of its own; all leave in one frame."""
+
+    async def claim() -> None:
+        try:
+            other = ClaimBeside(builder.label, claims[0])
+            if await acquiring.acquire(presence, other, builder.name, None):
+                claims.append(other)
+        except errors.Unsupported:
+            claims.extend(await _claim(presence, builder, 1, False, None))
+
+    try:  # the first item is enough, so errors do not count
+        await asyncio.gather(*(claim() for _ in range(most - 1)), return_exceptions=True)
+    except asyncio.CancelledError:
+        presence.release_all([(each, ignore) for each in claims])
+        raise
+
+
+async def _decoded(items: Sequence[AsyncItem[V]], builder: QueueBuilder[V]) -> list[AsyncItem[V]]:
+    """The items that the codec can decode; the others return. Raises if there are none."""
+    readable: list[AsyncItem[V]] = []
+    failures: list[Exception] = []
     for item in items:
+        try:
+            item.value = builder.codec.decode(item._claim.item.value)
+            readable.append(item)
+        except Exception as error:  # noqa: BLE001 - a codec may raise anything
+            failures.append(error)
+            begin_finish([item], failure(error))
+    if not readable:
+        await _finished(items, None)
+        raise failures[0]
+    return readable
+
+
+async def _next(
+    source: Source[V],
+    items: Sequence[AsyncItem[V]],
+    results: Sequence[Any],
+    most: int,
+    blocking: bool,
+    timeout: float | None,
+    on_lost: OnLost | None,
+) -> list[AsyncItem[V]]:
+    """Report that `items` are done, and `take`.
+
+    The first attempt to take does not wait, so that an error of the report is raised at once.
+    """
+    begun, timeout = boottime(), checked_timeout(timeout)
+    begin_finish(items, DONE, results)
+    try:
+        taken = await take(source, most, False, timeout, on_lost)
+    except Exception as error:
+        await _finished(items, None)
+        is_early = isinstance(error, errors.QueueEmpty | errors.Unavailable)
+        left_s = None if timeout is None else timeout - (boottime() - begun)
+        if not (blocking and is_early) or (left_s is not None and left_s <= 0):
+            raise
+    else:
+        try:
+            await _finished(items, None)
+        except BaseException:
+            begin_finish(taken, DECLINED)
+            raise
+        return taken
+    return await take(source, most, True, left_s, on_lost)
+
+
+# --- finishing ------------------------------------------------------------------------------------
+
+
+def failure(error: BaseException | str | None) -> ItemEnd:
+    """The end of an item whose attempt has failed with this error."""
+    return ItemEnd(Ending.FAILED, error_text(error), isinstance(error, errors.GiveUp))
+
+
+def stored_result(item: AsyncItem[V], result: Any, builder: QueueBuilder[Any]) -> bytes | None:
+    """The bytes of a result, with the codec of the values; None if the queue keeps none."""
+    return None if result is None or not item._claim.item.keeps_result else builder.encoded(result)
+
+
+def is_from(item: object, builder: QueueBuilder[V]) -> bool:
+    """Whether this is an item of the builder's queue."""
+    return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
+
+
+def cluster_of(item: AsyncItem[V]) -> str:
+    """The uuid of the cluster that an item is from, if it is known."""
+    return item._source.builder.cluster
+
+
+def finished_elsewhere(item: AsyncItem[V]) -> None:
+    """A transaction has ended the item's claim."""
+    item.finished, item._may_resume = True, False
+    if item._is_held:
+        item._is_held = False
+        item._presence.forget(item._claim)
+
+
+async def finish(
+    items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[Any], timeout: float | None
+) -> None:
+    """Delete or return items of one `take`.
+
+    Raises LockLost if another program has had an item, and OutcomeUnknown after `timeout`.
+    """
+    begin_finish(items, end, results)
+    await _finished(items, timeout)
+
+
+def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[Any] = ()) -> None:
+    """Begin to `finish` items, unless that has begun; none, if a result cannot be encoded.
+
+    The operation is submitted before this returns, so the caller can add another to its frame.
+    """
+    if not items:
+        return
+    first, pairs = items[0], zip(items, results, strict=False)
+    encoded = iter([stored_result(item, each, item._source.builder) for item, each in pairs])
+    first.check_loop()
+    releases: list[tuple[Holder, Then]] = []
+    size_bytes = 0
+    for item in items:
+        if size_bytes >= _RESULTS_BYTES:
+            first._presence.release_all(releases)
+            releases, size_bytes = [], 0
+        result = next(encoded, None)
+        size_bytes += len(result or b"")
         item.finished = item.in_doubt = True
+        if item._is_held:
+            item._is_held, item._claim.end, item._claim.result = False, end, result
+            item._ending = first._loop.create_future()
+            releases.append((item._claim, partial(item._released, item._ending)))
+        elif item._ending is None:
+            item._ending = asyncio.ensure_future(item._release_lost(end, result))
+    first._presence.release_all(releases)
 
 
 async def _finished(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
-    """Wait for what `_begin` has begun."""
-    in_doubt = False
-    try:
-        if items:
-            await Taking.await_ends([item.taking for item in items], timeout)
-    except (errors.OutcomeUnknown, asyncio.CancelledError):
-        in_doubt = True
-        raise
-    finally:
-        for item in items:
-            item.in_doubt = in_doubt
+    """Wait for all that `begin_finish` has begun, and then raise the first error."""
+    if not items:
+        return
+    endings = [item._ending for item in items if item._ending is not None]
+    name = items[0]._source.builder.name
+    if not all(ending.done() for ending in endings):
+        await answered(_all_of(endings), timeout, f"{name!r} is released")
+    failed = next((each.result() for each in endings if each.result() is not True), None)
+    for item in items:
+        item._ending, item.in_doubt = None, isinstance(failed, errors.OutcomeUnknown)
+    if failed is False or isinstance(failed, errors.LockLost):
+        raise _lost(name, failed or f"{name!r} was lost while it was being released")
+    if failed is not None:
+        raise failed
+
+
+async def _all_of(endings: Sequence[asyncio.Future[Any]]) -> None:
+    """Wait for releases, most of which come with one answer; they go on if this is cancelled."""
+    for ending in reversed(endings):
+        if not ending.done():
+            await asyncio.shield(ending)
 
 
 async def _leave(items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
     """Finish the items of a `with` block; raises only if the block did not: `error`."""
     unfinished = [item for item in items if not item.finished]
-    try:
-        _begin(unfinished, done=error is None, error=error)
-        await _finished(unfinished, None if error is None else ANSWER_S)
-    except (errors.LockLost, errors.OutcomeUnknown):
-        if error is None:
-            raise
+    if error is None:
+        await finish(unfinished, DONE, (), None)
+        return
+    with suppress(errors.LockLost, errors.OutcomeUnknown):
+        await finish(unfinished, failure(error), (), ANSWER_S)
 
 
-class Taker(Generic[V]):
-    """Takes items of one queue; `holder` is the handle, which must live as long as they do."""
-
-    def __init__(
-        self, presence: Callable[[], Presence], builder: QueueBuilder[V], holder: object = None
-    ) -> None:
-        self.builder = builder
-        self._presence = presence
-        self._holder = holder
-
-    async def take(
-        self, most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
-    ) -> list[AsyncItem[V]]:
-        """Take 1 to `most` items; see `AsyncQueue.take_many`."""
-        whole, timeout = whole_number(most), checked_timeout(timeout)
-        if whole is None or not 0 < whole <= MOST_ITEMS:
-            raise BadArgument(f"most is {most!r}; give a whole number from 1 to {MOST_ITEMS}")
-        most = whole
-        try:
-            first = await self._first(most, blocking, timeout, on_lost)
-            takings = [first, *first.others()]
-        except errors.Unsupported:  # by a member of an earlier release
-            if most == 1 or self.builder.wanted.delays_us:
-                raise
-            first = await self._first(1, blocking, timeout, on_lost)
-            takings = [first, *await self._one_by_one(first, most - 1, on_lost)]
-        return await self._decoded(takings)
-
-    async def after(
-        self,
-        items: Sequence[AsyncItem[V]],
-        results: Sequence[Any],
-        most: int,
-        blocking: bool,
-        timeout: float | None,
-        on_lost: OnLost | None,
-    ) -> list[AsyncItem[V]]:
-        """Report that `items` are done, and `take`.
-
-        The first attempt to take does not wait, so that an error of the report is raised at once.
-        """
-        begun, timeout = boottime(), checked_timeout(timeout)
-        _begin(items, done=True, results=results)
-        try:
-            taken = await self.take(most, False, timeout, on_lost)
-        except Exception as error:
-            await _finished(items, None)
-            is_early = isinstance(error, errors.QueueEmpty | errors.Unavailable)
-            left_s = None if timeout is None else timeout - (boottime() - begun)
-            if not (blocking and is_early) or (left_s is not None and left_s <= 0):
-                raise
-        else:
-            try:
-                await _finished(items, None)
-            except BaseException:
-                for item in taken:
-                    item.taking.decline()
-                raise
-            return taken
-        return await self.take(most, True, left_s, on_lost)
-
-    async def _first(
-        self, most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
-    ) -> Taking:
-        name, wanted = self.builder.name, msgspec.structs.replace(self.builder.wanted, most=most)
-        taking = Taking(self._presence(), name, wanted, on_lost)
-        taking.holder = self._holder
-        if await taking.claim_one(blocking, timeout) is None:
-            raise errors.QueueEmpty(f"queue {name!r} has no free item")
-        return taking
-
-    async def _one_by_one(self, first: Taking, most: int, on_lost: OnLost | None) -> list[Taking]:
-        """More items beside the first, each by an operation of its own; all leave in one frame."""
-        taken: list[Taking] = []
-
-        async def take() -> None:
-            try:
-                other = first.beside()
-                if await other.acquire(blocking=False):
-                    taken.append(other)
-            except errors.Unsupported:
-                taken.append(await self._first(1, False, None, on_lost))
-
-        takes: list[Awaitable[None]] = [take() for _ in range(most)]
-        try:
-            await asyncio.gather(*takes, return_exceptions=True)  # the first item is enough
-        except asyncio.CancelledError:
-            for taking in (first, *taken):
-                taking.decline()
-            raise
-        return taken
-
-    async def _decoded(self, takings: Sequence[Taking]) -> list[AsyncItem[V]]:
-        """The items that the codec can decode; the others return. Raises if there are none."""
-        items: list[AsyncItem[V]] = []
-        failures: list[Exception] = []
-        unreadable = []
-        for taking in takings:
-            try:
-                items.append(AsyncItem(taking, self))
-            except Exception as error:  # noqa: BLE001 - a codec may raise anything
-                failures.append(error)
-                unreadable.append(taking)
-                Taking.begin_ends([taking], done=False, error=error_text(error))
-        if not items:
-            await Taking.await_ends(unreadable, None)
-            raise failures[0]
-        return items
+def _lost(name: str, reason: object) -> errors.LockLost:
+    return errors.LockLost(
+        f"an item of queue {name!r} was lost before its work was done ({reason}):"
+        " another program may have taken it"
+    )

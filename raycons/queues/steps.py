@@ -9,8 +9,15 @@ from raycons.kv.queue_steps import ItemStep
 from raycons.legible import brief
 from raycons.machines.kv.queues.messages import Ending, Enqueued, Finish, QueueStep, SettleSome
 from raycons.queues.builder import Identified, QueueBuilder, id_of
-from raycons.queues.items import AsyncItem
-from raycons.queues.taking import Taking
+from raycons.queues.items import (
+    AsyncItem,
+    begin_finish,
+    cluster_of,
+    failure,
+    finished_elsewhere,
+    is_from,
+    stored_result,
+)
 
 if TYPE_CHECKING:
     from raycons.queues.blocking import Item
@@ -43,10 +50,10 @@ class QueueSteps(Generic[V]):
 
         The transaction raises LockLost, and changes nothing, if another program has had the item.
         """
-        taken = getattr(item, "asynchronous", item)
-        if not isinstance(taken, AsyncItem) or taken.taker.builder.label != self._builder.label:
+        taken: Any = getattr(item, "asynchronous", item)
+        if not is_from(taken, self._builder):
             raise BadArgument(f"{brief(item)} was not taken from queue {self._builder.name!r}")
-        return _Done(taken, self._builder.result(taken.stored, result))
+        return _Done(taken, stored_result(taken, result, self._builder))
 
     def discard(self, item: Identified | int) -> ItemStep:
         """Delete an item that nobody has taken; its result is the number of deleted items."""
@@ -59,26 +66,24 @@ class _Done(ItemStep):
 
     def __init__(self, item: AsyncItem[Any], result: bytes | None) -> None:
         self._item, self._result = item, result
-        super().__init__(self._finish(0, 0), item.taker.builder.cluster, lambda finished: None)
+        super().__init__(self._finish(0, 0), cluster_of(item), lambda finished: None)
 
     def _finish(self, lease: int, number: int) -> Finish:
         return Finish(lease, (number,), Ending.DONE, (self._result,))
 
     async def prepare(self) -> QueueStep:
-        self._item.taking.check_loop()
+        self._item.check_loop()
         await self._item.resume()
         return self._finish(*self._item.claim.id)
 
     def carried_out(self) -> None:
-        self._item.finished = True
-        self._item.taking.ended_elsewhere()
+        finished_elsewhere(self._item)
 
     def doubted(self) -> None:
         # The end of a `with` block must not remove the item without the keys' changes.
         if not self._item.finished:
-            self._item.finished = True
             error = "the outcome of the transaction that finished it was unknown"
-            Taking.begin_ends([self._item.taking], done=False, error=error)
+            begin_finish([self._item], failure(error))
 
 
 def first_id(enqueued: Enqueued) -> int:

@@ -1,8 +1,13 @@
-"""The loop of `queue.work`, which takes one item after the other.
+"""The loop of `queue.work`, for both faces.
+
+A worker has a slot for each call that may run at a time. A slot repeats two steps: `advance`
+finishes the items of its last call and gets those of the next, and `call` runs the function.
 
 Rules of this file
-- A bad item fails alone, and the loop goes on.
+- A bad item fails alone, and the loop goes on: a batch whose call raises is halved.
 - A worker that stops, or that has the wrong codec, costs no item an attempt.
+- An item fails for the death of its worker only if it ran alone (`Worker.admits`).
+- Only one idle slot waits at the cluster, and the timeout counts only while no call runs.
 """
 
 from __future__ import annotations
@@ -11,172 +16,316 @@ import asyncio
 import copy
 import inspect
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import Any, Generic, TypeVar, cast
 
 from raycons import errors
+from raycons.client.claims.acquiring import ANSWER_S
 from raycons.client.shell import AsyncClient
-from raycons.locks.handles import ANSWER_S
-from raycons.machines.kv.queues.messages import Stage
+from raycons.legible import brief
+from raycons.machines.kv.claims import LOST
+from raycons.machines.kv.queues.messages import Stage, Track, Tracked
+from raycons.numeric import whole_number
 from raycons.queues import listings
-from raycons.queues.builder import QueueBuilder, checked_timeout, error_text
-from raycons.queues.items import AsyncItem, Taker
+from raycons.queues.builder import QueueBuilder, checked_count, checked_timeout, error_text
+from raycons.queues.calls import Calls
+from raycons.queues.claims import DECLINED, DONE, ItemEnd
+from raycons.queues.items import (
+    AsyncItem,
+    AsyncItems,
+    Source,
+    failure,
+    finish,
+    stored_result,
+    take,
+)
 from raycons.queues.sigterm import Aborted, Sigterm
 from raycons.serialization.codecs import plain
 
 T = TypeVar("T")
 V = TypeVar("V")
 
+# Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
+Items = Sequence[AsyncItem[bytes]]
+Call = Callable[[Any], Awaitable[Any]]
+
 _log = logging.getLogger(__name__)
 
+MAX_CONCURRENCY = 10_000
 MAX_SAMPLED = 100  # items that are decoded to learn whether the codec is wrong
 
 
 class Worker(Generic[V]):
-    """One call of `work`. The blocking `work` runs the same steps as `run` does.
-
-    `take`, `complete` and `fail` return whether there is a next item; `value` is then its value.
-    """
-
-    value: V
+    """One call of `work`; see there for the arguments."""
 
     def __init__(
-        self, builder: QueueBuilder[V], timeout: float | None, holder: object = None
+        self, builder: QueueBuilder[V], timeout: float | None, concurrency: Any, batch_size: Any
     ) -> None:
+        count = whole_number(concurrency)
+        if count is None or not 0 < count <= MAX_CONCURRENCY:
+            raise errors.BadArgument(
+                f"concurrency is {brief(concurrency)}; give the number of calls at a time, from 1"
+                f" to {MAX_CONCURRENCY}"
+            )
         self.done = 0
-        self._builder = builder
-        # Items pass as bytes, so that errors of the codec are distinct from those of the cluster.
+        self.builder = builder
+        self.is_batched = batch_size is not None
+        self.most = checked_count("batch_size", batch_size) if self.is_batched else 1
+        self.slots = [Slot(self) for _ in range(count)]
+        self.is_stopping = False
+        self.is_serial = False  # whether the next call must run alone
+        self.has_decoded = False
         self._undecoded = cast("QueueBuilder[bytes]", copy.copy(builder))
         self._undecoded.codec = plain()
         self._timeout = checked_timeout(timeout)
-        self._holder = holder
-        self._item: AsyncItem[bytes] | None = None
-        self._has_decoded = False
-        self._is_stopping = False
+        self._busy: set[Slot[V]] = set()
+        self._turn = asyncio.Lock()  # of the idle slot that waits at the cluster
         self._waiting = _Cancellable()
+        self._tasks: list[asyncio.Task[BaseException | None]] = []
 
-    async def run(self, client: AsyncClient, function: Callable[[V], Any]) -> int:
+    async def run(self, client: AsyncClient, function: Callable[[Any], Any]) -> int:
         """See `AsyncQueue.work`."""
-        awaiting = _Cancellable()
-        sigterm = Sigterm(self.stop, awaiting.cancel)
+        sigterm, calls = Sigterm(self.stop, self.abort), Calls(function)
+        first = self.slots[0]
+
+        async def call_here(argument: Any) -> Any:
+            result = sigterm.call(function, argument)
+            return await first.abortable.run(result) if inspect.isawaitable(result) else result
+
         try:
             sigterm.listen()
-            has_item = await self.take(client)
-            while has_item:
-                try:
-                    result = sigterm.call(function, self.value)
-                    if inspect.isawaitable(result):
-                        result = await awaiting.run(result)
-                except Exception as error:  # noqa: BLE001 - the queue keeps it
-                    has_item = await self.fail(client, error)
-                else:
-                    has_item = await self.complete(client, result)
+            if len(self.slots) == 1:
+                await first.run(client, call_here)
+            else:
+                await self.run_slots(client, calls.on_this_loop)
         except BaseException as error:
             await self.leave(error)
             if not isinstance(error, Aborted):
                 raise
         finally:
+            calls.close()
             sigterm.close()
         return self.done
 
+    async def run_slots(self, client: AsyncClient, call: Call) -> None:
+        """Run all slots side by side; after an exception, the caller must `leave`."""
+        self._tasks = [asyncio.create_task(slot.run_as_task(client, call)) for slot in self.slots]
+        for ending in asyncio.as_completed(self._tasks):
+            if (error := await ending) is not None:
+                raise error
+
     def stop(self) -> None:
         """Take no more items; safe in any thread, and in a signal handler."""
-        self._is_stopping = True
+        self.is_stopping = True
         self._waiting.cancel()
 
-    async def take(self, client: AsyncClient) -> bool:
-        """Wait for an item that the codec can decode."""
-        while not self._is_stopping:
-            if self._item is None:
-                taker = Taker(lambda: client.coordinator.presence, self._undecoded, self._holder)
-                try:
-                    (self._item,) = await self._waiting.run(
-                        taker.take(1, True, self._timeout, None)
-                    )
-                except (errors.QueueEmpty, Aborted):
-                    return False
-                continue  # a signal may have come with it
-            try:
-                self.value = self._builder.codec.decode(self._item.value)
-            except Exception as error:  # a codec may raise anything
-                if await self._has_wrong_codec(client, self._item.id):
-                    await self._decline()
-                    raise errors.BadArgument(
-                        f"this worker can decode no item of queue {self._builder.name!r}, and has"
-                        f" left them there: {error}"
-                    ) from error
-                await self._give_back(error)
-            else:
-                self._has_decoded = True
-                return True
-        await self._decline()
-        return False
-
-    async def complete(self, client: AsyncClient, result: Any) -> bool:
-        """Finish the item with a result, and `take`."""
-        item = self._item
-        assert item is not None
-        try:
-            data = self._builder.result(item.stored, result)
-        except Exception as error:  # noqa: BLE001 - a codec may raise anything
-            item.taking.reject()
-            problem = f"the work is done, but its result cannot be stored: {error}"
-            return await self.fail(client, errors.BadArgument(problem))
-        following = None
-        try:
-            if self._is_stopping:
-                await item.done(data)
-            else:
-                with suppress(errors.QueueEmpty, errors.Unavailable):  # the item is done
-                    following = await item.next(data, blocking=False)
-            self.done += 1
-        except (errors.LockLost, errors.OutcomeUnknown) as error:
-            self._report(item, error)
-        self._item = following
-        return await self.take(client)
-
-    async def fail(self, client: AsyncClient, error: Exception) -> bool:
-        """Return the item with an error, and `take`."""
-        await self._give_back(error)
-        return await self.take(client)
+    def abort(self) -> None:
+        """Stop waiting for the calls that run; as safe as `stop`."""
+        for slot in self.slots:
+            slot.abortable.cancel()
 
     async def leave(self, error: BaseException) -> None:
-        """Return the item, if there is one: `error` ends the loop."""
-        if self._is_stopping or isinstance(error, KeyboardInterrupt):
-            await self._decline()
-        elif self._item is not None:
-            await self._item.__aexit__(type(error), error, None)
+        """Return all items, since `error` ends the work; it counts only for its own call."""
+        is_stopped = self.is_stopping or isinstance(error, KeyboardInterrupt)
+        self.stop()
+        for task in self._tasks:
+            task.cancel()
+        ended = await asyncio.gather(*self._tasks, return_exceptions=True)
+        causes = {slot for slot, cause in zip(self.slots, ended, strict=False) if cause is error}
+        blamed = set() if is_stopped else causes or {*self.slots}
+        leaving = (slot.leave(error if slot in blamed else None) for slot in self.slots)
+        await asyncio.gather(*leaving)
 
-    async def _give_back(self, error: Exception) -> None:
-        assert self._item is not None
-        self._report(self._item, error)
-        await self._item.__aexit__(type(error), error, None)
-        self._item = None
+    async def fill(self, client: AsyncClient, slot: Slot[V]) -> None:
+        """Give items to an idle slot, unless the worker stops."""
+        self._rest(slot)
+        async with self._turn:
+            while not (self.is_stopping or slot.batches):
+                is_alone = not self._busy
+                try:
+                    slot.batches.append(await self._waiting.run(self._take(client, is_alone)))
+                except errors.QueueEmpty:
+                    self.stop()
+                except (Aborted, errors.LockLost):
+                    continue
+                else:
+                    if await self.admits(client, slot.batches[0], is_alone=is_alone):
+                        self._busy.add(slot)
+                    else:
+                        await slot.leave(None)
 
-    async def _decline(self) -> None:
-        item, self._item = self._item, None
-        if item is not None and not item.finished:
-            with suppress(errors.LockLost, errors.OutcomeUnknown):
-                await item.decline(timeout=ANSWER_S)
+    async def admits(self, client: AsyncClient, items: Items, *, is_alone: bool) -> bool:
+        """Whether a call for these items may begin; `is_alone`: whether it would be the only one.
 
-    async def _has_wrong_codec(self, client: AsyncClient, id: int) -> bool:
-        """Whether the queue has other items than `id`, and this worker can decode none.
+        An item that kills its worker costs each item beside it an attempt, too. So after a death,
+        the last attempt of an item runs alone.
+        """
+        is_suspect = False
+        if len(self.slots) > 1 and items[0].deliveries == self.builder.attempts > 1:
+            with suppress(errors.NotApplied, errors.Unsupported):
+                tracked: Tracked = await client.ask(Track(self.builder.label, items[0].id), None)
+                is_suspect = tracked.error == LOST
+        self.is_serial = is_suspect or (self.is_serial and not is_alone)
+        return is_alone or not self.is_serial
+
+    def _rest(self, slot: Slot[V]) -> None:
+        if slot in self._busy:
+            self._busy.remove(slot)
+            if not self._busy:
+                self._waiting.interrupt()
+
+    async def _take(self, client: AsyncClient, is_alone: bool) -> Items:
+        if self.is_serial and not is_alone:
+            await asyncio.Event().wait()  # until `_rest` interrupts
+        timeout = self._timeout if is_alone else None
+        return await take(Source(client, self._undecoded), self.most, True, timeout, None)
+
+
+class Slot(Generic[V]):
+    """Makes one call after the other."""
+
+    def __init__(self, worker: Worker[V]) -> None:
+        self.batches: list[Items] = []  # all items that it holds; the last are those of the call
+        self.abortable = _Cancellable()
+        self._worker = worker
+        self._argument: Any = None
+        self._outcome: list[Any] | Exception | None = None  # a result for each item of the call
+
+    async def run(self, client: AsyncClient, call: Call) -> None:
+        """The loop, on an event loop."""
+        while await self.advance(client):
+            try:
+                self._returned(await call(self._argument))
+            except Exception as error:  # noqa: BLE001 - the queue keeps it
+                self._outcome = error
+
+    async def run_as_task(self, client: AsyncClient, call: Call) -> BaseException | None:
+        """`run`; returns its exception, because some would end the event loop."""
+        try:
+            await self.run(client, lambda argument: self.abortable.run(call(argument)))
+        except BaseException as error:  # noqa: BLE001 - the worker raises it
+            return error
+        return None
+
+    def call(self, function: Callable[[Any], Any]) -> None:
+        """The other step than `advance`, for a thread that waits for each."""
+        try:
+            self._returned(function(self._argument))
+        except Exception as error:  # noqa: BLE001 - the queue keeps it
+            self._outcome = error
+
+    async def advance(self, client: AsyncClient) -> bool:
+        """Finish the items of the last call; returns whether there are items for another."""
+        outcome, self._outcome = self._outcome, None
+        if isinstance(outcome, Exception):
+            await self._fail(outcome)
+        elif outcome is not None:
+            await self._complete(client, outcome)
+        while not self._worker.is_stopping:
+            if not self.batches:
+                await self._worker.fill(client, self)
+            elif await self._decode(client):
+                return True
+        await self.leave(None)
+        return False
+
+    async def leave(self, error: BaseException | None) -> None:
+        """Return all items; with `error`, this counts as an attempt for those of the call."""
+        while self.batches:
+            items = [item for item in self.batches[-1] if not item.finished]
+            await _give_back(items, DECLINED if error is None else failure(error))
+            self.batches.pop()
+            error = None
+
+    def _returned(self, result: Any) -> None:
+        count = len(self.batches[-1])
+        self._outcome = _results(result, count) if self._worker.is_batched else [result]
+
+    async def _decode(self, client: AsyncClient) -> bool:
+        """Make the argument of the next call; items that the codec cannot decode return."""
+        worker, items, values = self._worker, self.batches[-1], []
+        unreadable: dict[AsyncItem[bytes], Exception] = {}
+        for item in items:  # anew for each call, since a call that raised may have changed them
+            try:
+                values.append(worker.builder.codec.decode(item.value))
+                worker.has_decoded = True
+            except Exception as error:  # noqa: BLE001 - a codec may raise anything
+                unreadable[item] = error
+        if unreadable and await self._has_wrong_codec(client):
+            await self.leave(None)
+            cause = unreadable[items[0]]
+            raise errors.BadArgument(
+                f"this worker can decode no item of queue {worker.builder.name!r}, and has left"
+                f" them there: {cause}"
+            ) from cause
+        for item, cause in unreadable.items():
+            await self._fail_alone(item, cause)
+        if not values:
+            self.batches.pop()
+            return False
+        if unreadable:
+            self.batches[-1] = [item for item in items if item not in unreadable]
+        self._argument = values if worker.is_batched else values[0]
+        return not worker.is_stopping
+
+    async def _fail(self, error: Exception) -> None:
+        items = self.batches[-1]
+        if isinstance(error, errors.RetryAfter):
+            await _give_back(items, failure(error))
+            self.batches.pop()
+        elif len(items) == 1:
+            await self._fail_alone(items[0], error)
+            self.batches.pop()
+        else:
+            half = len(items) // 2
+            self.batches[-1:] = items[half:], items[:half]
+
+    async def _fail_alone(self, item: AsyncItem[bytes], error: Exception) -> None:
+        self._report(item, error)
+        await _give_back([item], failure(error))
+
+    async def _complete(self, client: AsyncClient, results: list[Any]) -> None:
+        """Finish the items of the call; if they are the last, take the next in the same request."""
+        worker, items, encoded = self._worker, [], []
+        for item, result in zip(self.batches[-1], results, strict=True):
+            try:
+                encoded.append(stored_result(item, result, worker.builder))
+                items.append(item)
+            except Exception as error:  # noqa: BLE001 - a codec may raise anything
+                problem = f"the work is done, but its result cannot be stored: {error}"
+                await self._fail_alone(item, errors.GiveUp(problem))
+        following: Items = ()
+        try:
+            if worker.is_stopping or worker.is_serial or len(self.batches) > 1 or not items:
+                await finish(items, DONE, encoded, None)
+            else:
+                with suppress(errors.QueueEmpty, errors.Unavailable):  # the items are done
+                    following = await AsyncItems(items, worker.most).next(encoded, blocking=False)
+            worker.done += len(items)
+        except (errors.LockLost, errors.OutcomeUnknown) as error:
+            self._report(items[0], error)
+        self.batches[-1:] = [following[:]] if following else []
+        if following and not await worker.admits(client, following, is_alone=False):
+            await self.leave(None)
+
+    async def _has_wrong_codec(self, client: AsyncClient) -> bool:
+        """Whether the queue has several items, and this worker can decode none.
 
         Failed items do not count: the unreadable ones gather there.
         """
-        if self._has_decoded:
+        worker, unreadable = self._worker, 0
+        if worker.has_decoded:
             return False
-        unreadable = 0
-        items = listings.listed(client, self._builder.label, only_aside=False, timeout=None)
+        items = listings.listed(client, worker.builder.label, only_aside=False, timeout=None)
         with suppress(errors.NotApplied, errors.Unsupported):
             async with aclosing(items):
                 async for item in items:
-                    if item.place == id or item.stage is Stage.ASIDE:
+                    if item.place == self.batches[-1][0].id or item.stage is Stage.ASIDE:
                         continue
                     with suppress(Exception):
-                        self._builder.codec.decode(item.value)
-                        self._has_decoded = True
+                        worker.builder.codec.decode(item.value)
+                        worker.has_decoded = True
                         return False
                     unreadable += 1
                     if unreadable == MAX_SAMPLED:
@@ -184,12 +333,35 @@ class Worker(Generic[V]):
         return unreadable > 0
 
     def _report(self, item: AsyncItem[bytes], error: Exception) -> None:
-        name, text = self._builder.name, error_text(error)
+        name, text = self._worker.builder.name, error_text(error)
         _log.warning("item %d of queue %r failed: %s", item.id, name, text, exc_info=error)
 
 
+async def _give_back(items: Items, end: ItemEnd) -> None:
+    with suppress(errors.LockLost, errors.OutcomeUnknown):  # they have returned, or will
+        await finish(items, end, (), ANSWER_S)
+
+
+def _results(returned: Any, count: int) -> list[Any]:
+    """A result for each item of a batch; raises BadArgument."""
+    if returned is None:
+        return [None] * count
+    is_sequence = isinstance(returned, Sequence) or getattr(returned, "ndim", 0) > 0
+    # A loop over a table of pandas yields the names of its columns.
+    if not is_sequence or isinstance(returned, str | bytes) or hasattr(returned, "columns"):
+        problem = f"a {type(returned).__name__}"
+    elif len(returned) != count:
+        problem = f"{len(returned)} results for {count} items"
+    else:
+        return [*returned]
+    raise errors.BadArgument(
+        f"the function returned {problem}; with batch_size, return a list or an array with a result"
+        " for each item, or None"
+    )
+
+
 class _Cancellable:
-    """Waits that another thread or a signal handler can end, once and for all."""
+    """Waits that another thread or a signal handler can end."""
 
     def __init__(self) -> None:
         self._is_cancelled = False
@@ -197,7 +369,7 @@ class _Cancellable:
         self._scope: asyncio.Timeout | None = None
 
     async def run(self, awaitable: Awaitable[T]) -> T:
-        """The result; raises Aborted after `cancel`."""
+        """The result; raises Aborted after `cancel` or `interrupt`."""
         self._loop = asyncio.get_running_loop()
         scope = self._scope = asyncio.timeout(0 if self._is_cancelled else None)
         try:
@@ -215,8 +387,9 @@ class _Cancellable:
         self._is_cancelled = True
         if self._loop is not None:
             with suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self._expire)
+                self._loop.call_soon_threadsafe(self.interrupt)
 
-    def _expire(self) -> None:
+    def interrupt(self) -> None:
+        """End only the present wait; call this on the loop."""
         if self._scope is not None and not self._scope.expired():
             self._scope.reschedule(0)

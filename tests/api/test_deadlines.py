@@ -55,7 +55,7 @@ HANDLES = (
 BOUNDED = {
     *("open", "close"),  # the one is `connect`'s, the other waits for two seconds at most
     *("enter", "leave"),  # the blocks of a lock
-    *("claim_one", "resume", "end_last"),  # parts of calls that take one
+    *("claim_one", "resume"),  # parts of calls that take one
     "backup",  # takes as long as there is data, and limits the time for each piece
 }
 

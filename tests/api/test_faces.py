@@ -80,13 +80,12 @@ def test_handles_have_the_same_methods(blocking: type, asynchronous: type) -> No
     assert all(getattr(blocking, name).__doc__ for name in ours)
 
 
-# What queues and blocking locks use of an asyncio lock.
+# What blocking locks use of an asyncio lock.
 INTERNAL_TO_LOCKS = {
     "check_loop",
     "report_loss",
     "claim_one",
     "give_up",
-    "end_last",
     "enter",
     "leave",
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,14 +11,13 @@ import pytest
 from raycons.client.claims.presence import LEARN_S
 from raycons.client.claims.wanted import Wanted
 from raycons.client.settings import ClientSettings
-from raycons.errors import LockLost, NotHeld, OutcomeUnknown, Unsupported
+from raycons.errors import LockLost, NotHeld, OutcomeUnknown, QueueEmpty, Unsupported
 from raycons.locks.handles import AsyncLock
 from raycons.machines.kv.coordination import Push, Release
 from raycons.machines.kv.formats import AnyOperation, first_format
-from raycons.queues import AsyncItem, AsyncItems
-from raycons.queues.builder import QueueBuilder, wanted_item
-from raycons.queues.items import Taker
-from raycons.queues.taking import Taking
+from raycons.queues import AsyncItem, AsyncQueue
+from raycons.queues.builder import QueueBuilder
+from raycons.queues.claims import ItemClaim
 from raycons.serialization.codecs import codec_named
 from tests.client.test_presence import TTL_S, Client
 from tests.locks.test_locks import Town, on_a_loop
@@ -45,31 +45,36 @@ class Worker(Client):
         self.after(0.0, attempt)
 
 
-def worker(town: Town) -> tuple[Worker, Taking]:
-    """A program, and its claim on the next item."""
+def worker(town: Town) -> tuple[Worker, AsyncQueue[bytes]]:
+    """A program, and its handle of the queue."""
     client = Worker(town, len(town.clients) + 1)
-    return client, Taking(client.presence, "jobs", wanted_item("jobs", 0, None))
+    shell: Any = SimpleNamespace(coordinator=client)
+    builder = QueueBuilder("jobs", codec_named("bytes"), ClientSettings(), attempts=0)
+    return client, AsyncQueue(shell, builder)
 
 
-async def take(town: Town) -> tuple[Worker, Taking]:
+async def take(town: Town) -> tuple[Worker, AsyncItem[bytes]]:
     """A program that has taken the only item."""
     town.group.do(Push(b"queue/jobs", b"work"))
-    client, taking = worker(town)
-    assert await town.until(taking.acquire())
-    return client, taking
+    client, queue = worker(town)
+    return client, await town.until(queue.take())
 
 
 async def is_left(town: Town) -> bool:
     """Whether another program gets the item."""
-    return await town.until(worker(town)[1].acquire(blocking=False))
+    try:
+        await town.until(worker(town)[1].take(blocking=False))
+    except QueueEmpty:
+        return False
+    return True
 
 
 @on_a_loop
 async def test_an_item_that_a_call_has_finished_is_not_reported_as_lost() -> None:
     town = Town()
-    client, taking = await take(town)
+    client, item = await take(town)
     client.deaf = True
-    finishing = asyncio.ensure_future(taking.finish(done=True))
+    finishing = asyncio.ensure_future(item.done())
     await town.pass_time(2 * TTL_S)
     assert not finishing.done()
     client.hear()
@@ -80,9 +85,9 @@ async def test_an_item_that_a_call_has_finished_is_not_reported_as_lost() -> Non
 @on_a_loop
 async def test_work_counts_if_its_end_reaches_the_cluster_after_the_lease() -> None:
     town = Town()
-    client, taking = await take(town)
+    client, item = await take(town)
     client.cut_off = True
-    finishing = asyncio.ensure_future(taking.finish(done=True))
+    finishing = asyncio.ensure_future(item.done())
     await town.pass_time(2 * TTL_S)
     client.cut_off = False
     await town.until(finishing)
@@ -92,9 +97,9 @@ async def test_work_counts_if_its_end_reaches_the_cluster_after_the_lease() -> N
 @on_a_loop
 async def test_a_late_result_does_not_count_if_another_program_has_the_item() -> None:
     town = Town()
-    client, taking = await take(town)
+    client, item = await take(town)
     client.cut_off = True
-    finishing = asyncio.ensure_future(taking.finish(done=True))
+    finishing = asyncio.ensure_future(item.done())
     await town.pass_time(2 * TTL_S)
     assert await is_left(town)
     client.cut_off = False
@@ -105,33 +110,33 @@ async def test_a_late_result_does_not_count_if_another_program_has_the_item() ->
 @on_a_loop
 async def test_an_end_that_is_never_answered_is_unknown() -> None:
     town = Town()
-    client, taking = await take(town)
+    client, item = await take(town)
     client.deaf = True
     with pytest.raises(OutcomeUnknown, match="either released, or lost before"):
-        await town.until(taking.finish(done=True), seconds=TTL_S + LEARN_S + 1.0)
+        await town.until(item.done(), seconds=TTL_S + LEARN_S + 1.0)
 
 
 @on_a_loop
 async def test_a_call_that_timed_out_can_be_repeated() -> None:
     town = Town()
-    client, taking = await take(town)
+    client, item = await take(town)
     client.deaf = True
     with pytest.raises(OutcomeUnknown, match="this process goes on trying"):
-        await town.until(taking.finish(done=True, timeout=0.0))
+        await town.until(item.done(timeout=0.0))
     await town.pass_time(2 * TTL_S)
     client.hear()
-    await town.until(taking.finish(done=True))
+    await town.until(item.done())
     assert not await is_left(town)
     with pytest.raises(NotHeld):
-        await town.until(taking.finish(done=True))
+        await town.until(item.done())
 
 
 @on_a_loop
 async def test_ending_many_items_can_be_repeated_after_a_timeout() -> None:
     town = Town()
-    client, taking = await take(town)
-    builder = QueueBuilder("jobs", codec_named("bytes"), ClientSettings())
-    items = AsyncItems([AsyncItem(taking, Taker(lambda: client.presence, builder))])
+    town.group.do(Push(b"queue/jobs", b"work"))
+    client, queue = worker(town)
+    items = await town.until(queue.take_many(2))
     client.cut_off = True
     for _ in range(2):
         with pytest.raises(OutcomeUnknown, match="this process goes on trying"):
@@ -175,15 +180,15 @@ def test_an_item_that_no_program_has_seen_is_not_set_aside(
     """As during an election: programs stop waiting, and the cluster gets their requests later."""
     town = Town()
     client = kind(town, 1)
-    wanted = wanted_item("jobs", 5 if kind is Worker else 0, None)
-    client.presence.claim(Wanted(b"lock/any"), lambda _: None, lambda _: None)  # for the lease
+    attempts = 5 if kind is Worker else 0
+    *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
+    client.presence.claim(Wanted(b"lock/any").holder())  # for the lease
     town.run(1.0)
     town.group.do(Push(b"queue/jobs", b"work"))
-    for _ in range(5):
-        holder = client.presence.claim(wanted, lambda _: None, lambda _: None)
-        client.presence.release(holder, lambda _: None)
+    for each in abandoned:
+        client.presence.claim(each)
+        client.presence.release(each, lambda _: None)
         town.run(0.1)
-    holder = client.presence.claim(wanted, lambda _: None, lambda _: None)
+    client.presence.claim(holder)
     town.run(0.1)
-    assert holder.item is not None
     assert holder.item.deliveries == counted

@@ -181,10 +181,10 @@ class Locker(Client):
         self.held: list[bool] = []  # whether it was, of each release
         self.holder: Holder | None = None
 
-    def acquire(self, **wanted: Any) -> None:
-        self.holder = self.presence.claim(
-            Wanted(self.name, **wanted), self.tokens.append, self.losses.append
-        )
+    def acquire(self, *, waits: bool = True, **wanted: Any) -> None:
+        self.holder = holder = Wanted(self.name, **wanted).holder(waits=waits)
+        holder.granted, holder.lost = self.tokens.append, self.losses.append
+        self.presence.claim(holder)
 
     def release(self) -> None:
         assert self.holder is not None
@@ -369,7 +369,7 @@ def test_a_waiter_queues_again_if_its_grant_expired_before_it_arrived(world: Wor
 def test_giving_up_between_two_attempts_leaves_no_claim(seed: int) -> None:
     world = World(seed)
     first, second = Locker(world, 1), Locker(world, 2)
-    first.presence.claim(Wanted(b"another"), lambda token: None, lambda reason: None)
+    first.presence.claim(Wanted(b"another").holder())
     world.run(0.5)
     first.deaf = True
     first.acquire()

@@ -42,8 +42,18 @@ INTERNAL = (
     "raycons.cluster.fleet:Charter",
     "raycons.cluster.passport:Passport",
 )
-# No document named these, and c3eabea lacks them.
-DROPPED = ("raycons.aio:AsyncCluster.cluster_stopped", "raycons.client.queues:AsyncQueue.holder")
+# No document named these, and only raycons had a use for them.
+DROPPED = (
+    "raycons.aio:AsyncCluster.cluster_stopped",
+    "raycons.client.queues:AsyncQueue.holder",
+    "raycons.client.queues:AsyncItem.taker",
+    "raycons.client.queues:AsyncItem.taking",
+    *(
+        f"raycons.client.locks:{kind}.{name}"
+        for kind in ("AsyncLock", "AsyncElection")
+        for name in ("asked", "end_last", "give_up")
+    ),
+)
 # Only raycons calls a constructor that requires one of these.
 INTERNAL_ARGUMENTS = {
     *("builder", "charter", "client", "cluster", "compare"),

@@ -10,10 +10,10 @@ from typing import Any, TypeVar
 import pytest
 
 from raycons.client.blocking import BlockingClient
+from raycons.client.claims import acquiring
 from raycons.client.claims.wanted import Wanted
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
 from raycons.kv.fencing import AsyncLease, guard
-from raycons.locks import handles
 from raycons.locks.blocking import Lock
 from raycons.locks.handles import AsyncLock, wanted
 from raycons.machines.kv.commands import Put
@@ -98,7 +98,7 @@ async def test_a_timeout_of_zero_acquires_without_waiting_as_in_threading() -> N
 def test_acquire_without_waiting_ends_though_the_cluster_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(handles, "ANSWER_S", 0.01)
+    monkeypatch.setattr(acquiring, "ANSWER_S", 0.01)
 
     async def attempt() -> None:
         town = Town()
@@ -221,7 +221,7 @@ async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated
 def test_leaving_a_lost_lock_raises_while_the_cluster_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(handles, "ANSWER_S", 0.0)  # it counts real time, the town does not
+    monkeypatch.setattr(acquiring, "ANSWER_S", 0.0)  # it counts real time, the town does not
 
     async def work(town: Town) -> None:
         async with town.lock() as lock:

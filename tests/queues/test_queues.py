@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from raycons.client.claims import acquiring
 from raycons.client.shell import AsyncClient
-from raycons.locks import handles
 from raycons.machines.kv.formats import COORDINATION
 from raycons.queues import AsyncQueue
 from raycons.queues.builder import QueueBuilder
@@ -78,7 +78,7 @@ def test_a_block_can_finish_its_items_itself() -> None:
 def test_taking_many_items_waits_as_long_for_the_cluster_as_taking_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(handles, "ANSWER_S", 0.01)
+    monkeypatch.setattr(acquiring, "ANSWER_S", 0.01)
 
     async def take() -> None:
         cluster = Cluster()

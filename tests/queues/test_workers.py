@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import numpy
 import pytest
 
 from raycons import errors
@@ -136,6 +137,192 @@ def test_items_that_were_set_aside_say_nothing_about_the_codec(program: Program)
         program.queue("bytes").put(b"no pickle")
         assert program.queue(attempts=1).work(str, timeout=0) == 0
         assert program.left() == [("aside", 1)] * aside
+
+
+def test_give_up_fails_an_item_at_once(program: Program) -> None:
+    def function(value: int) -> None:
+        raise errors.GiveUp("no such user")
+
+    queue = program.queue()
+    queue.put_all(range(2))
+    with pytest.raises(errors.GiveUp), queue.take():
+        function(0)
+    assert queue.work(function, timeout=0) == 0
+    assert program.left() == [("aside", 1)] * 2
+    assert queue.failed()[1].error == "raycons.errors.GiveUp: no such user"
+
+
+@pytest.mark.parametrize(
+    "options", [{"concurrency": 0}, {"concurrency": "2"}, {"batch_size": 0}, {"batch_size": 1001}]
+)
+def test_bad_options_are_refused_by_name(program: Program, options: dict[str, Any]) -> None:
+    with pytest.raises(errors.BadArgument, match=f"{next(iter(options))} is "):
+        program.queue().work(str, **options)
+
+
+# --- batches --------------------------------------------------------------------------------------
+
+
+def test_a_batch_that_raises_is_halved_until_the_bad_item_is_alone(program: Program) -> None:
+    calls = []
+
+    def function(values: list[list[int]]) -> Any:
+        calls.append([value.pop() for value in values])  # a later call gets them whole
+        if 5 in calls[-1]:
+            raise ValueError(5)
+        return numpy.array(calls[-1]) * 2
+
+    queue = program.queue(attempts=1)
+    tickets = [queue.put([number]) for number in range(10)]
+    assert queue.work(function, batch_size=numpy.int64(8), timeout=0) == 9
+    assert calls == [[*range(8)], [0, 1, 2, 3], [4, 5, 6, 7], [4, 5], [4], [5], [6, 7], [8, 9]]
+    assert [each.result() for each in tickets if each != tickets[5]] == [
+        0,
+        2,
+        4,
+        6,
+        8,
+        12,
+        14,
+        16,
+        18,
+    ]
+    assert [(each.value, each.error) for each in queue.failed()] == [([5], "ValueError: 5")]
+
+
+@pytest.mark.parametrize(
+    ("returned", "problem"),
+    [([], "0 results for 1 items"), ("a", "a str"), ({0: 1}, "a dict"), (7, "a int")],
+)
+def test_a_batch_needs_a_result_for_each_item(
+    program: Program, returned: Any, problem: str
+) -> None:
+    queue = program.queue(attempts=1)
+    queue.put_all(range(2))
+    assert queue.work(lambda _: returned, batch_size=2, timeout=0) == 0
+    assert [f"returned {problem};" in each.error for each in queue.failed()] == [True, True]
+
+
+def test_values_and_results_that_the_codec_refuses_leave_their_batch(program: Program) -> None:
+    queue, calls = program.queue(attempts=1), []
+
+    def function(sizes: list[int]) -> list[bytes]:
+        calls.append(sizes)
+        return [*map(bytes, sizes)]
+
+    program.queue("bytes").put(b"no pickle")
+    _, small = queue.put(2 << 20), queue.put(1)
+    assert queue.work(function, batch_size=3, timeout=0) == 1
+    assert (calls, small.result(), program.left()) == ([[2 << 20, 1]], b"\0", [("aside", 1)] * 2)
+
+
+# --- calls side by side ---------------------------------------------------------------------------
+
+
+def test_plain_functions_run_in_threads_also_for_items_that_come_later(program: Program) -> None:
+    queue, all_run, threads = program.queue(attempts=1), threading.Barrier(3), set()
+
+    def function(value: int) -> None:
+        threads.add(threading.get_ident())
+        if value < 0:
+            queue.put_all(range(6))
+        else:
+            all_run.wait(PATIENCE_S)
+
+    queue.put(-1)
+    assert queue.work(function, concurrency=3, timeout=0) == 7
+    assert len(threads) == 3
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_coroutines_share_one_loop_and_may_block_it(program: Program, concurrency: int) -> None:
+    queue, all_run, loops = program.queue(attempts=1), asyncio.Barrier(concurrency), set()
+
+    async def function(values: list[int]) -> None:
+        loops.add(asyncio.get_running_loop())
+        assert queue.length().taken <= 2 * concurrency
+        await asyncio.wait_for(all_run.wait(), PATIENCE_S)
+
+    queue.put_all(range(16))
+    assert queue.work(function, concurrency=concurrency, batch_size=2, timeout=0) == 16
+    assert [loop.is_closed() for loop in loops] == [True]
+
+
+@in_an_office
+async def test_a_slow_call_delays_no_other(office: Office) -> None:  # noqa: F811
+    queue, last = office.queue(), asyncio.Event()
+
+    async def function(value: int) -> None:
+        if value == 0:
+            await last.wait()
+        elif value == 19:
+            last.set()
+
+    await queue.put_all(range(20))
+    assert await queue.work(function, concurrency=2, timeout=0) == 20
+
+
+@in_an_office
+async def test_after_a_death_the_last_attempt_of_an_item_runs_alone(
+    office: Office,  # noqa: F811
+) -> None:
+    await office.queue().put_all(range(6))
+    for _ in range(3):
+        item = await office.queue(attempts=2).take()
+    for lease in [*office.key_value._leases._leases]:
+        office.end_lease(lease)
+    running, company = set(), {}
+
+    async def function(value: int) -> None:
+        running.add(value)
+        await turns()
+        company[value] = len(running)
+        running.remove(value)
+
+    assert await office.queue(attempts=2).work(function, concurrency=3, timeout=0) == 6
+    assert [company[value] for value in range(item.value + 1)] == [1, 1, 1]
+    assert max(company.values()) == 3
+
+
+@pytest.mark.parametrize(("kind", "counted"), [(SystemExit, 1), (KeyboardInterrupt, 0)])
+def test_a_call_that_ends_the_work_costs_its_neighbours_no_attempt(
+    program: Program, kind: type[BaseException], counted: int
+) -> None:
+    queue, all_run, ended = program.queue(), threading.Barrier(2), threading.Event()
+
+    def function(value: int) -> None:
+        all_run.wait(PATIENCE_S)
+        if value:
+            raise kind
+        ended.wait(PATIENCE_S)
+
+    queue.put_all(range(2))
+    with pytest.raises(kind):
+        queue.work(function, concurrency=2)
+    ended.set()
+    assert program.left() == [("free", 0), ("free", counted)]
+
+
+@pytest.mark.parametrize("signals", [1, 2])
+def test_sigterm_stops_calls_that_run_side_by_side(program: Program, signals: int) -> None:
+    queue, handled, ended = program.queue(attempts=1), threading.Semaphore(0), threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: handled.release())
+
+    def send() -> None:
+        for _ in range(signals):
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+            assert handled.acquire(timeout=PATIENCE_S)
+
+    def function(value: int) -> None:
+        all_run.wait(PATIENCE_S)
+        if signals == 2:
+            ended.wait(PATIENCE_S)
+
+    all_run = threading.Barrier(2, send)
+    queue.put_all(range(3))
+    assert queue.work(function, concurrency=2) == (2 if signals == 1 else 0)
+    ended.set()
+    assert program.left() == [("free", 0)] * (1 if signals == 1 else 3)
 
 
 # --- SIGTERM --------------------------------------------------------------------------------------

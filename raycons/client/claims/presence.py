@@ -13,78 +13,108 @@ Rules of this file
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
+
+import msgspec
 
 from raycons import errors
 from raycons.client.claims.leases import RETRY_S, Lease, Leases, Ports, Then, is_passing
-from raycons.client.claims.wanted import Wanted, WantedAgain, WantedItem
+from raycons.machines.kv.additions import Resume
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Failed, Failure
-from raycons.machines.kv.coordination import (
-    Claimed,
-    Decline,
-    Ended,
-    Item,
-    Release,
-    Standing,
-)
-from raycons.machines.kv.formats import Question
-from raycons.machines.kv.queues.messages import ClaimedMany, Ending, Finish, Finished, Reject
+from raycons.machines.kv.coordination import Claimed, Ended, Release, Standing
+from raycons.machines.kv.formats import Coordination, Question
 
 LEARN_S = 30.0  # how long after the end of a lease a release still waits for its answer
+
+
+class ClaimRelease(msgspec.Struct, frozen=True):
+    """The end of claims under one lease: here of one, and of several in a subclass."""
+
+    numbers: tuple[int, ...]
+
+    def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
+        """The operation; `late` are the claims that may still arrive, see `Release`."""
+        return Release(lease, self.numbers[0], settled, bool(late))
+
+    def fallback(self) -> Sequence[ClaimRelease]:
+        """What to send instead if the group's format lacks the operation."""
+        return ()
+
+    def missing(self, result: Any) -> Container[int]:
+        """The numbers of the claims that the operation is not known to have ended."""
+        return () if isinstance(result, Ended) and result.ended else {*self.numbers}
 
 
 class Holder:
     """A claim of this client, from the request to the release.
 
-    granted    called once: with the token, with an exception, or with 0 if others hold the lock and
+    request    the operation that makes the claim; its `lease` and `number` are filled in
+    granted    called once: with the token, with an exception, or with 0 if others hold the name and
                the claim must not wait
     lost       called once, with the reason, if a granted claim ends without a release
+
+    A subclass can be granted more than a token, and can say more in its release.
     """
 
     __slots__ = (
+        "at_most_s",
         "beside",
-        "error",
+        "count",
         "given_up",
         "granted",
-        "item",
         "lost",
         "number",
-        "offer",
-        "rejected",
-        "result",
+        "request",
         "tenure",
         "token",
-        "unseen",
-        "wanted",
+        "waits",
     )
 
-    def __init__(self, wanted: Wanted, granted: Then, lost: Callable[[str], None]) -> None:
-        self.wanted = wanted
-        self.granted = granted
-        self.lost = lost
+    def __init__(self, request: Coordination, waits: bool, at_most_s: float) -> None:
+        self.request = request
+        self.waits = waits
+        self.at_most_s = at_most_s
+        self.count = 1  # of the claims that the request may make, under consecutive numbers
+        self.granted: Then = ignore
+        self.lost: Callable[[str], None] = ignore
         self.tenure: _Tenure | None = None
         self.number = 0
         self.token = 0
-        self.item: Item | None = None  # the granted item of a queue
         self.given_up = False
-        self.offer: ClaimedMany | None = None  # an answer with more items, until it is relied on
-        self.beside: Sequence[
-            Holder
-        ] = ()  # their claims; released with this one, while it has them
-        # What the release says about the item:
-        self.result: bytes | None = None
-        self.error = ""
-        self.unseen = False  # the program has not seen it, so this was no delivery
-        self.rejected = False  # another attempt would fail, too: set it aside
+        # The other claims of its request; released with this one, while it has them.
+        self.beside: Sequence[Any] = ()
 
     @property
     def claim(self) -> ClaimId:
         """The claim's id in the cluster, after it was sent."""
         assert self.tenure is not None
         return self.tenure.lease.id, self.number
+
+    def operation(self, claim: ClaimId) -> Coordination:
+        """The request under this id."""
+        return msgspec.structs.replace(self.request, lease=claim[0], number=claim[1])
+
+    def note(self, answer: Claimed) -> None:
+        """An answer has arrived, which may be too old to rely on."""
+
+    def accept(self, answer: Claimed) -> Sequence[Holder]:
+        """The claim is granted; returns the other claims that its request has made."""
+        return ()
+
+    def release_group(self) -> Hashable:
+        """Claims for which this is equal end in one operation."""
+        return self.number
+
+    def release_of(self, holders: Sequence[Any]) -> ClaimRelease:
+        """The end of granted claims of its `release_group`."""
+        return ClaimRelease((self.number,))
+
+    def withdrawal(self) -> ClaimRelease:
+        """The end of all claims that its request has made, or may still make."""
+        return ClaimRelease((self.number,))
 
 
 class _Tenure:
@@ -99,26 +129,6 @@ class _Tenure:
     def settled(self) -> int:
         """No request for a claim with a lower number can still arrive at the cluster."""
         return min(self.unsettled, default=self.last_number + 1)
-
-
-class _Parting(NamedTuple):
-    """The end of some claims under one lease; see `Finish`."""
-
-    numbers: tuple[int, ...]
-    ending: Ending
-    results: tuple[bytes | None, ...] = ()
-    error: str = ""
-    rejected: bool = False
-
-    def operation(self, tenure: _Tenure) -> Finish | Release:
-        """The operation; one that earlier releases know, if possible."""
-        lease, settled = tenure.lease.id, tenure.settled()
-        late = tuple(sorted(tenure.unsettled.intersection(self.numbers)))
-        if len(self.numbers) > 1 or self.results or self.error or self.rejected:
-            finish = Reject if self.rejected else Finish
-            return finish(lease, self.numbers, self.ending, self.results, self.error, settled, late)
-        kind = Decline if self.ending is Ending.DECLINED else Release
-        return kind(lease, self.numbers[0], settled, bool(late), self.ending is Ending.DONE)
 
 
 class Presence:
@@ -139,27 +149,27 @@ class Presence:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def claim(self, wanted: Wanted, granted: Then, lost: Callable[[str], None]) -> Holder:
-        """Claim something; `Holder` describes the callbacks."""
-        holder = Holder(wanted, granted, lost)
-        self._begin(holder)
-        return holder
+    def claim(self, holder: Holder) -> None:
+        """Make a claim, under a new lease if there is none."""
+        if self._tenure is not None:
+            self._send(self._tenure, holder)
+            return
+        self._waiting.append(holder)
+        if not self._granting:
+            self._granting = True
+            self._grant()
 
-    def release(self, holder: Holder, then: Then, *, done: bool = False) -> None:
+    def release(self, holder: Holder, then: Then) -> None:
         """Release a claim, or stop waiting; calls `then` with whether it was held until now.
 
         That is OutcomeUnknown if the lease has ended since, and the cluster has not answered.
-
-        `done`: delete the item that it holds, instead of returning it to its queue.
         """
         beside, holder.beside = holder.beside, ()
-        for each in beside:
-            each.unseen = True
-        self.release_all([(holder, then), *((each, _ignore) for each in beside)], done=done)
+        self.release_all([(holder, then), *((each, ignore) for each in beside)])
 
-    def release_all(self, releases: Sequence[tuple[Holder, Then]], *, done: bool = False) -> None:
-        """As `release` for each of these; items that end alike do so in one operation."""
-        alike: dict[tuple[_Tenure, Ending, str, bool], list[tuple[Holder, Then]]] = {}
+    def release_all(self, releases: Sequence[tuple[Holder, Then]]) -> None:
+        """As `release` for each of these, in as few operations as possible."""
+        groups: dict[tuple[_Tenure, Hashable], list[tuple[Holder, Then]]] = {}
         for holder, then in releases:
             tenure, held = holder.tenure, holder.token > 0
             holder.given_up = True
@@ -170,17 +180,13 @@ class Presence:
                 continue
             tenure.holders.pop(holder.number, None)
             if held:
-                ending = Ending.DONE if done else _ending(holder)
-                how = tenure, ending, holder.error, holder.rejected
-                alike.setdefault(how, []).append((holder, then))
+                groups.setdefault((tenure, holder.release_group()), []).append((holder, then))
             else:
                 self._withdraw(tenure, holder, then)
-        for (tenure, ending, error, rejected), some in alike.items():
-            thens = {holder.number: then for holder, then in some}
-            results = tuple([holder.result for holder, _ in some])
-            has_any = ending is Ending.DONE and results.count(None) < len(results)
-            parting = _Parting(tuple(thens), ending, results if has_any else (), error, rejected)
-            self._release(tenure, parting, thens)
+        for (tenure, _), group in groups.items():
+            holders = [holder for holder, _ in group]
+            thens = {holder.number: then for holder, then in group}
+            self._release(tenure, holders[0].release_of(holders), thens)
 
     def forget(self, holder: Holder) -> None:
         """Another operation of this client has ended a granted claim."""
@@ -201,11 +207,11 @@ class Presence:
             then(False)
             return
         holder.given_up = False
-        (former, _), token = holder.claim, holder.token
-        holder.wanted = WantedAgain(holder.wanted.name, waits=False, former=former, token=token)
+        holder.request = Resume(0, 0, holder.claim[0], holder.token)
+        holder.waits, holder.at_most_s, holder.count = False, 0.0, 1
         holder.granted = lambda result: then(isinstance(result, int) and result > 0)
         holder.token = 0
-        self._begin(holder)
+        self.claim(holder)
 
     def ask(self, question: Question, then: Then) -> None:
         """Ask about holders."""
@@ -222,15 +228,6 @@ class Presence:
             holder.granted(self._closed)
 
     # --- the lease --------------------------------------------------------------------------------
-
-    def _begin(self, holder: Holder) -> None:
-        if self._tenure is not None:
-            self._send(self._tenure, holder)
-            return
-        self._waiting.append(holder)
-        if not self._granting:
-            self._granting = True
-            self._grant()
 
     def _grant(self) -> None:
         def granted(result: Any) -> None:
@@ -261,14 +258,14 @@ class Presence:
             elif self._closed is not None:
                 holder.granted(self._closed)
             else:
-                self._begin(holder)
+                self.claim(holder)
 
     # --- claims -----------------------------------------------------------------------------------
 
     def _send(self, tenure: _Tenure, holder: Holder) -> None:
         """Send a claim under a lease, with a new number."""
-        holder.tenure, holder.number, holder.offer = tenure, tenure.last_number + 1, None
-        tenure.last_number += holder.wanted.most
+        holder.tenure, holder.number = tenure, tenure.last_number + 1
+        tenure.last_number += holder.count
         tenure.holders[holder.number] = holder
         self._claim(tenure, holder, holder.number)
 
@@ -293,39 +290,35 @@ class Presence:
             else:
                 self._claim_answered(tenure, holder, result)
 
-        claim = holder.wanted.operation((tenure.lease.id, number))
-        self._ports.submit(claim, self._ttl_s, claimed)
+        self._ports.submit(holder.operation((tenure.lease.id, number)), self._ttl_s, claimed)
 
     def _claim_answered(self, tenure: _Tenure, holder: Holder, result: Any) -> None:
         """Handle an answer about a claim, unless its lease has expired, as after a long pause."""
         if self._leases.has_run_out(tenure.lease) or holder.given_up:
             return
-        if isinstance(result, ClaimedMany):
-            holder.offer = result
+        if isinstance(result, Claimed):
+            holder.note(result)
         if isinstance(result, Failed) and result.reason is Failure.LEASE_ENDED:
             self._leases.lose(tenure.lease, "its lease has ended")
         elif tenure.lease.in_doubt:  # this answer may be old
             self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
         elif isinstance(result, Claimed) and result.token and not holder.token:
-            holder.token, holder.item = result.token, result.item
-            if holder.wanted.at_most_s:
-                self._wait(tenure, holder)
-            self._accept_offer(tenure, holder)
+            self._hold(tenure, holder, result)
             holder.granted(result.token)
         elif isinstance(result, Claimed) and (result.waits or result.token):
             self._wait(tenure, holder)  # nothing changed
         elif isinstance(result, Claimed) and holder.token:
             self._remove(tenure, holder)
-            holder.lost(f"it was held for more than {holder.wanted.at_most_s:g} s")
+            holder.lost(f"it was held for more than {holder.at_most_s:g} s")
         elif _may_be_granted_later(result) or (holder.token and is_passing(result)):
             self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
         elif isinstance(result, errors.Unreachable):
-            self.release(holder, lambda held: None)  # it may have a place in the queue
+            self.release(holder, ignore)  # it may have a place in the queue
             holder.granted(result)
         else:
             self._remove(tenure, holder)
-            if isinstance(result, Claimed) and holder.wanted.waits:
-                self._begin(holder)  # the lease expired before the grant arrived
+            if isinstance(result, Claimed) and holder.waits:
+                self.claim(holder)  # the lease expired before the grant arrived
             else:
                 holder.granted(0 if isinstance(result, Claimed) else result)
 
@@ -337,19 +330,16 @@ class Presence:
         """
         del tenure.holders[holder.number]
         if holder.number in tenure.unsettled:
-            self._release(tenure, _Parting((holder.number,), _ending(holder)), {})
+            self._release(tenure, holder.withdrawal(), {})
 
-    def _accept_offer(self, tenure: _Tenure, first: Holder) -> None:
-        """Hold the claims that were granted beside `first`."""
-        offer, first.offer = first.offer, None
-        if offer is None or offer.token != first.token:
-            return  # the first has exceeded its time limit since, and so have these
-        first.beside = [Holder(first.wanted, _ignore, _ignore) for _ in offer.beside]
-        for step, (holder, item) in enumerate(zip(first.beside, offer.beside, strict=True), 1):
+    def _hold(self, tenure: _Tenure, first: Holder, answer: Claimed) -> None:
+        """Hold a granted claim, and those beside it, which have the next numbers and tokens."""
+        first.beside = first.accept(answer)
+        for step, holder in enumerate((first, *first.beside)):
             holder.tenure, holder.number = tenure, first.number + step
-            holder.token, holder.item = first.token + step, item
+            holder.token = answer.token + step
             tenure.holders[holder.number] = holder
-            if holder.wanted.at_most_s:
+            if holder.at_most_s:
                 self._wait(tenure, holder)
 
     def _wait(self, tenure: _Tenure, holder: Holder) -> None:
@@ -360,14 +350,12 @@ class Presence:
 
     def _withdraw(self, tenure: _Tenure, holder: Holder, then: Then) -> None:
         """End a claim that waits, as far as this client knows, and any that were made beside it."""
-        numbers = tuple(range(holder.number, holder.number + holder.wanted.most))
-        thens = {holder.number: lambda ended: then(False)}
-        self._release(tenure, _Parting(numbers, _ending(holder)), thens)
+        self._release(tenure, holder.withdrawal(), {holder.number: lambda ended: then(False)})
 
     def _release(
         self,
         tenure: _Tenure,
-        parting: _Parting,
+        release: ClaimRelease,
         thens: Mapping[int, Then],
         may_be_done: bool = False,
     ) -> None:
@@ -375,22 +363,19 @@ class Presence:
 
         `may_be_done`: an earlier attempt may have ended them, so that this one finds nothing.
         """
-        operation = parting.operation(tenure)
+        late = tuple(sorted(tenure.unsettled.intersection(release.numbers)))
+        operation = release.operation(tenure.lease.id, tenure.settled(), late)
 
         def released(result: Any) -> None:
             in_doubt = may_be_done or isinstance(result, errors.OutcomeUnknown)
-            if isinstance(result, errors.Unsupported) and parting.rejected:
-                self._release(tenure, parting._replace(rejected=False), thens, may_be_done)
-            elif isinstance(result, errors.Unsupported) and type(operation) is not Release:
-                # Earlier releases end one claim at a time, and the first cannot decline it.
-                ending = Ending.FAILED if type(operation) is Decline else parting.ending
-                for number in parting.numbers:
-                    own = {number: thens[number]} if number in thens else {}
-                    self._release(tenure, _Parting((number,), ending), own, may_be_done)
+            if isinstance(result, errors.Unsupported) and (fallback := release.fallback()):
+                for each in fallback:
+                    own = {number: thens[number] for number in each.numbers if number in thens}
+                    self._release(tenure, each, own, may_be_done)
             elif is_passing(result) and not tenure.lease.ended:
-                self._ports.after(RETRY_S, partial(self._release, tenure, parting, thens, in_doubt))
+                self._ports.after(RETRY_S, partial(self._release, tenure, release, thens, in_doubt))
             else:
-                missing = _missing(parting, result)
+                missing = release.missing(result)
                 for number, then in thens.items():
                     if number not in missing:
                         then(True)
@@ -402,25 +387,8 @@ class Presence:
         self._ports.submit(operation, self._ttl_s + LEARN_S, released)
 
 
-def _ending(holder: Holder) -> Ending:
-    """How a claim ends whose work is not done.
-
-    After an outage, the cluster gets the requests of all programs that have stopped waiting, and
-    grants the same item to one after the other. If that counted, it would set the item aside.
-    """
-    is_unseen = holder.unseen or (isinstance(holder.wanted, WantedItem) and not holder.token)
-    return Ending.DECLINED if is_unseen else Ending.FAILED
-
-
-def _missing(parting: _Parting, result: Any) -> Container[int]:
-    """The numbers of the claims that an attempt is not known to have ended."""
-    if isinstance(result, Finished):
-        return {*result.missing}
-    return () if isinstance(result, Ended) and result.ended else {*parting.numbers}
-
-
-def _ignore(result: Any) -> None:
-    pass
+def ignore(result: Any) -> None:
+    """A callback that does nothing."""
 
 
 def _may_be_granted_later(result: Any) -> bool:

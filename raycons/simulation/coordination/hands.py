@@ -11,13 +11,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from raycons.client.claims.leases import Lease
-from raycons.client.claims.presence import Holder
-from raycons.client.claims.wanted import Wanted, WantedBeside, WantedItem
+from raycons.client.claims.presence import Holder, ignore
+from raycons.client.claims.wanted import Wanted
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Put, Txn
 from raycons.machines.kv.coordination import Add, Added, Attach, Holding
 from raycons.machines.kv.queues.messages import Ending, Finish, Together, TogetherDone
+from raycons.queues.claims import DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
 from raycons.simulation.coordination.model import bare
 from raycons.simulation.coordination.suppliers import QUEUE, Supplier
 from raycons.simulation.world import Violation
@@ -41,7 +42,7 @@ class Hand:
         self._began = 0.0
         self._holder: Holder | None = None
         self._claim: ClaimId | None = None  # once it is granted
-        self._wanted = Wanted(b"")
+        self._name = b""  # of the claim
         self._supplier = Supplier(client, partial(self._end, False))
 
     def think(self) -> None:
@@ -63,14 +64,16 @@ class Hand:
         elif kind < 0.2:
             self._write(Add(b"n", 1), self._counted)
         else:
-            self._want(self._draw())
+            self._use_lock()
 
     def keep(self) -> None:
         """Claim a name that no other hand wants, and keep it; only for an idle hand."""
-        self._wanted = Wanted(b"kept by %d" % self._client.id)
+        self._name = b"kept by %d" % self._client.id
         self._client.busy += 1
         self._began = self._client.world.now
-        self._holder = self._client.presence.claim(self._wanted, self._kept, self._lost)
+        self._holder = holder = Wanted(self._name).holder()
+        holder.granted, holder.lost = self._kept, self._lost
+        self._client.presence.claim(holder)
 
     def _kept(self, token: Any) -> None:
         assert self._holder is not None
@@ -97,17 +100,19 @@ class Hand:
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def _draw(self) -> Wanted:
+    def _use_lock(self) -> None:
         random = self._random
         waits = random.random() > 0.15
         at_most_s = random.choice([0.0, 0.0, 0.0, 0.05, 5.0])
         kind = random.random()
         if kind < 0.2:
-            return Wanted(b"semaphore", 1, SEMAPHORE, waits, at_most_s)
-        if kind < 0.4:
-            return Wanted(b"table", random.choice([1, READERS]), READERS, waits, at_most_s)
-        name = b"lock %d" % random.randrange(self._client.sharing.locks)
-        return Wanted(name, waits=waits, at_most_s=at_most_s)
+            wanted = Wanted(b"semaphore", 1, SEMAPHORE, at_most_s)
+        elif kind < 0.4:
+            wanted = Wanted(b"table", random.choice([1, READERS]), READERS, at_most_s)
+        else:
+            name = b"lock %d" % random.randrange(self._client.sharing.locks)
+            wanted = Wanted(name, at_most_s=at_most_s)
+        self._want(wanted.name, wanted.holder(waits=waits))
 
     def _use_queue(self) -> None:
         """Supply the queue, or take items."""
@@ -115,22 +120,22 @@ class Hand:
         if random.random() < 0.5:
             self._supplier.act()
             return
-        wanted = WantedItem(
+        claim = ItemClaim.of(
             QUEUE,
             waits=random.random() < 0.7,
             at_most_s=random.choice([0.0, 0.0, 0.05]),
             most=random.choice([1, 1, 3]),
-            most_deliveries=random.choice([0, 0, 1, 2, 2]),
+            attempts=random.choice([0, 0, 1, 2, 2]),
             delays_us=random.choice([(), (), (20_000, 300_000)]),
         )
-        self._want(wanted)
+        self._want(QUEUE, claim)
 
-    def _want(self, wanted: Wanted) -> None:
-        self._wanted = wanted
-        holder = self._client.presence.claim(wanted, self._granted, self._lost)
-        self._holder = holder
+    def _want(self, name: bytes, holder: Holder) -> None:
+        self._name, self._holder = name, holder
+        holder.granted, holder.lost = partial(self._granted, holder), self._lost
+        self._client.presence.claim(holder)
         # An item may never come.
-        if isinstance(wanted, WantedItem) or self._random.random() < 0.2:
+        if isinstance(holder, ItemClaim) or self._random.random() < 0.2:
             patience_s = self._random.uniform(0.0, self._random.choice([0.005, 0.5]))
             self._client.after(patience_s, partial(self._give_up, holder))
 
@@ -140,23 +145,23 @@ class Hand:
             self._client.presence.release(holder, lambda held: self._end(False))
             self._holder = None
 
-    def _granted(self, result: Any) -> None:
-        if result == 0 and not self._wanted.waits:
+    def _granted(self, holder: Holder, result: Any) -> None:
+        if result == 0 and not holder.waits:
             self._end(False)
             return
         if not isinstance(result, int) or not result:
-            raise Violation("client-answers", f"{self._wanted} ended with {result!r}")
-        holder = self._holder
-        assert holder is not None
+            raise Violation("client-answers", f"{holder.request} ended with {result!r}")
         self._claim = holder.claim
         self._client.referee.holds(self._client, self._claim, result)
-        self._client.world.tell("holds", f"client {self._client.id}", self._wanted, self._claim)
-        if holder.beside:
-            self._finish_beside(holder)
-        elif holder.item is not None and self._random.random() < 0.3:
-            self._take_beside(holder)
+        self._client.world.tell("holds", f"client {self._client.id}", holder.request, self._claim)
+        if isinstance(holder, ItemClaim):
+            holder.end = FAILED
+            if holder.beside:
+                self._finish_beside(holder)
+            elif self._random.random() < 0.3:
+                self._take_beside(holder)
         let_go = partial(self._let_go, holder)
-        put = Put(b"g" + self._wanted.name, self._client.unique())
+        put = Put(b"g" + self._name, self._client.unique())
         write = partial(self._write, Holding((self._claim,), put))
         kind = self._random.random()
         if kind < 0.4:
@@ -174,19 +179,22 @@ class Hand:
         for other in others:
             referee.holds(self._client, other.claim, other.token)
             referee.lets_go(other.claim)
+            other.end = DONE if done else FAILED
         releases = [(other, partial(self._released, other, other.claim, done)) for other in others]
-        self._client.presence.release_all(releases, done=done)
+        self._client.presence.release_all(releases)
 
-    def _take_beside(self, first: Holder) -> None:
+    def _take_beside(self, first: ItemClaim) -> None:
         """Take another item, and return it at once."""
         presence = self._client.presence
 
         def granted(token: Any) -> None:
             if isinstance(token, int) and token:
-                presence.release(other, lambda held: None)
+                other.end = FAILED
+                presence.release(other, ignore)
 
-        wanted = WantedBeside(QUEUE, waits=False, first=lambda: first)
-        other = presence.claim(wanted, granted, lambda reason: None)
+        other = ClaimBeside(QUEUE, first)
+        other.granted = granted
+        presence.claim(other)
 
     def _lost(self, reason: str) -> None:
         assert self._claim is not None
@@ -212,12 +220,14 @@ class Hand:
         if self._holder is not holder or claim is None:
             return  # it was lost in the meantime
 
-        done = holder.item is not None and self._random.random() < 0.7
+        done = isinstance(holder, ItemClaim) and self._random.random() < 0.7
         self._holder = None
         self._client.referee.lets_go(claim)
-        if holder.item is not None and self._random.random() < 0.5:
-            holder.result, holder.error = (b"a result", "") if done else (None, "an error")
-            holder.rejected = not done and self._random.random() < 0.2
+        if isinstance(holder, ItemClaim) and self._random.random() < 0.5:
+            if done:
+                holder.result = b"a result"
+            else:
+                holder.end = ItemEnd(Ending.FAILED, "an error", self._random.random() < 0.2)
         if done and self._random.random() < 0.2:
             self._finish_with_a_key(holder)
             return
@@ -226,12 +236,14 @@ class Hand:
             self._released(holder, claim, done, held)
             self._end(held is True)
 
-        self._client.presence.release(holder, released, done=done)
+        if isinstance(holder, ItemClaim) and done:
+            holder.end = DONE
+        self._client.presence.release(holder, released)
 
     def _released(self, holder: Holder, claim: ClaimId, done: bool, held: Any) -> None:
         if not isinstance(held, OutcomeUnknown):
             self._client.referee.released(claim, held)
-            if held and done and holder.item is not None:
+            if held and done and isinstance(holder, ItemClaim):
                 self._client.referee.finished(claim, holder.item.place)
 
     def _finish_with_a_key(self, holder: Holder) -> None:

@@ -1,0 +1,155 @@
+"""The claims on items, and the operations that make and end them; without clock, tasks or I/O.
+
+Each operation is one that earlier releases know, if such a one can express it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Hashable, Sequence
+from typing import Any, NamedTuple, Self
+
+from msgspec.structs import replace
+
+from raycons.client.claims.presence import ClaimRelease, Holder
+from raycons.machines.kv.additions import TakeBeside
+from raycons.machines.kv.claims import ClaimId
+from raycons.machines.kv.coordination import Claimed, Decline, Item, Release, Take
+from raycons.machines.kv.formats import Coordination
+from raycons.machines.kv.queues.messages import (
+    ClaimedMany,
+    Ending,
+    Finish,
+    Finished,
+    Reject,
+    TakeMany,
+)
+
+
+class ItemEnd(NamedTuple):
+    """What becomes of an item when its claim is released."""
+
+    ending: Ending
+    error: str = ""
+    is_final: bool = False  # another attempt would fail, too
+
+
+DONE, FAILED, DECLINED = ItemEnd(Ending.DONE), ItemEnd(Ending.FAILED), ItemEnd(Ending.DECLINED)
+
+
+class ItemClaim(Holder):
+    """A claim on the next item of a queue, from the request to the release.
+
+    Its `end` is DECLINED until a program has seen the item. After an outage, the cluster gets the
+    requests of all programs that have stopped waiting, and grants the same item to one after the
+    other. If these counted as attempts, the item would fail.
+    """
+
+    __slots__ = ("_offer", "end", "item", "result")
+
+    item: Item  # once it is granted
+
+    def __init__(self, request: Take | TakeBeside, waits: bool, at_most_s: float) -> None:
+        super().__init__(request, waits, at_most_s)
+        self.end = DECLINED
+        self.result: bytes | None = None  # of an item that is done
+        self._offer: ClaimedMany | None = None  # an answer with more items, until it is relied on
+
+    @classmethod
+    def of(
+        cls,
+        label: bytes,
+        *,
+        most: int = 1,
+        waits: bool = True,
+        at_most_s: float = 0.0,
+        attempts: int = 0,
+        delays_us: tuple[int, ...] = (),
+    ) -> Self:
+        """A claim on the next item, and on up to `most` - 1 beside it; see `TakeMany`."""
+        take = 0, 0, label, waits, round(at_most_s * 1e6), attempts
+        is_plain = most == 1 and not delays_us
+        claim = cls(Take(*take) if is_plain else TakeMany(*take, most, delays_us), waits, at_most_s)
+        claim.count = most
+        return claim
+
+    def note(self, answer: Claimed) -> None:
+        """See Holder."""
+        if isinstance(answer, ClaimedMany):
+            self._offer = answer
+
+    def accept(self, answer: Claimed) -> Sequence[ItemClaim]:
+        """See Holder."""
+        assert answer.item is not None
+        self.item = answer.item
+        offer, self._offer = self._offer, None
+        if offer is None or offer.token != answer.token:
+            return ()  # the first has exceeded its time limit since, and so have the others
+        assert isinstance(self.request, Take)
+        others = [ItemClaim(self.request, False, self.at_most_s) for _ in offer.beside]
+        for other, item in zip(others, offer.beside, strict=True):
+            other.item = item
+        return others
+
+    def release_group(self) -> Hashable:
+        """See Holder."""
+        return self.end
+
+    def release_of(self, holders: Sequence[Any]) -> ItemRelease:
+        """See Holder."""
+        numbers, results = [each.number for each in holders], [each.result for each in holders]
+        has_any = self.end is DONE and results.count(None) < len(results)
+        return ItemRelease(tuple(numbers), self.end, tuple(results) if has_any else ())
+
+    def withdrawal(self) -> ItemRelease:
+        """See Holder."""
+        numbers = tuple(range(self.number, self.number + self.count))
+        return ItemRelease(numbers, DECLINED if self.end is DECLINED else FAILED)
+
+
+class ClaimBeside(ItemClaim):
+    """A claim on another item beside `first`, for groups that grant only one in an operation."""
+
+    __slots__ = ("_first",)
+
+    def __init__(self, label: bytes, first: ItemClaim) -> None:
+        at_most_s = first.at_most_s
+        super().__init__(TakeBeside(0, 0, label, 0, round(at_most_s * 1e6)), False, at_most_s)
+        self._first = first
+
+    def operation(self, claim: ClaimId) -> Coordination:
+        """See Holder."""
+        operation, (lease, number) = super().operation(claim), self._first.claim
+        is_beside = isinstance(operation, TakeBeside) and lease == claim[0]
+        return replace(operation, beside=number) if is_beside else operation
+
+
+class ItemRelease(ClaimRelease, frozen=True):
+    """The end of claims on items; see `Finish`."""
+
+    end: ItemEnd = FAILED
+    results: tuple[bytes | None, ...] = ()
+
+    def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
+        """See ClaimRelease."""
+        numbers, (ending, error, is_final) = self.numbers, self.end
+        if self._needs_finish:
+            finish = Reject if is_final else Finish
+            return finish(lease, numbers, ending, self.results, error, settled, late)
+        kind = Decline if ending is Ending.DECLINED else Release
+        return kind(lease, numbers[0], settled, bool(late), ending is Ending.DONE)
+
+    def fallback(self) -> Sequence[ItemRelease]:
+        """See ClaimRelease."""
+        if self.end.is_final:
+            return [ItemRelease(self.numbers, ItemEnd(Ending.FAILED, self.end.error))]
+        if self._needs_finish:
+            return [ItemRelease((number,), ItemEnd(self.end.ending)) for number in self.numbers]
+        return [ItemRelease(self.numbers, FAILED)] if self.end == DECLINED else []
+
+    def missing(self, result: Any) -> Container[int]:
+        """See ClaimRelease."""
+        return {*result.missing} if isinstance(result, Finished) else super().missing(result)
+
+    @property
+    def _needs_finish(self) -> bool:
+        return bool(len(self.numbers) > 1 or self.results or self.end.error or self.end.is_final)
