@@ -16,6 +16,8 @@ from collections.abc import Callable
 from types import FrameType, TracebackType
 from typing import Any
 
+from raycons.system.own import skip_destructors
+
 _work: list[Callable[[], None]] = []
 _waits = False  # for the end of the program
 _is_hooked = False
@@ -87,15 +89,13 @@ def skip_ray_shutdown() -> None:
 
     Ray works three times then: in its handler for the end of Python, in the destructors of its
     Python objects, and in those of its C++ library. So the handler is removed, the objects get a
-    reference that stays, and `_exit` ends the process, with its exit code, before the library's
-    destructors.
+    reference that stays, and the process ends without waiting for the library's destructors.
     """
     worker, state = sys.modules["ray._private.worker"], sys.modules["ray._private.state"]
     atexit.unregister(worker.shutdown)
     for kept in (worker.global_worker, state.state):
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(kept))
-    libc = ctypes.CDLL(None)
-    libc.on_exit(libc._exit, None)
+    skip_destructors()
 
 
 def _wait_for_the_end() -> None:

@@ -40,6 +40,7 @@ LANES = {
             "tests/queues",
             "tests/safety",
             "tests/steps",
+            "tests/system",
             "tests/test_promises.py",
             "tests/test_readme.py",
         ),

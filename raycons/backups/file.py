@@ -28,6 +28,7 @@ from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch
 from raycons.machines.contract import VERSION
 from raycons.store.directory import FORMAT
 from raycons.store.host import sync_directory
+from raycons.system import disks
 
 MAGIC = b"raycons backup 1\n"
 DIGEST_BYTES = 32
@@ -81,7 +82,7 @@ class BackupWriter:
         self._write(_LENGTH.pack(0))
         self._out.write(self._digest.digest())
         self._out.flush()
-        os.fsync(self._out.fileno())
+        disks.sync(self._out.fileno())
         size_bytes = self._out.tell()
         os.replace(self._aside, self.file)
         sync_directory(self.file.parent)

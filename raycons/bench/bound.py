@@ -25,6 +25,7 @@ import ray
 from raycons.bench.placement import here
 from raycons.bench.scratch import scratch_directory
 from raycons.bench.workload import Load, closed_loop
+from raycons.system.disks import sync_data
 
 PIPELINE = 4  # frames in flight to each follower
 HEADER_BYTES = 4
@@ -109,7 +110,7 @@ class Follower:
             asyncio.get_running_loop().call_soon(self._sync)
 
     def _sync(self) -> None:
-        os.fdatasync(self._file)
+        sync_data(self._file)
         leader, durable = self._unsynced[-1]
         frames = len(self._unsynced)
         self._unsynced.clear()
@@ -153,7 +154,7 @@ class Leader:
         for member in self._followers:
             self._replicate(member)
         os.write(self._file, _encode([(k, v) for _, _, k, v in self._log[self._durable[0] : end]]))
-        os.fdatasync(self._file)
+        sync_data(self._file)
         self._durable[0] = end
         self._commit()
 

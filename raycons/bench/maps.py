@@ -7,11 +7,9 @@ caches of another.
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 import uuid
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, NamedTuple, cast
 
 import msgspec
@@ -25,7 +23,7 @@ from raycons.bench.placement import here
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.cluster.hosts import ray_nodes
 from raycons.errors import ClusterError
-from raycons.member.monitoring.footprint import resident_bytes
+from raycons.system.own import peak_bytes, reset_peak
 
 MOST_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker
@@ -123,12 +121,12 @@ def _durable(name: str, batch_name: str, units: int, unit_ms: float) -> tuple[fl
         _check(warming)
         warming.delete()
         coordinator: Any = ray.get_actor(ray_name(name, PROGRAM, 0), namespace=NAMESPACE)
-        before = _here_and_in(coordinator, _reset_peak)
+        before = _here_and_in(coordinator, reset_peak)
         others = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count
         began = time.perf_counter()
         _check(cluster.map(batch_name, _unit(unit_ms), range(units)))
         took_s = time.perf_counter() - began
-        after = _here_and_in(coordinator, _peak)
+        after = _here_and_in(coordinator, peak_bytes)
         keys = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count - others
         return took_s, keys, max(after[0] - before[0], 0), max(after[1] - before[1], 0)
 
@@ -151,14 +149,3 @@ def _check(batch: raycons.Batch[int]) -> None:
 def _here_and_in(actor: Any, measure: Callable[[], int]) -> tuple[int, int]:
     there: Any = actor.__ray_call__.remote(lambda _: measure())
     return measure(), cast(int, ray.get(there))
-
-
-def _reset_peak() -> int:
-    """Have Linux forget the most memory that this process has had; returns the present one."""
-    Path("/proc/self/clear_refs").write_text("5")
-    return resident_bytes()
-
-
-def _peak() -> int:
-    (kib,) = re.findall(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())
-    return int(kib) << 10

@@ -12,27 +12,16 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from raycons.system.disks import PROC, mount_of
+
 IN_MEMORY = frozenset({"tmpfs", "ramfs"})
 CANDIDATES = (Path("/var/tmp"),)  # its files survive a reboot, so it is on a disk
 
 
-def file_system(path: Path, mounts: str | None = None) -> str:
-    r"""The type of the file system that holds `path`, as in /proc/mounts; "" if that is unknown.
-
-    >>> file_system(Path("/tmp/a"), "/dev/sda1 / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n")
-    'tmpfs'
-    """
-    if mounts is None:
-        try:
-            mounts = Path("/proc/mounts").read_text()
-        except OSError:
-            return ""
-    best, kind = -1, ""
-    for line in mounts.splitlines():
-        _, place, mounted, *_ = line.split()
-        if path.is_relative_to(place) and len(place) >= best:
-            best, kind = len(place), mounted
-    return kind
+def file_system(path: Path, proc: Path = PROC) -> str:
+    """The type of the file system that holds `path`; "" if that is unknown."""
+    mount = mount_of(path, proc)
+    return mount.kind if mount else ""
 
 
 def scratch_root() -> Path:

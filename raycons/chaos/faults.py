@@ -13,13 +13,13 @@ import platform
 import signal
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Literal, Protocol
 
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import ClusterError, Unavailable
 from raycons.member.runtime.naming import NAMESPACE, member_name
+from raycons.system import processes
 
 FaultKind = Literal["kill", "pause", "partition"]
 
@@ -56,11 +56,10 @@ def check_process(what: str, hostname: str, pid: int, actor_class: str) -> None:
             f"{what} runs on {hostname!r}, this is {platform.node()!r}: signals reach only "
             "processes on the same host"
         )
-    try:
-        title = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError as error:
-        raise ClusterError(f"{what}: process {pid} is gone") from error
-    if not title.startswith(f"ray::{actor_class}".encode()):  # Ray gives it this title
+    title = " ".join(processes.arguments(pid))
+    if not title:
+        raise ClusterError(f"{what}: process {pid} is gone")
+    if not title.startswith(f"ray::{actor_class}"):  # Ray gives it this title
         raise ClusterError(f"{what}: process {pid} is another program, {title[:40]!r}")
 
 

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any, Protocol, Self
 from uuid import uuid4
@@ -19,6 +19,7 @@ from uuid import uuid4
 from raycons import aio
 from raycons.aio import AsyncCluster
 from raycons.cluster.runtime.connecting import ENVIRONMENT, join_local_cluster
+from raycons.system.processes import descendants
 
 STORE_BYTES = 80 * 1024 * 1024  # for Ray's objects, which are not used
 REPAIR_GRACE_S = 3.0  # longer than Ray needs to restart a member, shorter than a round
@@ -144,7 +145,7 @@ class LocalNodes:
         ended, root = self._nodes.pop(node)
         # Ray kills only the raylet, and the workers would end up to half a second later.
         raylet = ended.all_processes["raylet"][0].process.pid
-        for process in [raylet, *_children(raylet)]:
+        for process in [raylet, *descendants(raylet)]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
         await asyncio.to_thread(self._cluster.remove_node, ended, allow_graceful=False)
@@ -169,15 +170,6 @@ class LocalNodes:
     def _add(self, root: Path) -> None:
         node = self._cluster.add_node(**_arguments(root))
         self._nodes[node.node_id] = node, root
-
-
-def _children(process: int) -> Iterator[int]:
-    """The running child processes of a process."""
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):  # the process has ended
-            after_name = stat.read_text().rpartition(")")[2].split()
-            if int(after_name[1]) == process:
-                yield int(stat.parent.name)
 
 
 def _arguments(root: Path) -> dict[str, Any]:

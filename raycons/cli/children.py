@@ -6,33 +6,15 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 from raycons.errors import BadArgument
+from raycons.system import processes
 
 LOOK_S = 0.05  # how often to check the command and the lock
 ENDING_S = 2.0  # how long a command may take to end after SIGTERM
 TOKEN = "RAYCONS_TOKEN"
-
-# The lock is released when this process ends, so the command must end, too. On Linux, the command's
-# process asks the kernel to kill it in this case. If this process has already ended by then, the
-# command does not start. Python ignores two signals, and the command would inherit that.
-_BOUND = """
-import ctypes, os, signal, sys
-ctypes.CDLL(None).prctl(1, signal.SIGKILL)
-if os.getppid() != int(sys.argv[1]):
-    sys.exit(1)
-for number in signal.SIGPIPE, signal.SIGXFSZ:
-    signal.signal(number, signal.SIG_DFL)
-try:
-    os.execvp(sys.argv[2], sys.argv[2:])
-except OSError as error:
-    print(f"raycons: cannot run {sys.argv[2]!r}: {error.strerror}", file=sys.stderr)
-    sys.exit(127 if isinstance(error, FileNotFoundError) else 126)
-"""
 
 
 def check_runnable(command: Sequence[str]) -> None:
@@ -42,10 +24,8 @@ def check_runnable(command: Sequence[str]) -> None:
 
 
 def bound(command: Sequence[str]) -> list[str]:
-    """The command, changed so that it ends with this process."""
-    if sys.platform != "linux":
-        return [*command]
-    return [sys.executable, "-I", "-S", "-c", _BOUND, str(os.getpid()), *command]
+    """The command, changed so that it ends with this process, as the lock or the item does."""
+    return processes.bound(command)
 
 
 def wait(process: subprocess.Popen[bytes], must_end: Callable[[], bool]) -> int | None:
@@ -69,12 +49,7 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 def _signal_all(process: subprocess.Popen[bytes], number: int) -> None:
     """Signal the command and all processes that it started, which a shell would leave running."""
-    found = [process.pid]
-    for parent in found:  # includes the children added below; without /proc there are none
-        for children in Path(f"/proc/{parent}/task").glob("*/children"):
-            with suppress(OSError):
-                found += map(int, children.read_text().split())
-    for pid in found:
+    for pid in (process.pid, *processes.descendants(process.pid)):
         with suppress(ProcessLookupError):
             os.kill(pid, number)
 

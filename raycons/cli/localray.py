@@ -25,9 +25,9 @@ from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay, forget
 from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
-from raycons.member.runtime.processes import start_time
 from raycons.store.host import default_root, make_directory, replace_file
 from raycons.store.privacy import FILE, close_root
+from raycons.system.processes import start_time
 from raycons.transport.contract import Address
 
 LOG = "local-ray.log"

@@ -28,11 +28,11 @@ import msgspec
 
 from raycons.cluster.markers import read_marker
 from raycons.errors import BadArgument, ClusterHeld, StoreError
-from raycons.member.runtime.processes import parent, start_time, watch
-from raycons.member.runtime.raylet import RAYLET_PID, is_raylet
+from raycons.member.runtime.raylet import RAYLET_PID, is_raylet, raylet_of
 from raycons.store.directory import LOCK, default_root, find, replica_path
 from raycons.store.host import make_directory
 from raycons.store.privacy import FILE
+from raycons.system import processes
 
 END_S = 5.0  # for an orphan to end after it was killed
 WRITE_S = 0.05  # for a process that has just taken a lock to write its number
@@ -134,14 +134,14 @@ def holder_of(store: Path) -> Holder | None:
     """
     try:
         pid, raylet, since = _locked_by(store)
-    except (OSError, ValueError, KeyError):
+    except (OSError, ValueError):
         return None
     if _is_gone(raylet, pid):
         return Holder(pid=pid, since=since, orphaned=True)
     its = _options(raylet)
     if its.get("cluster-id") == _own_cluster():
         return None
-    starter = parent(raylet)
+    starter = next(iter(processes.ancestors(raylet)), 0)
     return Holder(
         pid=pid,
         since=since,
@@ -155,13 +155,14 @@ def holder_of(store: Path) -> Holder | None:
 def _locked_by(store: Path) -> tuple[int, int, float]:
     """The process that has locked the directory, its raylet, and the Unix time of the lock.
 
-    Raises OSError, ValueError or KeyError if there is none that is visible from here.
+    Raises OSError or ValueError if there is none that is visible from here.
     """
     lock = store / LOCK
-    pid, held = int(lock.read_text()), lock.stat()
-    if not _has_open(pid, held) or not _is_ours(pid):
-        raise ValueError(f"process {pid} does not hold {lock}")
-    return pid, int(_environment(pid)[RAYLET_PID]), held.st_mtime
+    pid, since = int(lock.read_text()), lock.stat().st_mtime
+    raylet = raylet_of(pid) if processes.has_open(pid, lock) and processes.is_ours(pid) else None
+    if raylet is None:
+        raise ValueError(f"process {pid} is no worker of Ray that holds {lock}")
+    return pid, raylet, since
 
 
 def end_orphan(store: Path) -> bool:
@@ -172,7 +173,7 @@ def end_orphan(store: Path) -> bool:
     if found is None or not found.orphaned:
         return False
     with contextlib.suppress(OSError):
-        watched = watch(found.pid)
+        watched = processes.watch(found.pid)
         try:
             if holder_of(store) == found:  # otherwise another process may have the number by now
                 os.kill(found.pid, signal.SIGKILL)
@@ -182,25 +183,8 @@ def end_orphan(store: Path) -> bool:
     return holder_of(store) is None
 
 
-def _has_open(pid: int, file: os.stat_result) -> bool:
-    for link in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(OSError):
-            if os.readlink(link).endswith(LOCK) and os.path.samestat(link.stat(), file):
-                return True
-    return False
-
-
-def _is_ours(pid: int) -> bool:
-    """Whether the process has our user and our process namespace.
-
-    In another namespace, the process number of its raylet means another process.
-    """
-    same_user = Path(f"/proc/{pid}").stat().st_uid == os.geteuid()
-    return same_user and os.readlink(f"/proc/{pid}/ns/pid") == os.readlink("/proc/self/ns/pid")
-
-
 def _is_gone(raylet: int, worker: int) -> bool:
-    began, worker_began = start_time(raylet), start_time(worker)
+    began, worker_began = processes.start_time(raylet), processes.start_time(worker)
     if began is None or not is_raylet(raylet):
         return True
     return worker_began is not None and began > worker_began  # another process has the number
@@ -212,20 +196,12 @@ def _own_cluster() -> str | None:
     return None
 
 
-def _environment(pid: int) -> dict[str, str]:
-    return _pairs(Path(f"/proc/{pid}/environ"))
-
-
 def _options(pid: int) -> dict[str, str]:
     """The command-line options of a raylet."""
-    return {name.lstrip("-"): value for name, value in _pairs(Path(f"/proc/{pid}/cmdline")).items()}
-
-
-def _pairs(file: Path) -> dict[str, str]:
-    texts = file.read_text(errors="replace").split("\0")
-    return dict(text.split("=", 1) for text in texts if "=" in text)
+    pairs = (argument.split("=", 1) for argument in processes.arguments(pid) if "=" in argument)
+    return {name.lstrip("-"): value for name, value in pairs}
 
 
 def _command(pid: int) -> str:
-    words = Path(f"/proc/{pid}/cmdline").read_text(errors="replace").replace("\0", " ")
+    words = os.fsencode(" ".join(processes.arguments(pid))).decode(errors="replace")
     return shorten(words, 160, placeholder=" ...")

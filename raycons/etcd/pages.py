@@ -13,7 +13,7 @@ from raycons.etcd.identity import CLUSTER_VERSION, VERSION, Identity
 from raycons.etcd.monitor import Monitor
 from raycons.etcd.server.contract import Page
 from raycons.etcd.store import Store
-from raycons.member.monitoring.footprint import resident_bytes
+from raycons.system.own import resident_bytes
 from raycons.version import __version__
 
 _HEALTH_S = 2.0

@@ -12,15 +12,12 @@ from __future__ import annotations
 
 import time
 
-if hasattr(time, "CLOCK_BOOTTIME"):
-    _CLOCK = time.CLOCK_BOOTTIME
-else:  # systems such as macOS, where CLOCK_MONOTONIC includes suspension
-    _CLOCK = time.CLOCK_MONOTONIC
+from raycons.system.own import BOOT_CLOCK
 
 
 def boottime() -> float:
     """Seconds since the computer started, including the time for which it was suspended."""
-    return time.clock_gettime(_CLOCK)
+    return time.clock_gettime(BOOT_CLOCK)
 
 
 def time_of_day() -> float:

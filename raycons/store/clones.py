@@ -13,8 +13,7 @@ from pathlib import Path
 
 from raycons.store.failures import store_error
 from raycons.store.host import HOST_ID, host_id, sync_directory, write_synced
-
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")  # of the running kernel, so no image contains it
+from raycons.system.disks import boot_id
 
 
 def place_of(root: Path) -> str:
@@ -26,8 +25,7 @@ def place_of(root: Path) -> str:
         found = (root / HOST_ID).stat()
     except OSError as error:
         raise store_error(error, root) from error
-    boot = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
-    return f"{boot}/{found.st_dev}/{found.st_ino}"
+    return f"{boot_id()}/{found.st_dev}/{found.st_ino}"
 
 
 def is_occupied(root: Path) -> bool:

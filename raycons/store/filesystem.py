@@ -10,15 +10,16 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import NamedTuple
 
 from raycons.errors import StoreError
+from raycons.system.disks import PROC, kinds_without_device, mount_of
 
 ALLOW_NETWORK = "RAYCONS_ALLOW_NETWORK_FILE_SYSTEM"  # "1" in the environment of each Ray node
-# Refused even if Linux does not list them; the last ones share a block device.
+# Refused even if Linux does not list them; gfs2 and ocfs2 share a block device.
 NETWORK_FILE_SYSTEMS = frozenset(
     {
         *("9p", "afs", "beegfs", "ceph", "cifs", "gfs2", "glusterfs", "gpfs", "lustre", "ncpfs"),
+        *("afpfs", "macfuse", "webdav"),  # macOS's
         *("nfs", "nfs4", "ocfs2", "smb2", "smb3", "smbfs", "virtiofs"),
     }
 )
@@ -31,23 +32,16 @@ LOCAL_FILE_SYSTEMS = frozenset(
 )
 
 
-class Mount(NamedTuple):
-    """A mounted file system: its mount point and type."""
-
-    point: Path
-    kind: str
-
-
-def refuse_network_file_system(path: Path, proc: Path = Path("/proc")) -> None:
+def refuse_network_file_system(path: Path, proc: Path = PROC) -> None:
     """Raise StoreError if `path` is on a file system that other hosts can write.
 
     Locks and syncs are unreliable there, and two hosts would share one host id. Accepts
-    everything if the mounts are unreadable (systems other than Linux), or if the environment in
+    everything if the mounts are unreadable, or if the environment in
     which Ray was started on this host allows it.
     """
     if os.environ.get(ALLOW_NETWORK) == "1":
         return
-    mount = _mount_of(path, proc)
+    mount = mount_of(path, proc)
     if mount is not None and not _is_local(mount.kind, proc):
         raise StoreError(
             f"{path} lies on a file system that other hosts may write ({mount.kind} at "
@@ -57,38 +51,9 @@ def refuse_network_file_system(path: Path, proc: Path = Path("/proc")) -> None:
         )
 
 
-def _mount_of(path: Path, proc: Path) -> Mount | None:
-    real = path.resolve()
-    try:
-        lines = (proc / "mounts").read_text(errors="replace").splitlines()
-    except OSError:
-        return None
-    found = None
-    for line in lines:
-        fields = line.split(" ")
-        if len(fields) < 3:
-            continue
-        point = Path(fields[1].encode().decode("unicode_escape"))  # spaces are written as \040
-        # If several file systems share a mount point, the last one hides the others.
-        if real.is_relative_to(point) and (
-            found is None or len(point.parts) >= len(found.point.parts)
-        ):
-            found = Mount(point, fields[2])
-    return found
-
-
 def _is_local(kind: str, proc: Path) -> bool:
     if kind in NETWORK_FILE_SYSTEMS:
         return False
     if kind in LOCAL_FILE_SYSTEMS:
         return True
-    return not (kind.startswith("fuse.") or kind in _without_device(proc))
-
-
-def _without_device(proc: Path) -> set[str]:
-    """The types of file systems that need no block device, according to Linux."""
-    try:
-        lines = (proc / "filesystems").read_text().splitlines()
-    except OSError:
-        return set()
-    return {line.removeprefix("nodev").strip() for line in lines if line.startswith("nodev")}
+    return not (kind.startswith("fuse.") or kind in kinds_without_device(proc))

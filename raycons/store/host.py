@@ -12,6 +12,7 @@ import platformdirs
 from raycons.errors import BadArgument
 from raycons.store.failures import store_error
 from raycons.store.privacy import DIRECTORY, SHARED_FILE, is_shared, private
+from raycons.system import disks
 
 HOST_ID = "host-id"
 PIECE_BYTES = 64 * 1024  # of a file that is written at once
@@ -77,7 +78,7 @@ def write_synced(file: Path, content: bytes) -> None:
         pieces = range(0, len(content), PIECE_BYTES)
         out.writelines(content[first : first + PIECE_BYTES] for first in pieces)
         out.flush()
-        os.fsync(out.fileno())
+        disks.sync(out.fileno())
 
 
 def replace_file(file: Path, content: bytes) -> None:
@@ -110,6 +111,6 @@ def sync_directory(path: Path) -> None:
     """Wait until created, renamed and removed entries of the directory are on disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        disks.sync(descriptor)
     finally:
         os.close(descriptor)

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from raycons.store.host import sync_directory
 from raycons.store.privacy import FILE, SHARED_FILE, is_shared
+from raycons.system import disks
 
 MIB = 1024 * 1024
 RESERVE = "reserve"
@@ -82,10 +83,7 @@ class Reserve:
     def _take(self) -> None:
         descriptor = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE)
         try:
-            if hasattr(os, "posix_fallocate"):
-                os.posix_fallocate(descriptor, 0, self.bytes)
-            else:  # systems without it (macOS)
-                os.write(descriptor, bytes(self.bytes))
+            disks.reserve(descriptor, self.bytes)
         except OSError:
             with contextlib.suppress(OSError):
                 self._file.unlink()

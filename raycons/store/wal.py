@@ -49,6 +49,7 @@ from raycons.errors import StoreCorrupt
 from raycons.store.contract import Operation
 from raycons.store.host import sync_directory, write_synced
 from raycons.store.privacy import DIRECTORY, FILE
+from raycons.system.disks import sync_data
 
 SEGMENT_BYTES = 4 * 1024 * 1024
 # Enough for a member under load: tables of 16 MiB, the writes during a flush, and the present
@@ -228,7 +229,7 @@ class _Segment:
         self.last = sequence
 
     def sync(self) -> None:
-        os.fdatasync(self.descriptor)
+        sync_data(self.descriptor)
         if self.is_new:
             sync_directory(self._path.parent)
             self.is_new = False

@@ -11,14 +11,16 @@ Rules of this file:
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 from typing import Protocol, cast
 
+from raycons.system.processes import has_ended
+from raycons.system.sockets import keep_alive, peer_process
 from raycons.transport.contract import Greeting, Malformed, PeerId
 from raycons.transport.greeting import Handshake, Rejected
 from raycons.transport.inlet import Common, Deliver, Inlet
-from raycons.transport.local import has_ended, process_of
 from raycons.transport.versions import agreed
 from raycons.transport.wire import HEADER, HEADER_BYTES, Oversize
 
@@ -136,7 +138,7 @@ class Connection(asyncio.Protocol):
         address = transport.get_extra_info("peername")
         if sock is not None and sock.family == socket.AF_UNIX:
             self._who = "this host"
-            self._process = process_of(sock)
+            self._process = peer_process(sock)
         elif address:
             self._who = f"{address[0]}:{address[1]}"
         if not self._owner.made(self):
@@ -233,7 +235,7 @@ class Connection(asyncio.Protocol):
     @property
     def other_side_died(self) -> bool:
         """Whether the process at the other end has ended, as far as this host can see."""
-        return has_ended(self._process)
+        return bool(self._process) and has_ended(self._process)
 
     def leave_to_parent(self) -> None:
         """In a forked child: release the socket, without informing the other side.
@@ -262,13 +264,7 @@ def prepare_socket(sock: socket.socket | None, dead_host_s: int) -> None:
     """Send small writes at once, and notice a vanished host within `dead_host_s`."""
     if sock is None or sock.family == socket.AF_UNIX:
         return
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in (
-        ("TCP_KEEPIDLE", max(1, dead_host_s // 2)),
-        ("TCP_KEEPINTVL", max(1, dead_host_s // 6)),
-        ("TCP_KEEPCNT", 3),
-        ("TCP_USER_TIMEOUT", dead_host_s * 1000),
-    ):
-        if hasattr(socket, option):  # some options exist only on Linux
-            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+    with contextlib.suppress(OSError):  # macOS refuses options once the other side has reset it
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    idle_s, interval_s = max(1, dead_host_s // 2), max(1, dead_host_s // 6)
+    keep_alive(sock, idle_s=idle_s, interval_s=interval_s, probes=3, unanswered_s=dead_host_s)

@@ -10,6 +10,8 @@ from __future__ import annotations
 import os
 import resource
 
+from raycons.system.own import allow_open_files
+
 # The same limit that Ray sets for its drivers. With a higher one, code that closes every possible
 # file number takes longer.
 ENOUGH = 65_536
@@ -20,12 +22,7 @@ SPARE = 1024
 
 def raise_limit() -> None:
     """Allow this process as many open files as its user may have, up to `ENOUGH`."""
-    now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if now == resource.RLIM_INFINITY:
-        return
-    wanted = ENOUGH if most == resource.RLIM_INFINITY else min(most, ENOUGH)
-    if now < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
+    allow_open_files(ENOUGH)
 
 
 def left() -> int:

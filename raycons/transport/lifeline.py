@@ -22,10 +22,10 @@ import logging
 import os
 import signal
 import socket
-import sys
 import threading
 from collections.abc import Callable
 
+from raycons.system import LINUX
 from raycons.transport.local import connect_by_name
 
 BACKLOG = 4096  # the most peers that can ever connect: a disconnected one keeps its place
@@ -45,7 +45,7 @@ class Lifeline:
         """`opening` is the number in the member's greeting."""
         self._ends: tuple[int, ...] = ()
         self._errors: list[OSError] = []
-        if sys.platform == "linux":
+        if LINUX:
             self._begin(_name(opening))
 
     def close(self) -> None:
@@ -111,7 +111,7 @@ class Grip(asyncio.Protocol):
         self._transport: asyncio.BaseTransport | None = None
         self._task: asyncio.Task[None] | None = None
         try:
-            sock = connect_by_name(_name(opening)) if sys.platform == "linux" else None
+            sock = connect_by_name(_name(opening)) if LINUX else None
         except OSError:  # too many open files
             return
         if sock is not None:

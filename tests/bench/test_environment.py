@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import subprocess
 from pathlib import Path
 
@@ -11,9 +12,9 @@ from raycons.bench.suite.environment import (
     REVISION,
     measure_sync_ms,
     observe,
-    processor,
     revision,
 )
+from raycons.system.own import processor
 
 
 def test_this_machine_is_described() -> None:
@@ -32,7 +33,7 @@ def test_a_sync_writes_whole_blocks(tmp_path: Path) -> None:
 def test_the_processor_is_named(tmp_path: Path) -> None:
     (tmp_path / "cpuinfo").write_text("processor\t: 0\nmodel name\t: Some CPU @ 2 GHz\n")
     assert processor(tmp_path / "cpuinfo") == "Some CPU @ 2 GHz"
-    assert processor(tmp_path / "absent") == ""
+    assert processor(tmp_path / "absent") == platform.machine()
 
 
 def test_the_revision_is_that_of_the_checkout_that_tracks_the_package(tmp_path: Path) -> None:

@@ -17,8 +17,9 @@ tmpfs /tmp tmpfs rw 0 0
     ("path", "kind"),
     [("/var/tmp/a", "ext4"), ("/tmp/a", "tmpfs"), ("/tmp/disk/a", "xfs"), ("/tmpfoo", "ext4")],
 )
-def test_the_longest_mount_point_decides(path: str, kind: str) -> None:
-    assert scratch.file_system(Path(path), MOUNTS) == kind
+def test_the_longest_mount_point_decides(path: str, kind: str, tmp_path: Path) -> None:
+    (tmp_path / "mounts").write_text(MOUNTS)
+    assert scratch.file_system(Path(path), tmp_path) == kind
 
 
 def test_memory_is_avoided_where_there_is_a_disk(

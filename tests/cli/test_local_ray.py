@@ -16,7 +16,7 @@ import pytest
 from raycons.cli import localray, main
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay, recorded
 from raycons.errors import ClusterError, ClusterHeld
-from raycons.member.runtime.processes import start_time
+from raycons.system.processes import start_time
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 
 

@@ -19,7 +19,7 @@ from raycons.cluster.runtime import addresses, tokens
 from raycons.cluster.runtime.addresses import address_to_join, is_head_away
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay
 from raycons.errors import ClusterError
-from raycons.member.runtime.processes import start_time
+from raycons.system.processes import start_time
 from tests.cluster.heads import closed_port, dashboard, head, serving, status
 
 Answers = Callable[[bytes], bytes]

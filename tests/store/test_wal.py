@@ -43,7 +43,7 @@ class Machine:
         self.salts = 0
         self.during_sync = 0  # so many batches are written while a sync is under way
         self.by_kernel = False  # the log leaves its files to somebody else, where it may
-        monkeypatch.setattr("raycons.store.wal.os.fdatasync", self._fdatasync)
+        monkeypatch.setattr("raycons.store.wal.sync_data", self._fdatasync)
         monkeypatch.setattr("raycons.store.wal.sync_directory", self._sync_directory)
         self.open()
 

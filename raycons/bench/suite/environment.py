@@ -17,6 +17,7 @@ from pathlib import Path
 import raycons
 from raycons.bench.scratch import file_system, scratch_directory, scratch_root
 from raycons.bench.suite.records import Environment
+from raycons.system import disks, own
 
 BLOCK_BYTES = 4096
 SYNCS = 100
@@ -32,8 +33,8 @@ def observe(machines: int = 1) -> Environment:
         sync_ms = measure_sync_ms(directory / "blocks")
     return Environment(
         host=platform.node(),
-        processor=processor(Path("/proc/cpuinfo")) or platform.processor() or platform.machine(),
-        cores=_cores(),
+        processor=own.processor(),
+        cores=own.cores(),
         memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
         kernel=f"{platform.system()} {platform.release()}",
         disk=f"{file_system(place.resolve()) or 'unknown'}, {place}",
@@ -55,18 +56,9 @@ def measure_sync_ms(file: Path, syncs: int = SYNCS) -> float:
         for _ in range(syncs):
             begin = time.perf_counter()
             stream.write(block)
-            os.fsync(stream.fileno())
+            disks.sync(stream.fileno())
             samples.append(time.perf_counter() - begin)
     return round(statistics.median(samples) * 1e3, 4)
-
-
-def processor(cpuinfo: Path) -> str:
-    """The processor's name in a file like /proc/cpuinfo; "" if there is none."""
-    try:
-        lines = cpuinfo.read_text().splitlines()
-    except OSError:
-        return ""
-    return next((line.partition(":")[2].strip() for line in lines if "model name" in line), "")
 
 
 def revision(package: Path) -> str:
@@ -103,10 +95,3 @@ def _git(directory: Path, *arguments: str) -> str:
     except (OSError, subprocess.TimeoutExpired):
         return ""
     return done.stdout.strip() if done.returncode == 0 else ""
-
-
-def _cores() -> int:
-    """The cores that this process may use: in a container, often not all of the host's."""
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1

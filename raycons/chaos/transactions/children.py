@@ -8,13 +8,14 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
 from raycons.errors import ClusterError
+from raycons.system.processes import session
 
 ANSWER_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05
@@ -65,7 +66,7 @@ class Child:
 
     def signal(self, number: int, only: int | None = None) -> int:
         """Send a signal to the processes of the session, or to one of them; returns to how many."""
-        found = [] if self._process is None else [*_session(self._process.pid)]
+        found = [] if self._process is None else session(self._process.pid)
         chosen = [pid for pid in found if only in (None, pid)]
         for pid in chosen:
             with contextlib.suppress(ProcessLookupError):
@@ -87,12 +88,3 @@ def parent() -> Connection:
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)
     return Connection(descriptor)
-
-
-def _session(leader: int) -> Iterator[int]:
-    """The living processes of a session."""
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):  # the process has ended
-            state, _, _, session, *_ = stat.read_text().rpartition(")")[2].split()
-            if int(session) == leader and state != "Z":
-                yield int(stat.parent.name)

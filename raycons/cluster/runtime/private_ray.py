@@ -8,19 +8,17 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import struct
 from typing import Any
 
 from raycons.errors import Unreachable
 from raycons.member.runtime.lookup import connection
-from raycons.member.runtime.processes import start_time
+from raycons.system.processes import start_time
+from raycons.system.sockets import peer_process
 
 ENDED = (
     "the Ray that this program had joined has ended with the program that started it; "
     "raycons.start resumes a cluster here, and `raycons up` starts one that outlives programs"
 )
-
-_CREDENTIALS = struct.Struct("iII")  # of a socket's peer: process, user, group
 
 _joined = b""  # the connection to a private Ray
 _raylet = 0  # the process of its node
@@ -37,8 +35,7 @@ def note_private_ray() -> None:
         return
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raylet:
         raylet.connect(worker.node.raylet_socket_name)
-        peer = raylet.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        _raylet, _, _ = _CREDENTIALS.unpack(peer)
+        _raylet = peer_process(raylet)
         _raylet_started = start_time(_raylet)
         if _raylet_started is not None:  # it may be invisible, in another container
             _joined = connection()

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import msgspec
 
-from raycons.member.runtime.processes import start_time
 from raycons.store.host import default_root
+from raycons.system.processes import start_time
 
 RECORD = "local-ray.json"
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import socket
 import ssl
 from collections import OrderedDict
 from typing import cast
@@ -17,6 +16,7 @@ from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.http2 import Http2
 from raycons.etcd.server.limits import Limits
 from raycons.etcd.server.tls import Channel
+from raycons.system.sockets import keep_alive
 
 log = logging.getLogger(__name__)
 
@@ -134,12 +134,8 @@ class Connection(asyncio.Protocol):
         if not self._connections.admit(self):
             self._abort()
             return
-        with contextlib.suppress(OSError):  # so that the calls of a host that has vanished end
-            own = transport.get_extra_info("socket")
-            own.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            for name, value in ("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 6):
-                if hasattr(socket, name):
-                    own.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        # So that the calls of a host that has vanished end.
+        keep_alive(transport.get_extra_info("socket"), idle_s=60, interval_s=10, probes=6)
 
     def data_received(self, data: bytes) -> None:
         """See `asyncio.Protocol`."""

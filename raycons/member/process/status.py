@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 import platform
+import time
 from typing import TYPE_CHECKING, Any
 
-from raycons.member.monitoring import footprint
 from raycons.member.spec import Introduction, MemberState
+from raycons.system.own import resident_bytes
 from raycons.version import __version__
 
 if TYPE_CHECKING:
@@ -61,8 +62,8 @@ def process_status(hosting: Hosting) -> dict[str, Any]:
         "pid": os.getpid(),
         "niceness": os.nice(0),
         "opened_in_s": hosting.opened_in_s,
-        "resident_bytes": footprint.resident_bytes(),
-        "processor_s": footprint.processor_s(),
+        "resident_bytes": resident_bytes(),
+        "processor_s": time.process_time(),
         "version": __version__,
         "address": str(address) if address is not None else "",
         "gateways": local.gateways,

@@ -1,23 +1,18 @@
 """Shows a member in memory to programs on its host, which may need it while Ray's head is away.
 
-A notice contains the cluster's secret. So it is a file without a name: it ends with its process,
-however that ends. Only programs of the same user find it, among the open files of that process.
+A notice contains the cluster's secret. Only programs of the same user find it, and only while the
+member's process lives (`system.notices`).
 """
 
 from __future__ import annotations
 
 import contextlib
-import glob
-import os
-import tempfile
-from pathlib import Path
 
 import msgspec
 
 from raycons.member.spec import MemberSpec
+from raycons.system import notices as system
 from raycons.transport.contract import Address, PeerId
-
-PREFIX = "raycons-notice-"
 
 
 class Notice(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,17 +40,13 @@ def post(member: MemberSpec, address: Address) -> int:
         address=address,
         head=str(ray.get_runtime_context().gcs_address),
     )
-    file, path = tempfile.mkstemp(prefix=PREFIX)  # only this user may read it
-    os.unlink(path)
-    os.write(file, msgspec.json.encode(notice))
-    return file
+    return system.post(msgspec.json.encode(notice))
 
 
 def notices() -> list[Notice]:
     """The notices of this user's processes on this host."""
     found = []
-    for file in glob.iglob("/proc/[0-9]*/fd/*"):
-        with contextlib.suppress(OSError, msgspec.MsgspecError):  # the process may have ended
-            if PREFIX in os.readlink(file) and os.stat(file).st_uid == os.geteuid():
-                found.append(msgspec.json.decode(Path(file).read_bytes(), type=Notice))
+    for content in system.posted():
+        with contextlib.suppress(msgspec.MsgspecError):  # not yet written, or another release's
+            found.append(msgspec.json.decode(content, type=Notice))
     return found

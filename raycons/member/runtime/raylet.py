@@ -12,9 +12,8 @@ import asyncio
 import contextlib
 import logging
 import os
-from pathlib import Path
 
-from raycons.member.runtime.processes import watch
+from raycons.system import processes
 
 log = logging.getLogger(__name__)
 
@@ -30,15 +29,21 @@ def end_with_raylet() -> None:
     pid = int(os.environ.get(RAYLET_PID) or 0)
     if is_raylet(pid):
         with contextlib.suppress(OSError):
-            asyncio.get_running_loop().add_reader(watch(pid), _end, pid)
+            asyncio.get_running_loop().add_reader(processes.watch(pid), _end, pid)
 
 
 def is_raylet(pid: int) -> bool:
     """Whether the process is a raylet, according to its name in the kernel."""
-    try:
-        return Path(f"/proc/{pid}/comm").read_text().strip() == "raylet"
-    except OSError:
-        return False
+    return processes.name(pid) == "raylet"
+
+
+def raylet_of(worker: int) -> int | None:
+    """The raylet that started a process, which may have ended, or be 0 then; None: no raylet."""
+    if named := processes.environment(worker).get(RAYLET_PID):
+        return int(named)
+    if not "".join(processes.arguments(worker)).startswith("ray::"):  # the title of a worker
+        return None
+    return next(filter(is_raylet, processes.ancestors(worker)), 0)
 
 
 def _end(pid: int) -> None:

@@ -33,6 +33,7 @@ from raycons.member.storage.syncer import (
     end_process,
 )
 from raycons.store.contract import OpenSync, Store
+from raycons.system.disks import sync_data
 
 if TYPE_CHECKING:
     from caio.linux_uring import Context
@@ -229,7 +230,7 @@ class KernelSyncer:
         """Sync the files on a thread."""
         for descriptor in files:
             try:
-                os.fdatasync(descriptor)
+                sync_data(descriptor)
             except OSError as error:
                 self._results.append(-(error.errno or EIO))
 
