@@ -12,7 +12,14 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import PutDone
-from raycons.machines.sessions import Alive, Do, Done, Open, Opened, SessionCommand
+from raycons.machines.sessions import (
+    Execute,
+    Executed,
+    OpenSession,
+    SessionCommand,
+    SessionOk,
+    SessionOpened,
+)
 from raycons.member.protocol import Answer, Submit
 from raycons.transport.contract import Address, ClientHandler, PeerId
 
@@ -40,12 +47,12 @@ class PromptMember:
     def _answer(self, payload: bytes) -> bytes:
         if len(payload) not in self._prepared:
             command = decode(payload)
-            if isinstance(command, Open):
-                return encode(Opened(1, command.ttl_s))
-            if not isinstance(command, Do):
-                return encode(Alive())
+            if isinstance(command, OpenSession):
+                return encode(SessionOpened(1, command.ttl_s))
+            if not isinstance(command, Execute):
+                return encode(SessionOk())
             results = tuple(PutDone(1) for _ in msgspec.msgpack.decode(command.body))
-            self._prepared[len(payload)] = encode(Done(msgspec.Raw(encode(results))))
+            self._prepared[len(payload)] = encode(Executed(msgspec.Raw(encode(results))))
         return self._prepared[len(payload)]
 
     def update_addresses(self, addresses: Mapping[PeerId, Address]) -> None:

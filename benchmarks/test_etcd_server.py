@@ -9,7 +9,7 @@ import hpack
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from raycons.etcd.server.calls import Calls
+from raycons.etcd.server.calls import CallContext
 from raycons.etcd.server.contract import Peer, Routes
 from raycons.etcd.server.frames import (
     DATA,
@@ -18,10 +18,10 @@ from raycons.etcd.server.frames import (
     HEADERS,
     SETTINGS,
     WINDOW_UPDATE,
-    frame,
+    encode_frame,
 )
 from raycons.etcd.server.http2 import Http2
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.routing import route
 
 CALLS, TOGETHER = 1024, 16
@@ -46,20 +46,24 @@ def requests(deadlines: bool) -> Iterator[bytes]:
         timeout = [("grpc-timeout", f"{4_999_999 - number}u")] * deadlines
         block = encoder.encode([*FIELDS, *timeout, ("client-api-version", "3.4")])
         stream = 2 * number + 1
-        yield frame(HEADERS, END_HEADERS, stream, block) + frame(DATA, END_STREAM, stream, MESSAGE)
+        yield encode_frame(HEADERS, END_HEADERS, stream, block) + encode_frame(
+            DATA, END_STREAM, stream, MESSAGE
+        )
 
 
 @pytest.mark.parametrize("deadlines", [False, True], ids=["plain", "each with its own deadline"])
 def test_1024_calls(benchmark: BenchmarkFixture, deadlines: bool) -> None:
     """A new connection with 16 calls in each read; the handler replies at once."""
     routes = Routes({PATH: lambda call, _: call.reply(REPLY)}, {}, {})
-    opener = functools.partial(route, Calls(routes, Limits(), lambda action: action()))
+    opener = functools.partial(route, CallContext(routes, ServerLimits(), lambda action: action()))
     frames = list(requests(deadlines))
-    reads = [frame(SETTINGS, 0, 0) + frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4))]
+    reads = [
+        encode_frame(SETTINGS, 0, 0) + encode_frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4))
+    ]
     reads += [b"".join(frames[first : first + TOGETHER]) for first in range(0, CALLS, TOGETHER)]
 
     def serve() -> list[bytes]:
-        session, writes = Http2(opener, Limits(), Peer(), lambda: None), []
+        session, writes = Http2(opener, ServerLimits(), Peer(), lambda: None), []
         for data in reads:
             session.receive(data)
             writes.append(session.take())

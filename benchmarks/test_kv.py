@@ -11,8 +11,8 @@ from pytest_benchmark.fixture import BenchmarkFixture
 
 from raycons.machines.contract import Command, Machine
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import Put, Range, Results, Swap, SwapDone
-from raycons.machines.sessions import Do, Done, Open, SessionAnswer, Sessions
+from raycons.machines.kv.commands import CompareAndSwap, Put, Range, Results, SwapDone
+from raycons.machines.sessions import Execute, Executed, OpenSession, SessionAnswer, SessionTable
 from raycons.member.storage.state import WriteBehindState
 from raycons.store.memory import MemoryStore
 
@@ -66,7 +66,7 @@ def test_apply_128_compare_and_swaps(benchmark: BenchmarkFixture) -> None:
     applied = Applied()
     machine = KeyValueMachine(applied.state)
     applied.apply(machine, applied.command(encode(puts(0))))
-    swaps = encode(tuple(Swap(put.key, VALUE, VALUE) for put in puts(0)))
+    swaps = encode(tuple(CompareAndSwap(put.key, VALUE, VALUE) for put in puts(0)))
     answer = benchmark.pedantic(
         applied.apply, setup=lambda: ((machine, applied.command(swaps)), {}), rounds=1_000
     )
@@ -77,20 +77,20 @@ def test_apply_128_compare_and_swaps(benchmark: BenchmarkFixture) -> None:
 def test_apply_1_put_of_a_session(benchmark: BenchmarkFixture) -> None:
     """A lone write, its number remembered, so that it takes effect once."""
     applied = Applied()
-    sessions = Sessions(KeyValueMachine(applied.state), applied.state)
-    applied.apply(sessions, applied.command(encode(Open(b"n" * 16, 60.0))))
+    sessions = SessionTable(KeyValueMachine(applied.state), applied.state)
+    applied.apply(sessions, applied.command(encode(OpenSession(b"n" * 16, 60.0))))
     body = msgspec.Raw(encode((Put(b"key", VALUE),)))
 
     def commands() -> Iterator[Command]:
         for number in count(1):
             # Eight are under way: each acknowledges the answer to the one eight before it.
-            yield applied.command(encode(Do(1, number, max(number - 8, 0), body)))
+            yield applied.command(encode(Execute(1, number, max(number - 8, 0), body)))
 
     source = commands()
     answer = benchmark.pedantic(
         applied.apply, setup=lambda: ((sessions, next(source)), {}), rounds=5_000
     )
-    assert isinstance(msgspec.msgpack.decode(answer, type=SessionAnswer), Done)
+    assert isinstance(msgspec.msgpack.decode(answer, type=SessionAnswer), Executed)
 
 
 def test_query_128_keys(benchmark: BenchmarkFixture) -> None:

@@ -13,7 +13,7 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import SnapshotMeta
 from raycons.member.serving.streams import SnapshotStream
 from raycons.member.storage.regions import state_prefix
-from raycons.member.storage.state_view import Staging, StateView
+from raycons.member.storage.state_view import SnapshotInstaller, StateView
 from raycons.store.contract import Batch, Space, Store
 from raycons.store.rocks import RocksStore
 
@@ -55,7 +55,7 @@ def test_stage_10_000_keys_of_1_000_bytes(benchmark: BenchmarkFixture, store: St
     received = pieces(store)
 
     def stage() -> int:
-        staging = Staging(store, GROUP, GENERATION + 1)
+        staging = SnapshotInstaller(store, GROUP, GENERATION + 1)
         return sum(map(staging.add, received))
 
     assert benchmark(stage) == KEYS

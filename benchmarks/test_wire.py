@@ -11,7 +11,7 @@ from pytest_benchmark.fixture import BenchmarkFixture
 from raycons.consensus.contract import Entry, EntryKind
 from raycons.consensus.raft.messages import Append, Appended
 from raycons.machines.kv.commands import Put
-from raycons.machines.sessions import Do
+from raycons.machines.sessions import Execute
 from raycons.member.codec import MemberCodec
 from raycons.member.protocol import Submit
 from raycons.transport.contract import PROTOCOL_VERSION
@@ -24,7 +24,7 @@ MAX_BODY_BYTES = 16 * 1024 * 1024
 def command(puts: int) -> bytes:
     """What a client sends for so many puts of 64 bytes that it was asked for together."""
     body = tuple(Put(b"key-%08d" % n, b"v" * 64) for n in range(puts))
-    return msgspec.msgpack.encode(Do(1, 1, 1, msgspec.Raw(msgspec.msgpack.encode(body))))
+    return msgspec.msgpack.encode(Execute(1, 1, 1, msgspec.Raw(msgspec.msgpack.encode(body))))
 
 
 def append(entries: int, puts: int) -> Append:

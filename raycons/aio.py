@@ -21,11 +21,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raycons.api.arguments import (
+    absolute_root,
     check_start,
-    chosen_to_restore,
-    root_of,
+    parse_etcd_argument,
+    restore_overrides,
     settings_of_start,
-    wish_for_etcd,
 )
 from raycons.api.features import AsyncRwLock
 from raycons.api.handle import AsyncCluster
@@ -35,13 +35,13 @@ from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.joining import connect_cluster
-from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
+from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.cluster.naming import check_name
-from raycons.cluster.runtime.connecting import join_or_start_ray, join_ray, refuse_worker
+from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
-from raycons.databases.interface import TIMEOUT_S, check_psycopg, pauses
+from raycons.databases.interface import TIMEOUT_S, backoff_delays, check_psycopg
 from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
 from raycons.decree.lifecycle import start_synod
@@ -131,7 +131,7 @@ async def start(
 ) -> AsyncCluster:
     """Create, resume or find the cluster `name`; see `raycons.start`."""
     refuse_fork("raycons.aio.start")
-    refuse_worker("raycons.aio.start")
+    check_not_in_worker("raycons.aio.start")
     settings, asked = settings_of_start(
         replicas=replicas,
         storage=storage,
@@ -147,7 +147,7 @@ async def start(
         raft=raft,
         member=member,
     )
-    wish = wish_for_etcd(etcd, settings)
+    wish = parse_etcd_argument(etcd, settings)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
@@ -171,15 +171,15 @@ async def restore(
 ) -> AsyncCluster:
     """Create a cluster with everything that is in a backup; see `raycons.restore`."""
     refuse_fork("raycons.aio.restore")
-    refuse_worker("raycons.aio.restore")
-    chosen = chosen_to_restore(name, replicas, storage, path)
+    check_not_in_worker("raycons.aio.restore")
+    chosen = restore_overrides(name, replicas, storage, path)
     timeout, _ = check_start(timeout, None)
     machines = check_machines(machines)
     await asyncio.get_running_loop().run_in_executor(None, join_or_start_ray)
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
-    return await lifecycle.or_end_ray(restoring)
+    return await lifecycle.shutdown_ray_on_failure(restoring)
 
 
 async def connect(
@@ -202,9 +202,9 @@ async def stop(
 ) -> None:
     """Stop the cluster `name`; see `raycons.stop`."""
     refuse_fork("raycons.aio.stop")
-    refuse_worker("raycons.aio.stop")
+    check_not_in_worker("raycons.aio.stop")
     check_name(name)
-    root, timeout = root_of(path), check_seconds("timeout", timeout)
+    root, timeout = absolute_root(path), check_seconds("timeout", timeout)
     if await asyncio.to_thread(lifecycle.stop_without_ray, name, destroy=destroy, path=root):
         return
     await lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout)
@@ -213,7 +213,7 @@ async def stop(
 async def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:
     """All clusters that run or have data here; see `raycons.clusters`."""
     refuse_fork("raycons.aio.clusters")
-    return await list_in_time(timeout, with_ray=await asyncio.to_thread(is_joined))
+    return await list_with_timeout(timeout, with_ray=await asyncio.to_thread(try_join_ray))
 
 
 async def synod(
@@ -230,7 +230,7 @@ async def synod(
 ) -> AsyncSynod[Any]:
     """Start single-decree Paxos: actors that choose a single value; see `raycons.synod`."""
     refuse_fork("raycons.aio.synod")
-    refuse_worker("raycons.aio.synod")
+    check_not_in_worker("raycons.aio.synod")
     settings = settings_of_synod(
         acceptors=acceptors,
         proposers=proposers,
@@ -255,7 +255,7 @@ async def transact(
     **databases: Any,
 ) -> T:
     """Run an async function in a transaction until it commits; see `raycons.transact`."""
-    pause_s = pauses()
+    pause_s = backoff_delays()
     while True:
         try:
             async with transaction(cluster, timeout=timeout, **databases) as t:

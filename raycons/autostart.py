@@ -7,7 +7,7 @@ raycons itself at once, and those with code of users in Ray tasks, which take a 
 tries again those that fail, because a host with their modules may join later.
 
 A function names its cluster. If the cluster was restored from a backup under another name, that is
-still the old one, where the function must start nothing: see `PAUSED` and `starter`.
+still the old one, where the function must start nothing: see `PAUSED` and `load_starter`.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from typing import Any
 
 from raycons.client.names import quoted, unquoted
 from raycons.client.shell import AsyncClient
-from raycons.cluster.hosts import bring_raycons
-from raycons.cluster.runtime.shipping import environment, lacks_raycons
+from raycons.cluster.hosts import install_raycons
+from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.errors import PythonMismatch, RayconsError, Unavailable
 from raycons.forks import refuse_fork, without_ray
 from raycons.kv.entries import Entry
 from raycons.kv.handle import AsyncKv
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.serialization.pickles import dumps, loads
 
 log = logging.getLogger(__name__)
@@ -64,7 +64,7 @@ def running_programs(cluster: str) -> dict[str, list[int]]:
     return found
 
 
-def end_program(cluster: str, program: str, *, before: float = math.inf) -> None:
+def kill_program(cluster: str, program: str, *, before: float = math.inf) -> None:
     """End the actors of a program for good, of all versions before this one. May block."""
     import ray
 
@@ -75,13 +75,13 @@ def end_program(cluster: str, program: str, *, before: float = math.inf) -> None
                 ray.kill(ray.get_actor(name, namespace=NAMESPACE))
 
 
-def end_programs(cluster: str) -> None:
+def kill_programs(cluster: str) -> None:
     """End all programs of a cluster that is stopped: they could only wait for it. May block."""
     for program in running_programs(cluster):
-        end_program(cluster, program)
+        kill_program(cluster, program)
 
 
-def key_of(name: str) -> bytes:
+def program_key(name: str) -> bytes:
     """The key with the function of the program `name`."""
     return (ROOT + quoted(name)).encode()
 
@@ -94,25 +94,25 @@ async def start_program(client: AsyncClient, name: str, run: partial[None], what
     """
     kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
     stored = dumps(run)
-    if await kv.get(key_of(name)) != stored:
+    if await kv.get(program_key(name)) != stored:
         refuse_fork(what)
-        await kv.put(key_of(name), stored)
+        await kv.put(program_key(name), stored)
     elif without_ray():
         return  # another process has started it, and Ray restarts it
     try:
-        await ask(run)
+        await call_in_thread(run)
     except Exception as error:  # Ray has no common class for them
         if not lacks_raycons(error):
             raise Unavailable(f"Ray did not start {name!r} for {what}: {error}") from error
-        await bring_raycons()
-        await ask(run)
+        await install_raycons()
+        await call_in_thread(run)
 
 
 def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | None = None) -> Any:
     """The actor of a program of raycons itself, which is started unless it runs. May block."""
     import ray
 
-    runtime_env = (environment() or {}) | ({"env_vars": env_vars} if env_vars else {})
+    runtime_env = (worker_runtime_env() or {}) | ({"env_vars": env_vars} if env_vars else {})
     return (
         ray.remote(kind)
         .options(
@@ -128,7 +128,7 @@ def run_actor(name: str, kind: type, cluster: str, env_vars: dict[str, str] | No
     )
 
 
-def starter(cluster: str, function: bytes) -> Callable[[], Any]:
+def load_starter(cluster: str, function: bytes) -> Callable[[], Any]:
     """The stored function, which starts its program in `cluster`. Raises PythonMismatch."""
     try:
         start = loads(function.removesuffix(PAUSED))
@@ -142,7 +142,7 @@ def starter(cluster: str, function: bytes) -> Callable[[], Any]:
     return start_again  # of a `DurableClass`
 
 
-class Revival:
+class Autostart:
     """Starts the programs of a cluster in the background, until each has started once."""
 
     def __init__(self, cluster: str) -> None:
@@ -204,4 +204,4 @@ class Revival:
 
 def _call(cluster: str, name: str, function: bytes) -> None:
     """Ray's task; its arguments stay as they are for hosts with an earlier release."""
-    starter(cluster, function)()
+    load_starter(cluster, function)()

@@ -34,7 +34,7 @@ def buggify(*points: str) -> Callable[[Method], Method]:
     return mark
 
 
-def marks(kind: type) -> Iterator[tuple[str, str]]:
+def buggify_points(kind: type) -> Iterator[tuple[str, str]]:
     """The points marked in a class, each with the name of its method."""
     for name in dir(kind):
         for point in getattr(getattr(kind, name), "__buggify__", ()):

@@ -13,10 +13,10 @@ import pytest
 
 import raycons
 from raycons import aio, errors
-from raycons.batches.arguments import wanted_batch
+from raycons.batches.arguments import build_batch_spec
 from raycons.batches.core.planner import NEVER
 from raycons.queues import SetAside
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import plain
 
 KINDS = ("Unavailable", "OutcomeUnknown", "Overloaded", "ClusterError", "MembersMissing")
@@ -92,7 +92,7 @@ def test_retry_after_refuses_what_is_no_duration(seconds: Any) -> None:
 
 
 def test_a_map_takes_attempts_without_limit_and_a_list_of_delays() -> None:
-    description, _ = wanted_batch("a", abs, None, 0, [1, 2.5])
+    description, _ = build_batch_spec("a", abs, None, 0, [1, 2.5])
     assert (description.attempts, description.delays_s) == (NEVER, (1.0, 2.5))
     assert description.delay_s == 1  # which earlier releases use
 
@@ -102,7 +102,9 @@ def test_a_map_takes_attempts_without_limit_and_a_list_of_delays() -> None:
 )
 def test_maps_and_queues_refuse_the_same_arguments(attempts: Any, delay: Any) -> None:
     with pytest.raises(raycons.BadArgument) as of_map:
-        wanted_batch("a", abs, None, attempts, delay)
+        build_batch_spec("a", abs, None, attempts, delay)
     with pytest.raises(raycons.BadArgument) as of_queue:
-        QueueBuilder("a", plain(), raycons.ClientSettings(), attempts=attempts, delay=delay)
+        QueueOperationBuilder(
+            "a", plain(), raycons.ClientSettings(), attempts=attempts, delay=delay
+        )
     assert str(of_map.value) == str(of_queue.value)

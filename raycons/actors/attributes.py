@@ -25,7 +25,7 @@ _OF_PYDANTIC: dict[str, Callable[[], Any]] = {
 }
 
 
-class Attributes:
+class ObjectAttributes:
     """The attributes of one object."""
 
     def __init__(self, of: Any) -> None:
@@ -135,7 +135,7 @@ def _is_special(name: str) -> bool:
     return name.startswith("__") and name.endswith("__")
 
 
-def assigned_outside(kind: type) -> list[str]:
+def assigned_globals(kind: type) -> list[str]:
     """The variables outside of the object to which methods assign, but for private ones."""
     codes = [function.__code__ for _, function in getmembers(kind, isfunction)]
     names = (

@@ -18,7 +18,7 @@ from types import ModuleType
 from typing import NamedTuple
 
 from raycons.actors.maps import Map
-from raycons.serialization.pickles import dumps_here, dumps_short, loads
+from raycons.serialization.pickles import dumps_by_name, dumps_local, loads
 
 log = logging.getLogger(__name__)
 
@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 FIXED = frozenset({int, float, str, bytes, bool, type(None), complex})
 
 # A larger attribute is taken for a constant, because it would be pickled after each call.
-LARGEST_BYTES = 4 << 10
+MAX_BYTES = 4 << 10
 
 _ABSENT = object()
 
 
-class _Seen(NamedTuple):
+class _AttributeSnapshot(NamedTuple):
     """An attribute, as the last call left it."""
 
     cls: type
@@ -55,10 +55,10 @@ class ClassAttributes:
                 self._classes[label] = cls
         self._spaces = [vars(cls) for cls in self._classes.values()]
         self._size = 0  # of all of them; it changes when a call adds an attribute
-        self._seen: dict[str, _Seen] = {}  # by the name of the field
+        self._seen: dict[str, _AttributeSnapshot] = {}  # by the name of the field
         self._constants: dict[str, tuple[type, str, int]] = {}  # with their lengths
         self._ignored: set[str] = set()
-        self._dropped: list[str] = []  # that are still in `_seen`
+        self._dropped: list[str] = []  # that are still in `_events_of`
         self._find_new()
         for name, seen in list(self._seen.items()):
             self._begin_with(name, seen.cls, seen.attribute)
@@ -72,7 +72,7 @@ class ClassAttributes:
         self._set(name, self._classes.get(label, self._kind), attribute, data)
 
     def changes(self) -> dict[str, bytes | None]:
-        """The differences from the last call; see `Fields.changes`."""
+        """The differences from the last call; see `FieldTracker.changes`."""
         if sum(map(len, self._spaces)) != self._size:
             self._find_new()
         changed: dict[str, bytes | None] = {}
@@ -94,7 +94,9 @@ class ClassAttributes:
         """Consider this change stored."""
         cls, attribute, _, _ = self._seen[name]
         value = vars(cls).get(attribute, _ABSENT)
-        self._seen[name] = _Seen(cls, attribute, value, None if type(value) in FIXED else data)
+        self._seen[name] = _AttributeSnapshot(
+            cls, attribute, value, None if type(value) in FIXED else data
+        )
 
     def take_back(self) -> bool:
         """Restore the last values of changed attributes; returns whether there were any."""
@@ -115,7 +117,9 @@ class ClassAttributes:
         setattr(cls, attribute, value)
         fixed = type(value) in FIXED
         # Equal values may pickle to other bytes in another process, which would look like a change.
-        self._seen[name] = _Seen(cls, attribute, value, None if fixed else dumps_here(value))
+        self._seen[name] = _AttributeSnapshot(
+            cls, attribute, value, None if fixed else dumps_local(value)
+        )
 
     def _find_new(self) -> None:
         self._size = sum(map(len, self._spaces))
@@ -124,26 +128,26 @@ class ClassAttributes:
                 name = f"{label}.{attribute}"
                 known = name in self._seen or name in self._constants or name in self._ignored
                 if attribute[0] != "_" and not known and _is_data(value):
-                    self._seen[name] = _Seen(cls, attribute, _ABSENT, None)
+                    self._seen[name] = _AttributeSnapshot(cls, attribute, _ABSENT, None)
 
     def _begin_with(self, name: str, cls: type, attribute: str) -> None:
         """Note the value that the program gives an attribute, which is not a change."""
         value = vars(cls)[attribute]
         if type(value) in FIXED:
-            self._seen[name] = _Seen(cls, attribute, value, None)
+            self._seen[name] = _AttributeSnapshot(cls, attribute, value, None)
             return
         try:
-            data = dumps_short(value, LARGEST_BYTES)
+            data = dumps_by_name(value, MAX_BYTES)
         except Exception:  # noqa: BLE001  a large table, a lock, or a lambda
             del self._seen[name]
             self._constants[name] = cls, attribute, _length(value)
         else:
-            self._seen[name] = _Seen(cls, attribute, value, data)
+            self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
 
     def _encoded(self, name: str, value: object) -> bytes | None:
         """The value's bytes; None if it cannot be stored, as a cache of connections."""
         try:
-            data = dumps_here(value)
+            data = dumps_local(value)
         except Exception as error:  # noqa: BLE001  the user's classes may raise anything
             reason = str(error)
         else:
@@ -165,7 +169,7 @@ class ClassAttributes:
         self._ignored.add(name)
 
 
-def is_of_class(name: str) -> bool:
+def is_class_attribute(name: str) -> bool:
     """Whether a stored field is a class attribute.
 
     Objects can have attributes with a dot, too, but none that begins with an underscore is stored.

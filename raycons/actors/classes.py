@@ -6,7 +6,7 @@ import inspect
 import logging
 from typing import Any
 
-from raycons.actors.attributes import assigned_outside, builtin_base
+from raycons.actors.attributes import assigned_globals, builtin_base
 from raycons.errors import BadArgument
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ def check_class(kind: Any) -> None:
             f"{kind.__name__} is a {base.__name__}, whose contents a durable actor cannot store: "
             "inherit from nothing, and keep them in a field, or a large dict in a raycons.Map"
         )
-    for name in methods(kind):
+    for name in callable_methods(kind):
         method = getattr(kind, name)
         if inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method):
             raise BadArgument(
@@ -52,7 +52,7 @@ def check_class(kind: Any) -> None:
                     name,
                     note.removeprefix("__ray_").removesuffix("__"),
                 )
-    outside = assigned_outside(kind)
+    outside = assigned_globals(kind)
     if outside:
         log.warning(
             "event=not-stored class=%s variables=%s reason=they are not fields of the object",
@@ -76,12 +76,12 @@ def check_option(name: str, value: object) -> None:
         )
 
 
-def methods(kind: type) -> list[str]:
+def callable_methods(kind: type) -> list[str]:
     """The methods that can be called."""
     return [name for name, _ in inspect.getmembers(kind, callable) if not name.startswith("_")]
 
 
-def options_of_methods(kind: type) -> dict[str, dict[str, Any]]:
+def method_options(kind: type) -> dict[str, dict[str, Any]]:
     """The options that `@ray.method` gives to the calls of each method."""
     found = {
         name: {
@@ -89,7 +89,7 @@ def options_of_methods(kind: type) -> dict[str, dict[str, Any]]:
             for note, option in _OPTIONS.items()
             if hasattr(method, note)
         }
-        for name in methods(kind)
+        for name in callable_methods(kind)
         for method in [getattr(kind, name)]
     }
     return {name: options for name, options in found.items() if options}

@@ -22,23 +22,23 @@ from typing import Any
 import msgspec
 
 from raycons.actors import maps
-from raycons.actors.class_attributes import is_of_class
-from raycons.actors.defaults import missing
-from raycons.actors.fields import Changes, Fields
-from raycons.actors.results import Answers, CallId, Page
-from raycons.actors.storage import Batch, Head
+from raycons.actors.class_attributes import is_class_attribute
+from raycons.actors.defaults import missing_fields
+from raycons.actors.fields import Changes, FieldTracker
+from raycons.actors.results import CallId, ResultCache, ResultPage
+from raycons.actors.storage import ActorMetadata, WriteBatch
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
-from raycons.serialization.pickles import dumps_here, loads
+from raycons.serialization.pickles import dumps_local, loads
 
-ANSWER_OVERHEAD_BYTES = 64  # of each stored answer
+RESULT_OVERHEAD_BYTES = 64  # of each stored answer
 CALLER_BYTES = 24  # of a caller whose answers are dropped
 NOBODY = CallId("", 0)  # in place of a call, for what changed between calls
 
 _FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # a later call cannot change these
 
 
-class Call(msgspec.Struct, eq=False):
+class ActorCall(msgspec.Struct, eq=False):
     """A call and its result."""
 
     id: CallId
@@ -48,26 +48,26 @@ class Call(msgspec.Struct, eq=False):
     result: Any = None
     error: BaseException | None = None
     answer: bytes = b""  # the stored result; b"" if none is stored
-    batch: Batch = msgspec.field(default_factory=Batch)  # its changes
+    batch: WriteBatch = msgspec.field(default_factory=WriteBatch)  # its changes
     entries: maps.Changes = {}  # its changes to maps, which `batch` contains as well
 
 
-class Commit(msgspec.Struct, frozen=True):
+class ActorCommit(msgspec.Struct, frozen=True):
     """Calls whose changes and answers are stored together."""
 
-    calls: list[Call]
-    batch: Batch  # empty: only check that no newer copy has started
+    calls: list[ActorCall]
+    batch: WriteBatch  # empty: only check that no newer copy has started
 
 
-class Actor:
+class ActorCore:
     """The actor's object and its stored state."""
 
     def __init__(
-        self, kind: type, prefix: bytes, shelf: maps.Shelf, limits: ClientSettings
+        self, kind: type, prefix: bytes, shelf: maps.MapCache, limits: ClientSettings
     ) -> None:
         """`prefix` is the prefix of all keys of this actor."""
         # A page is one value. Its answers take up to three quarters, and callers the rest.
-        self.answers = Answers(most_callers_of_page=limits.max_value_bytes // 4 // CALLER_BYTES)
+        self.answers = ResultCache(most_callers_of_page=limits.max_value_bytes // 4 // CALLER_BYTES)
         self.restarted = False  # whether it was loaded
         self._kind = kind
         self._prefix = prefix
@@ -75,12 +75,12 @@ class Actor:
         self._limits = limits
         self._most_bytes = limits.max_transaction_bytes * 3 // 4  # of one commit
         self._object: Any = object.__new__(kind)
-        self._fields = Fields(self._object, limits.max_value_bytes)
-        self._ended: deque[Call] = deque()  # calls that wait for their commit
+        self._fields = FieldTracker(self._object, limits.max_value_bytes)
+        self._ended: deque[ActorCall] = deque()  # calls that wait for their commit
 
     # --- the start --------------------------------------------------------------------------------
 
-    def make(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> Batch:
+    def make(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> WriteBatch:
         """Create a new actor; returns its first state."""
         self._object.__init__(*arguments, **named)
         self._fields.restore()
@@ -88,12 +88,12 @@ class Actor:
 
     def load(
         self,
-        head: Head,
+        head: ActorMetadata,
         version: int,
         fields: Mapping[str, bytes],
-        answers: Iterable[tuple[int, Page]],
+        answers: Iterable[tuple[int, ResultPage]],
         all_maps: Iterable[str],
-    ) -> Batch:
+    ) -> WriteBatch:
         """Load a stored actor, upgrade it if the version differs, and return the changes."""
         self.restarted = True
         maps.restored.clear()
@@ -102,12 +102,12 @@ class Actor:
         self._shelf.cleared += set(all_maps) - maps.restored  # no field refers to them any more
         if head.version != version and hasattr(self._kind, "__upgrade__"):
             self._object.__upgrade__(head.version)
-        for name, value in missing(self._object, known=head.parameters):
+        for name, value in missing_fields(self._object, known=head.parameters):
             self._fields.put(name, value)
         self._fields.restore()
         return self._first_batch()
 
-    def _first_batch(self) -> Batch:
+    def _first_batch(self) -> WriteBatch:
         fields, entries = self._fields.changes(), self._shelf.changes()
         batch = self._batch(fields, entries)
         self._check_size("__init__", batch)
@@ -118,7 +118,7 @@ class Actor:
 
     # --- calls ------------------------------------------------------------------------------------
 
-    def run(self, call: Call) -> Coroutine[Any, Any, Any] | None:
+    def run(self, call: ActorCall) -> Coroutine[Any, Any, Any] | None:
         """Run a method. If it returns a coroutine, await that, and call `finish` or `fail`."""
         try:
             result = getattr(self._object, call.method)(*call.arguments, **call.named)
@@ -130,19 +130,21 @@ class Actor:
         self.finish(call, result)
         return None
 
-    def finish(self, call: Call, result: Any) -> None:
+    def finish(self, call: ActorCall, result: Any) -> None:
         """Record the result of a method, and the changes that it made."""
         try:
             fields, entries = self._fields.changes(), self._shelf.changes()
             batch = self._batch(fields, entries)
             if batch or call.id.number == 0:
                 # A method may count its calls in its class, and return what cannot be stored.
-                must_store = call.id.number == 0 or entries or not all(map(is_of_class, fields))
+                must_store = (
+                    call.id.number == 0 or entries or not all(map(is_class_attribute, fields))
+                )
                 with nullcontext() if must_store else suppress(BadArgument):
                     call.answer = self._encoded_answer(call.method, result)
                 batch.size_bytes += len(call.answer)
             self._check_size(call.method, batch)
-            call.result = result if type(result) in _FIXED else _copied(result, call.answer)
+            call.result = result if type(result) in _FIXED else _copy_result(result, call.answer)
         except BaseException as error:  # noqa: BLE001  the caller raises it
             self.fail(call, error)
             return
@@ -151,7 +153,7 @@ class Actor:
         self._shelf.keep(entries)
         self._ended.append(call)
 
-    def fail(self, call: Call, error: BaseException) -> None:
+    def fail(self, call: ActorCall, error: BaseException) -> None:
         """Record the exception of a method, and undo the changes that it made.
 
         `ray.actor.exit_actor()` raises one, too: then the changes are kept, and the process ends
@@ -170,7 +172,7 @@ class Actor:
                 "a field of a new version a default in __init__, or set it in __upgrade__; create "
                 "what begins with an underscore in __restore__"
             )
-        call.error = raisable(call.method, error)
+        call.error = as_raisable(call.method, error)
         self._ended.append(call)
 
     def sweep(self) -> bool:
@@ -184,7 +186,7 @@ class Actor:
         if batch:
             self._fields.keep(fields)
             self._shelf.keep(entries)
-            self._ended.append(Call(NOBODY, "", (), {}, batch=batch, entries=entries))
+            self._ended.append(ActorCall(NOBODY, "", (), {}, batch=batch, entries=entries))
         return bool(batch)
 
     def committed(self, entries: maps.Changes) -> None:
@@ -193,14 +195,14 @@ class Actor:
 
     # --- commits ----------------------------------------------------------------------------------
 
-    def next_commit(self) -> Commit | None:
+    def next_commit(self) -> ActorCommit | None:
         """The next commit; None if there are no changes and no waiting calls."""
-        calls: list[Call] = []
-        total = Batch()
+        calls: list[ActorCall] = []
+        total = WriteBatch()
         answers_bytes = 0
         while self._ended:
             call = self._ended[0]
-            answers_bytes += len(call.answer) + 4 * len(call.id.caller) + ANSWER_OVERHEAD_BYTES
+            answers_bytes += len(call.answer) + 4 * len(call.id.caller) + RESULT_OVERHEAD_BYTES
             is_large = total.size_bytes + call.batch.size_bytes > self._most_bytes
             if calls and (is_large or answers_bytes > self._limits.max_value_bytes * 3 // 4):
                 break
@@ -212,13 +214,13 @@ class Actor:
             total.change(self._page_key(number), msgspec.msgpack.encode(page))
             for old in deleted:
                 total.change(self._page_key(old), None)
-        return Commit(calls, total) if calls else None
+        return ActorCommit(calls, total) if calls else None
 
     def _page_key(self, number: int) -> bytes:
         return self._prefix + b"answers/%012d" % number
 
-    def _batch(self, fields: Changes, entries: maps.Changes) -> Batch:
-        batch = Batch()
+    def _batch(self, fields: Changes, entries: maps.Changes) -> WriteBatch:
+        batch = WriteBatch()
         prefix = self._prefix
         for field, data in fields.items():
             batch.change(prefix + b"fields/" + field.encode(), data)
@@ -230,7 +232,7 @@ class Actor:
 
     def _encoded_answer(self, method: str, result: Any) -> bytes:
         try:
-            answer = dumps_here(result)
+            answer = dumps_local(result)
         except Exception as error:
             raise BadArgument(
                 f"the answer of {method} cannot be stored ({error}); nothing was changed: return "
@@ -244,7 +246,7 @@ class Actor:
             )
         return answer
 
-    def _check_size(self, method: str, batch: Batch) -> None:
+    def _check_size(self, method: str, batch: WriteBatch) -> None:
         longest = max(map(len, batch.puts), default=0)
         if longest > self._limits.max_key_bytes:
             raise BadArgument(
@@ -258,7 +260,7 @@ class Actor:
             )
 
 
-def raisable(what: str, error: BaseException) -> BaseException:
+def as_raisable(what: str, error: BaseException) -> BaseException:
     """The error, or another for one that no coroutine can raise, or that ends event loops."""
     if not isinstance(error, StopIteration | SystemExit | KeyboardInterrupt):
         return error
@@ -267,9 +269,9 @@ def raisable(what: str, error: BaseException) -> BaseException:
     return instead
 
 
-def _copied(result: Any, encoded: bytes) -> Any:
+def _copy_result(result: Any, encoded: bytes) -> Any:
     """A copy of the result, because later calls may change the original."""
     try:
-        return loads(encoded or dumps_here(result))
+        return loads(encoded or dumps_local(result))
     except Exception:  # noqa: BLE001  Ray may be able to send what cannot be stored
         return result

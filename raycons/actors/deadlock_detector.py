@@ -7,28 +7,28 @@ import logging
 from collections.abc import Callable, Collection
 from typing import Any
 
-from raycons.actors.core import Call
-from raycons.actors.deadlocks import Circle, Step, search
-from raycons.actors.methods import Methods
-from raycons.actors.waits import Awaited
+from raycons.actors.core import ActorCall
+from raycons.actors.deadlocks import WaitCycle, WaitEdge, find_cycle
+from raycons.actors.methods import MethodThread
+from raycons.actors.waits import AwaitedCall
 from raycons.autostart import NAMESPACE
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 0.1
-LONGEST_PAUSE_S = 10.0  # between questions to other actors: most methods wait with good reason
-ANSWER_S = 10.0  # how long another actor may take to answer
+POLL_S = 0.1
+MAX_BACKOFF_S = 10.0  # between questions to other actors: most methods wait with good reason
+REPLY_TIMEOUT_S = 10.0  # how long another actor may take to answer
 
 
-class Lookout:
-    """Finds circles with this actor; on the event loop of `Runner`."""
+class DeadlockDetector:
+    """Finds circles with this actor; on the event loop of `ActorRunner`."""
 
     def __init__(
         self,
         name: str,
-        methods: Methods,
-        tasks: Callable[[Call], Collection[str]],
-        end: Callable[[Circle], None],
+        methods: MethodThread,
+        tasks: Callable[[ActorCall], Collection[str]],
+        end: Callable[[WaitCycle], None],
     ) -> None:
         """`tasks` has the ids that Ray gave a call, and `end` answers the call that closes a circle
         with an error.
@@ -38,7 +38,7 @@ class Lookout:
         self._tasks = tasks
         self._end = end
         self._looks = False
-        self._seen: Call | None = None  # the method that ran at the last look
+        self._seen: ActorCall | None = None  # the method that ran at the last look
         self._search: asyncio.Task[None] | None = None
         self._pause_s = 0.0  # until other actors are asked again
         self._asked_at = 0.0
@@ -47,7 +47,7 @@ class Lookout:
         """Look regularly while calls wait for their turn."""
         if not self._looks:
             self._looks = True
-            asyncio.get_running_loop().call_later(LOOK_S, self._look)
+            asyncio.get_running_loop().call_later(POLL_S, self._look)
 
     def _look(self) -> None:
         self._looks = False
@@ -60,22 +60,24 @@ class Lookout:
         elif self._search is None and self._methods.awaited():
             self._search = asyncio.create_task(self._find_circle(running))
 
-    async def _find_circle(self, running: Call) -> None:
+    async def _find_circle(self, running: ActorCall) -> None:
         now = asyncio.get_running_loop().time()
         may_ask = now >= self._asked_at + self._pause_s
         if may_ask:
             self._asked_at = now
-            self._pause_s = min(2 * self._pause_s + LOOK_S, LONGEST_PAUSE_S)
+            self._pause_s = min(2 * self._pause_s + POLL_S, MAX_BACKOFF_S)
         try:
             waits = self._methods.awaited()
-            circle = await search([self._step(running, True)], waits, _ask if may_ask else _nobody)
+            circle = await find_cycle(
+                [self._step(running, True)], waits, _forward_probe if may_ask else _no_cycle
+            )
             if circle is not None and self._methods.running is running:
                 if circle.is_ended_by(_own_id()):
                     self._end(circle)
         finally:
             self._search = None
 
-    async def follow(self, task: str, steps: list[Step]) -> Circle | None:
+    async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """Continue the search of another actor, whose method waits for the call `task` of this."""
         running = self._methods.running
         if running is None:
@@ -83,10 +85,12 @@ class Lookout:
         is_queued = task not in self._tasks(running)
         if is_queued and not any(task in self._tasks(call) for call in self._methods.queue()):
             return None  # it has ended, and will be answered
-        return await search([*steps, self._step(running, is_queued)], self._methods.awaited(), _ask)
+        return await find_cycle(
+            [*steps, self._step(running, is_queued)], self._methods.awaited(), _forward_probe
+        )
 
-    def _step(self, running: Call, has_queue: bool) -> Step:
-        return Step(_own_id(), f"{self._name}.{running.method}", has_queue)
+    def _step(self, running: ActorCall, has_queue: bool) -> WaitEdge:
+        return WaitEdge(_own_id(), f"{self._name}.{running.method}", has_queue)
 
 
 def _own_id() -> str:
@@ -95,19 +99,19 @@ def _own_id() -> str:
     return ray.get_runtime_context().get_actor_id() or ""
 
 
-async def _nobody(awaited: Awaited, steps: list[Step]) -> Circle | None:
+async def _no_cycle(awaited: AwaitedCall, steps: list[WaitEdge]) -> WaitCycle | None:
     return None
 
 
-async def _ask(awaited: Awaited, steps: list[Step]) -> Circle | None:
+async def _forward_probe(awaited: AwaitedCall, steps: list[WaitEdge]) -> WaitCycle | None:
     """Have the actor that runs a call continue the search, if it is a durable one."""
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(REPLY_TIMEOUT_S):
             host = await asyncio.to_thread(_host_with, awaited.actor)
             if host is None:
                 return None
             answer = host.follow.options(max_task_retries=0).remote(awaited.task, steps)
-            found: Circle | None = await answer
+            found: WaitCycle | None = await answer
             return found
     except Exception as error:  # noqa: BLE001  it may have ended; the next search asks again
         log.info("event=actor-not-asked actor=%s error=%r", awaited.actor, error)

@@ -7,10 +7,10 @@ the methods of several actors must not wait for each other:
     `spend` has ended
 
 A method may make such a call if it does not wait for the answer. So nothing can be said before a
-wait begins. An actor begins to `search` while calls wait behind a method that waits itself. It asks
-the next actor for which calls its method waits, and that one asks the next, until a question is
-back at the first. Each wait was there when the next one was found, and none of them can end before
-the call in the queue has run, so this is a circle.
+wait begins. An actor begins to `find_cycle` while calls wait behind a method that waits itself. It
+asks the next actor for which calls its method waits, and that one asks the next, until a question
+is back at the first. Each wait was there when the next one was found, and none of them can end
+before the call in the queue has run, so this is a circle.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec
 
-from raycons.actors.waits import Awaited
+from raycons.actors.waits import AwaitedCall
 from raycons.errors import Deadlock
 
 
-class Step(msgspec.Struct, frozen=True, array_like=True):
+class WaitEdge(msgspec.Struct, frozen=True, array_like=True):
     """A method that waits for that of the next step."""
 
     actor: str  # its id in Ray
@@ -31,10 +31,10 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     has_queue: bool  # whether the awaited call waits behind this method, and is not the method
 
 
-class Circle(msgspec.Struct, frozen=True, array_like=True):
+class WaitCycle(msgspec.Struct, frozen=True, array_like=True):
     """Methods that wait for each other."""
 
-    steps: list[Step]
+    steps: list[WaitEdge]
     task: str  # the call for which the last one waits, in the queue of the first one's actor
 
     def error(self, last: str) -> Deadlock:
@@ -52,10 +52,12 @@ class Circle(msgspec.Struct, frozen=True, array_like=True):
         return actor == min(step.actor for step in self.steps if step.has_queue)
 
 
-Ask = Callable[[Awaited, list[Step]], Awaitable[Circle | None]]
+Probe = Callable[[AwaitedCall, list[WaitEdge]], Awaitable[WaitCycle | None]]
 
 
-async def search(steps: list[Step], waits: Iterable[Awaited], ask: Ask) -> Circle | None:
+async def find_cycle(
+    steps: list[WaitEdge], waits: Iterable[AwaitedCall], ask: Probe
+) -> WaitCycle | None:
     """The circle to which these steps belong, if there is one.
 
     Args:
@@ -66,7 +68,7 @@ async def search(steps: list[Step], waits: Iterable[Awaited], ask: Ask) -> Circl
     passed = {step.actor for step in steps}
     for awaited in waits:
         if awaited.actor == steps[0].actor:
-            return Circle(steps, awaited.task)
+            return WaitCycle(steps, awaited.task)
         if awaited.actor not in passed:  # else a circle without the first actor, which others find
             found = await ask(awaited, steps)
             if found is not None:

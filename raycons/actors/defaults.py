@@ -10,18 +10,18 @@ from functools import partial
 from inspect import isfunction, signature
 from typing import Any
 
-from raycons.serialization.pickles import dumps_here, loads
+from raycons.serialization.pickles import dumps_local, loads
 
 
-def parameters(kind: type) -> list[str]:
+def default_parameters(kind: type) -> list[str]:
     """The parameters that have a default, of `__init__` and of those that it overrides."""
     return sorted(_defaults(kind))
 
 
-def missing(of: Any, known: Container[str]) -> Iterator[tuple[str, Any]]:
+def missing_fields(of: Any, known: Container[str]) -> Iterator[tuple[str, Any]]:
     """Fields for those parameters that are not `known`, unless the object has them; set each."""
     for name, default in _defaults(type(of)).items():
-        if name not in known and not _has(of, name):
+        if name not in known and not _has_attribute(of, name):
             yield name, default(of)
 
 
@@ -38,10 +38,10 @@ def _defaults(kind: type) -> dict[str, Default]:
             for name, parameter in signature(function).parameters.items():
                 if parameter.default is not parameter.empty and name in mentioned:
                     found[name] = _alone(partial(_copy, parameter.default))
-    return found | dict(_declared(kind))
+    return found | dict(_declared_defaults(kind))
 
 
-def _declared(kind: Any) -> Iterator[tuple[str, Default]]:
+def _declared_defaults(kind: Any) -> Iterator[tuple[str, Default]]:
     """The fields for which a dataclass, attrs or pydantic computes the default."""
     for field in getattr(kind, "__dataclass_fields__", {}).values():
         if callable(make := field.default_factory):
@@ -60,10 +60,10 @@ def _alone(make: Callable[[], Any]) -> Default:
 
 
 def _copy(default: Any) -> Any:
-    return loads(dumps_here(default))  # objects must not share a default list
+    return loads(dumps_local(default))  # objects must not share a default list
 
 
-def _has(of: Any, name: str) -> bool:
+def _has_attribute(of: Any, name: str) -> bool:
     try:
         return hasattr(of, name)
     except Exception:  # noqa: BLE001  from a property

@@ -8,22 +8,22 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from raycons.actors.attributes import Attributes
-from raycons.actors.class_attributes import FIXED, ClassAttributes, is_of_class
+from raycons.actors.attributes import ObjectAttributes
+from raycons.actors.class_attributes import FIXED, ClassAttributes, is_class_attribute
 from raycons.errors import BadArgument
-from raycons.serialization.pickles import dumps_here, loads
+from raycons.serialization.pickles import dumps_local, loads
 
 _ABSENT = object()
 
 Changes = dict[str, bytes | None]  # None: the field was deleted
 
 
-class Fields:
+class FieldTracker:
     """The stored fields of one object and its class."""
 
     def __init__(self, of: Any, max_value_bytes: int) -> None:
         self._kind = type(of).__name__
-        self._attributes = Attributes(of)
+        self._attributes = ObjectAttributes(of)
         self._shared = ClassAttributes(type(of), max_value_bytes)
         self._max_value_bytes = max_value_bytes
         self._stored: dict[str, bytes] = {}
@@ -32,7 +32,7 @@ class Fields:
     def load(self, stored: Mapping[str, bytes]) -> None:
         """Set the fields to the stored values."""
         for name, data in stored.items():
-            if is_of_class(name):
+            if is_class_attribute(name):
                 self._shared.load(name, data)
             else:
                 self._set(name, data)
@@ -94,7 +94,7 @@ class Fields:
             value = present.get(name, _ABSENT)
             if name in self._last and value is self._last[name]:
                 continue
-            if value is _ABSENT or not _has(value, data):
+            if value is _ABSENT or not _pickles_to(value, data):
                 self._set(name, data)
                 changed = True
         return changed
@@ -104,7 +104,7 @@ class Fields:
         self._attributes.put(name, value)
         self._remember(name, value)
         # Equal values may pickle to other bytes in another process, which would look like a change.
-        self._stored[name] = data if name in self._last else dumps_here(value)
+        self._stored[name] = data if name in self._last else dumps_local(value)
 
     def _remember(self, name: str, value: Any) -> None:
         if type(value) in FIXED:
@@ -115,7 +115,7 @@ class Fields:
     def _encoded(self, name: str, value: Any) -> bytes:
         what = f"field {name!r} of {self._kind}"
         try:
-            data = dumps_here(value)
+            data = dumps_local(value)
         except Exception as error:
             raise BadArgument(
                 f"{what} cannot be stored ({error}); nothing was changed: if it need not outlive "
@@ -129,9 +129,9 @@ class Fields:
         return data
 
 
-def _has(value: Any, data: bytes) -> bool:
+def _pickles_to(value: Any, data: bytes) -> bool:
     """Whether the value pickles to `data`."""
     try:
-        return dumps_here(value) == data
+        return dumps_local(value) == data
     except Exception:  # noqa: BLE001  whatever it is, it is not what was stored
         return False

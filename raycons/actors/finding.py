@@ -6,7 +6,7 @@ import contextlib
 from typing import Any
 
 import raycons
-from raycons.autostart import NAMESPACE, key_of, ray_name, running_programs, starter
+from raycons.autostart import NAMESPACE, load_starter, program_key, ray_name, running_programs
 from raycons.cluster.runtime.connecting import join_ray
 
 
@@ -31,9 +31,9 @@ def find_host(cluster: str, name: str, oldest: int = 0) -> Any:
     if running is not None:
         return running
     with raycons.connect(cluster) as handle:
-        function = handle.kv().get(key_of(name))
+        function = handle.kv().get(program_key(name))
     if function is None:
         return None
-    start: Any = starter(cluster, function)  # a method of the durable class
+    start: Any = load_starter(cluster, function)  # a method of the durable class
     version, _ = start.__self__.__durable__
     return start()._host if version >= oldest else None

@@ -30,24 +30,24 @@ from types import MappingProxyType
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
 import raycons
-from raycons.actors.classes import check_class, check_option, methods, options_of_methods
+from raycons.actors.classes import callable_methods, check_class, check_option, method_options
 from raycons.actors.finding import find_host, running_host
-from raycons.actors.host import CONCURRENCY, Asked, Host, encode_asked
-from raycons.actors.storage import label
+from raycons.actors.host import CONCURRENCY, CallHeader, Host, encode_header
+from raycons.actors.storage import class_label
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.client.background import background
 from raycons.client.names import check_quoted
-from raycons.cluster.deadline import within
+from raycons.cluster.deadline import with_deadline
 from raycons.cluster.naming import check_name, running_members
-from raycons.cluster.runtime.connecting import has_ended, is_ray_pickling, join_ray
-from raycons.cluster.runtime.private_ray import refuse_ended_ray
+from raycons.cluster.runtime.connecting import is_actor_dead, is_ray_pickling, join_ray
+from raycons.cluster.runtime.private_ray import check_ray_alive
 from raycons.errors import BadArgument
 from raycons.forks import refuse_fork
 from raycons.legible import brief
-from raycons.member.runtime.lookup import ask, connection
+from raycons.member.runtime.lookup import call_in_thread, ray_connection_id
 from raycons.numeric import whole_number
-from raycons.serialization.classes import learn
-from raycons.serialization.pickles import by_value
+from raycons.serialization.classes import register_class
+from raycons.serialization.pickles import dumps_by_value
 
 T = TypeVar("T")
 
@@ -66,8 +66,8 @@ _OURS = frozenset(
 # Methods that a class may call on its parent by name, as in `Budget.__init__(self, 5)`.
 _OF_PARENTS = ("__init__", "__post_init__", "__restore__", "__upgrade__")
 
-LONGEST_NAME = 7000  # bytes, so that the keys of its fields have at most 8 KiB
-LONGEST_KEY = 1000  # characters of a call's key, which is stored with the answer
+MAX_NAME = 7000  # bytes, so that the keys of its fields have at most 8 KiB
+MAX_KEY = 1000  # characters of a call's key, which is stored with the answer
 
 
 class DurableClass(Generic[T]):
@@ -172,13 +172,13 @@ class DurableClass(Generic[T]):
         if timeout is not None:  # of this call, so it must not be stored with the actor
             lasting = DurableClass(kind, version, options)
             start = partial(lasting.remote, *arguments, **named)
-            return background().run(_in_time(start, timeout))
+            return background().run(_with_timeout(start, timeout))
         name, cluster = options.pop("name", None), options.pop("cluster", "default")
         if not isinstance(name, str) or not name:
             raise BadArgument(
                 f"a durable actor needs a name: {self.__name__}.options(name='...').remote()"
             )
-        check_quoted("a durable actor", name, LONGEST_NAME)
+        check_quoted("a durable actor", name, MAX_NAME)
         check_name(cluster)
         join_ray(cluster)
         if not running_members(cluster):
@@ -186,7 +186,7 @@ class DurableClass(Generic[T]):
         # With fewer, a call that waits for the one before it could keep that from starting.
         concurrency = max(CONCURRENCY, options.pop("max_concurrency", None) or 0)
         host = (
-            _hosts()
+            _host_class()
             .options(
                 name=ray_name(cluster, name, version),
                 namespace=NAMESPACE,
@@ -201,13 +201,13 @@ class DurableClass(Generic[T]):
                 name,
                 kind,
                 version,
-                by_value(self._find_again),
+                dumps_by_value(self._find_again),
                 *arguments,
                 **named,
             )
         )
-        names, calls = tuple(methods(kind)), options_of_methods(kind)
-        return DurableActor(cluster, name, label(kind), names, host, version, calls)
+        names, calls = tuple(callable_methods(kind)), method_options(kind)
+        return DurableActor(cluster, name, class_label(kind), names, host, version, calls)
 
     def _find_again(self) -> DurableActor:
         """Restart an existing actor, perhaps in another Ray."""
@@ -220,13 +220,15 @@ class DurableClass(Generic[T]):
         )
 
 
-async def _in_time(start: Callable[[], T], timeout_s: float) -> T:
-    async with within(timeout_s, "Ray did not start the actor: its head may be away; try again"):
-        return await ask(start)
+async def _with_timeout(start: Callable[[], T], timeout_s: float) -> T:
+    async with with_deadline(
+        timeout_s, "Ray did not start the actor: its head may be away; try again"
+    ):
+        return await call_in_thread(start)
 
 
 @cache
-def _hosts() -> Any:
+def _host_class() -> Any:
     """The class of all Ray actors for durable ones. Ray sends each new class to all workers."""
     import ray
 
@@ -253,7 +255,7 @@ class DurableActor:
         self._name = name
         self._version = version
         self._host = host
-        self._connection = connection()  # over which the host was found; it ends with that
+        self._connection = ray_connection_id()  # over which the host was found; it ends with that
         self._call: Any = None  # the host's method, which Ray makes anew each time
         self._label = label
         self._is_stored = host is None  # so its actor can have other methods by now
@@ -272,7 +274,7 @@ class DurableActor:
             raise AttributeError(
                 f"{self._label} has no method {name!r}; it has {', '.join(self._methods)}"
             )
-        return Method(self, name, **self._options.get(name, {}))
+        return DurableMethod(self, name, **self._options.get(name, {}))
 
     def __dir__(self) -> Iterable[str]:
         return self._methods
@@ -319,12 +321,12 @@ class DurableActor:
     @property
     def _present_host(self) -> Any:
         """The host, unless this process has left the Ray in which it was found."""
-        return self._host if self._connection == connection() else None
+        return self._host if self._connection == ray_connection_id() else None
 
     def _find_call(self) -> Any:
         """The host's method, which runs all others."""
         host = self._present_host
-        if host is None or self._may_end or has_ended(host):
+        if host is None or self._may_end or is_actor_dead(host):
             ended, oldest = (None, 0) if self._is_stored else (host, self._version)
             host = find_host(self._cluster, self._name, oldest) or ended  # of which Ray says more
             if host is None:
@@ -335,7 +337,7 @@ class DurableActor:
                 )
         if self._call is None or host is not self._host:
             self._host, self._call, self._may_end = host, host.call, False
-            self._connection = connection()
+            self._connection = ray_connection_id()
         return self._call
 
     def _next_call(self) -> tuple[str, int, int]:
@@ -352,7 +354,7 @@ class DurableActor:
                 self._last_number = previous
 
 
-class Method:
+class DurableMethod:
     """A method of a durable actor."""
 
     def __init__(self, actor: DurableActor, name: str, key: str = "", **options: Any) -> None:
@@ -361,7 +363,7 @@ class Method:
         self._key = key
         self._options = options
 
-    def options(self, *, key: str = "", **options: Any) -> Method:
+    def options(self, *, key: str = "", **options: Any) -> DurableMethod:
         """The method, with other options.
 
         Args:
@@ -372,9 +374,9 @@ class Method:
         """
         if not isinstance(key, str):
             raise BadArgument(f"key is {brief(key)}; give a string, such as key=str(...)")
-        if len(key) > LONGEST_KEY:
+        if len(key) > MAX_KEY:
             raise BadArgument(
-                f"key has {len(key)} characters; at most {LONGEST_KEY} are allowed: hash it"
+                f"key has {len(key)} characters; at most {MAX_KEY} are allowed: hash it"
             )
         try:
             key.encode()
@@ -382,20 +384,22 @@ class Method:
             raise BadArgument(f"key is not valid text: {error}; quote or hash it") from None
         for option, value in options.items():
             check_option(option, value)
-        return Method(self._actor, self._name, key or self._key, **{**self._options, **options})
+        return DurableMethod(
+            self._actor, self._name, key or self._key, **{**self._options, **options}
+        )
 
     def remote(self, *arguments: Any, **named: Any) -> Any:
         """Call the method; returns an ObjectRef."""
         refuse_fork(f"{self._name}.remote()")
-        refuse_ended_ray()
+        check_ray_alive()
         actor = self._actor
         call = actor._find_call()
         if self._options:
             call = call.options(**self._options)
         caller, number, previous = actor._next_call()
-        asked = Asked(actor._label, self._name, self._key, caller, number, previous)
+        asked = CallHeader(actor._label, self._name, self._key, caller, number, previous)
         try:
-            return call.remote(encode_asked(asked), *arguments, **named)
+            return call.remote(encode_header(asked), *arguments, **named)
         except Exception:  # an argument that cannot be pickled, for example
             actor._unsent(number, previous)
             raise
@@ -437,5 +441,5 @@ def durable_class(kind: Any, version: int, options: dict[str, Any]) -> DurableCl
     number = whole_number(version)
     if number is None or number < 0:
         raise BadArgument(f"version is {version!r}; give a whole number, higher with each change")
-    learn(kind)  # its name now belongs to the decorated class
+    register_class(kind)  # its name now belongs to the decorated class
     return DurableClass(kind, number, {}).options(**options)

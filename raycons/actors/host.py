@@ -1,7 +1,7 @@
 """The Ray actor that runs a durable actor.
 
-Ray starts each call as a coroutine, which gives it to the `Runner`, and waits until its changes are
-committed. Calls that arrive meanwhile share the next commit.
+Ray starts each call as a coroutine, which gives it to the `ActorRunner`, and waits until its
+changes are committed. Calls that arrive meanwhile share the next commit.
 
 An actor with threads instead of coroutines answers a lone call 0.4 ms earlier, but loses the order
 of calls: Ray starts them in no certain order after an actor has started, and a call that waits for
@@ -18,22 +18,22 @@ from typing import Any
 
 import msgspec
 
-from raycons.actors.core import Call
-from raycons.actors.deadlocks import Circle, Step
+from raycons.actors.core import ActorCall
+from raycons.actors.deadlocks import WaitCycle, WaitEdge
 from raycons.actors.results import CallId
-from raycons.actors.runner import Request, Runner
-from raycons.actors.start import Plan, is_restart, start_actor
+from raycons.actors.runner import ActorRunner, CallRequest
+from raycons.actors.start import StartPlan, is_restart, start_actor
 from raycons.actors.storage import Superseded, class_origin
 from raycons.errors import BadArgument, NotApplied, OutcomeUnknown
 from raycons.serialization.classes import adopt_classes
-from raycons.serialization.copies import for_any_program, with_own_classes
+from raycons.serialization.copies import portable_result, with_own_classes
 
 # Ray starts the calls that waited for a new actor in no certain order. A call waits for the one
 # before it, so that one must be able to start, too.
 CONCURRENCY = 10_000
 
 
-class Asked(msgspec.Struct, frozen=True, array_like=True):
+class CallHeader(msgspec.Struct, frozen=True, array_like=True):
     """The method to call, and its caller, in one argument: Ray serializes each one separately."""
 
     label: str  # of the class
@@ -44,8 +44,8 @@ class Asked(msgspec.Struct, frozen=True, array_like=True):
     previous: int  # the number of the caller's previous call
 
 
-encode_asked = msgspec.msgpack.Encoder().encode
-_decode_asked = msgspec.msgpack.Decoder(Asked).decode
+encode_header = msgspec.msgpack.Encoder().encode
+_decode_header = msgspec.msgpack.Decoder(CallHeader).decode
 
 
 class Host:
@@ -62,13 +62,15 @@ class Host:
         *arguments: Any,
         **named: Any,
     ) -> None:
-        """The first arguments are those of `Plan`, and the others those of the actor's class."""
+        """The first arguments are those of `StartPlan`, and the others those of the actor's
+        class.
+        """
         adopt_classes(kind)
         self._name = name
         self._origin = class_origin(kind)
         self._labels: set[str] = set()  # under which callers know the class
-        self._runner = Runner(name)
-        plan = Plan(cluster, name, kind, version, revival)
+        self._runner = ActorRunner(name)
+        plan = StartPlan(cluster, name, kind, version, revival)
         try:
             self._runner.start(partial(start_actor, plan, arguments, named))
         except (NotApplied, OutcomeUnknown):
@@ -77,8 +79,10 @@ class Host:
             raise
 
     async def call(self, asked: bytes, /, *arguments: Any, **named: Any) -> Any:
-        """Run a method once, and return its answer; `asked` is an encoded `Asked`."""
-        label, method, key, caller, number, previous = msgspec.structs.astuple(_decode_asked(asked))
+        """Run a method once, and return its answer; `asked` is an encoded `CallHeader`."""
+        label, method, key, caller, number, previous = msgspec.structs.astuple(
+            _decode_header(asked)
+        )
         if label not in self._labels:
             if not self._origin.is_stored_as(label, file=""):
                 raise BadArgument(
@@ -91,10 +95,10 @@ class Host:
         answer = asyncio.get_running_loop().create_future()
         if arguments or named:
             arguments, named = with_own_classes((arguments, named))
-        call, context = Call(id, method, arguments, named), contextvars.copy_context()
-        self._runner.run(Request(place, previous, call, answer, context))
+        call, context = ActorCall(id, method, arguments, named), contextvars.copy_context()
+        self._runner.run(CallRequest(place, previous, call, answer, context))
         try:
-            return for_any_program(await answer, self._origin.module)
+            return portable_result(await answer, self._origin.module)
         except Superseded:
             import ray
 
@@ -102,10 +106,10 @@ class Host:
             ray.actor.exit_actor()  # type: ignore[no-untyped-call]
             raise
 
-    async def follow(self, task: str, steps: list[Step]) -> Circle | None:
+    async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """Continue the search for a circle of methods that wait for each other; see `circles`."""
         return await self._runner.follow(task, steps)
 
     async def leave(self) -> None:
-        """End the process soon, so that Ray starts the actor again; see `Runner.leave`."""
+        """End the process soon, so that Ray starts the actor again; see `ActorRunner.leave`."""
         await self._runner.leave()

@@ -9,13 +9,13 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.actors.finding import find_host, running_host
-from raycons.actors.storage import Head, heads, prefix_of
+from raycons.actors.storage import ActorMetadata, actor_prefix, list_metadata
 from raycons.api.blocking import Cluster, connect
-from raycons.autostart import end_program, key_of, running_programs
+from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cluster.settings import check_seconds
 from raycons.errors import Unavailable
 
-ANSWER_S = 10.0  # how long a process may take to answer before it is killed
+REPLY_TIMEOUT_S = 10.0  # how long a process may take to answer before it is killed
 
 
 class DurableActorInfo(NamedTuple):
@@ -42,9 +42,9 @@ def actors(cluster: Cluster) -> list[DurableActorInfo]:
             head.host,
             head.pid,
             head.epoch,
-            sum(len(entry.key) + len(entry.value or b"") for entry in kv.scan(prefix_of(name))),
+            sum(len(entry.key) + len(entry.value or b"") for entry in kv.scan(actor_prefix(name))),
         )
-        for name, head in heads(kv).items()
+        for name, head in list_metadata(kv).items()
     ]
 
 
@@ -58,18 +58,18 @@ def restart_actor(name: str, *, cluster: str = "default", timeout: float = 60.0)
     timeout = check_seconds("timeout", timeout)
     deadline = time.monotonic() + timeout
     with connect(cluster, timeout=timeout) as handle:
-        before = _starts(handle, name, deadline)
+        before = _start_count(handle, name, deadline)
         if not before:
             return False
-        if not _has_left(cluster, name):
-            end_program(cluster, name)
+        if not _request_exit(cluster, name):
+            kill_program(cluster, name)
             _await(lambda: name not in running_programs(cluster), deadline, name)
             find_host(cluster, name)
-        _await(lambda: _starts(handle, name, deadline) > before, deadline, name)
+        _await(lambda: _start_count(handle, name, deadline) > before, deadline, name)
     return True
 
 
-def _has_left(cluster: str, name: str) -> bool:
+def _request_exit(cluster: str, name: str) -> bool:
     """Ask the actor's process to end; returns whether it does, so that Ray starts another."""
     import ray
 
@@ -77,7 +77,7 @@ def _has_left(cluster: str, name: str) -> bool:
     if host is None:
         return False
     try:
-        ray.get(host.leave.options(max_task_retries=0).remote(), timeout=ANSWER_S)
+        ray.get(host.leave.options(max_task_retries=0).remote(), timeout=REPLY_TIMEOUT_S)
     except (AttributeError, ray.exceptions.RayError):  # an older release, or nothing runs in it
         return False
     return True
@@ -90,18 +90,18 @@ def _await(condition: Callable[[], bool], deadline: float, name: str) -> None:
         time.sleep(0.05)
 
 
-def _starts(cluster: Cluster, name: str, deadline: float) -> int:
+def _start_count(cluster: Cluster, name: str, deadline: float) -> int:
     """How often a durable actor has started; 0 if it does not exist."""
     head = cluster.kv().get(
-        prefix_of(name) + b"head", timeout=max(0.001, deadline - time.monotonic())
+        actor_prefix(name) + b"head", timeout=max(0.001, deadline - time.monotonic())
     )
-    return 0 if head is None else msgspec.msgpack.decode(head, type=Head).epoch
+    return 0 if head is None else msgspec.msgpack.decode(head, type=ActorMetadata).epoch
 
 
 def delete(cluster: Cluster, name: str) -> bool:
     """End a durable actor and delete its state; returns whether it existed."""
-    end_program(cluster.name, name)  # a copy that survives this cannot commit without the head
+    kill_program(cluster.name, name)  # a copy that survives this cannot commit without the head
     kv = cluster.kv()
-    txn = kv.txn().then(kv.op.delete(key_of(name)))
-    deleted = txn.then(kv.op.delete_range(prefix=prefix_of(name))).commit().results[1]
+    txn = kv.txn().then(kv.op.delete(program_key(name)))
+    deleted = txn.then(kv.op.delete_range(prefix=actor_prefix(name))).commit().results[1]
     return bool(deleted)

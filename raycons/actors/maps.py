@@ -13,7 +13,7 @@ value that it got from a map, the change is stored when the call ends. A later c
 value again.
 
 Rules of this file
-- A `Map` holds only a name and a length. The process has one durable actor, and one `Shelf` with
+- A `Map` holds only a name and a length. The process has one durable actor, and one `MapCache` with
   the entries of all its maps.
 - The shelf keeps uncommitted changes, so that later calls see them.
 """
@@ -30,21 +30,21 @@ from typing import Any, Generic, Protocol, TypeVar
 import msgspec
 
 from raycons.errors import BadArgument, RayconsError
-from raycons.serialization.pickles import dumps_here, loads
+from raycons.serialization.pickles import dumps_local, loads
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 Changes = dict[bytes, bytes | None]  # new values by the place of the entry; None: deleted
 
-_GONE = object()
+_DELETED = object()
 _CACHED = 100_000  # entries
 _CACHED_BYTES = 16 << 20
 _FIXED = frozenset({int, float, str, bytes, bool, type(None)})  # values that cannot change
-_LONGEST_NUMBER = 100  # bytes
+_MAX_NUMBER = 100  # bytes
 
 
-class Entries(Protocol):
+class EntryReader(Protocol):
     """Reads committed entries."""
 
     def get(self, place: bytes) -> bytes | None:
@@ -54,10 +54,10 @@ class Entries(Protocol):
         """The next entries after `place` with the prefix `within`, and whether there are more."""
 
 
-class Shelf:
+class MapCache:
     """The entries of all maps of the actor, as far as calls have used them."""
 
-    def __init__(self, entries: Entries, max_value_bytes: int) -> None:
+    def __init__(self, entries: EntryReader, max_value_bytes: int) -> None:
         self._entries = entries
         self._max_value_bytes = max_value_bytes
         self._touched: dict[bytes, Any] = {}  # the values that this call has used, as objects
@@ -77,7 +77,7 @@ class Shelf:
         if place in self._touched:
             return self._touched[place]
         data = self._data(place)
-        value = _GONE if data is None else loads(data)
+        value = _DELETED if data is None else loads(data)
         if type(value) not in _FIXED:
             self._touched[place] = value
         return value
@@ -89,7 +89,7 @@ class Shelf:
     def has(self, place: bytes) -> bool:
         """Whether there is a value at a place."""
         if place in self._touched:
-            return self._touched[place] is not _GONE
+            return self._touched[place] is not _DELETED
         return self._data(place) is not None
 
     def places(self, within: bytes) -> Iterator[bytes]:
@@ -132,7 +132,7 @@ class Shelf:
         """The changes of this call. Raises BadArgument for a value that cannot be stored."""
         changed: Changes = {}
         for place, value in self._touched.items():
-            data = None if value is _GONE else self._encoded(place, value)
+            data = None if value is _DELETED else self._encoded(place, value)
             if data != self._data(place):
                 changed[place] = data
         return changed
@@ -180,7 +180,7 @@ class Shelf:
         key = _key_at(place)
         _pickling.into_map = True
         try:
-            data = dumps_here(value)
+            data = dumps_local(value)
         except Exception as error:
             raise BadArgument(
                 f"the value of {key!r} in a Map cannot be stored ({error}); nothing was changed"
@@ -195,13 +195,13 @@ class Shelf:
         return data
 
 
-_shelf: Shelf | None = None
+_cache: MapCache | None = None
 
 
-def install(shelf: Shelf) -> None:
+def install_cache(shelf: MapCache) -> None:
     """Use this shelf for all maps of this process."""
-    global _shelf
-    _shelf = shelf
+    global _cache
+    _cache = shelf
 
 
 class Map(MutableMapping[K, V], Generic[K, V]):
@@ -230,28 +230,28 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         return Map(copy.deepcopy(dict(self), memo))
 
     def __getitem__(self, key: K) -> V:
-        value = _here().get(self._place(key))
-        if value is _GONE:
+        value = _current_cache().get(self._place(key))
+        if value is _DELETED:
             raise KeyError(key)
         return value  # type: ignore[no-any-return]
 
     def __setitem__(self, key: K, value: V) -> None:
-        shelf, place = _here(), self._place(key)
+        shelf, place = _current_cache(), self._place(key)
         self._length += not shelf.has(place)
         shelf.set(place, value)
 
     def __delitem__(self, key: K) -> None:
-        shelf, place = _here(), self._place(key)
+        shelf, place = _current_cache(), self._place(key)
         if not shelf.has(place):
             raise KeyError(key)
         self._length -= 1
-        shelf.set(place, _GONE)
+        shelf.set(place, _DELETED)
 
     def __contains__(self, key: object) -> bool:
-        return _here().has(self._place(key))
+        return _current_cache().has(self._place(key))
 
     def __iter__(self) -> Iterator[K]:
-        for place in _here().places(self._name.encode() + b"/"):
+        for place in _current_cache().places(self._name.encode() + b"/"):
             yield _key_at(place)
 
     def __len__(self) -> int:
@@ -262,17 +262,17 @@ class Map(MutableMapping[K, V], Generic[K, V]):
 
     def clear(self) -> None:
         """Delete all entries, which is as fast as deleting one."""
-        _here().cleared.append(self._name)
+        _current_cache().cleared.append(self._name)
         self._begin()
 
     def _begin(self) -> None:
         self._name = secrets.token_hex(6)
         self._length = 0
-        if _shelf is not None:
-            _shelf.begin(self._name)
+        if _cache is not None:
+            _cache.begin(self._name)
 
     def _place(self, key: object) -> bytes:
-        return self._name.encode() + b"/" + encoded_key(key)
+        return self._name.encode() + b"/" + encode_key(key)
 
 
 _ELSEWHERE = (
@@ -280,10 +280,10 @@ _ELSEWHERE = (
 )
 
 
-def _here() -> Shelf:
-    if _shelf is None:
+def _current_cache() -> MapCache:
+    if _cache is None:
         raise BadArgument(_ELSEWHERE)
-    return _shelf
+    return _cache
 
 
 restored: set[str] = set()  # the maps in loaded fields
@@ -298,10 +298,10 @@ def _stored(name: str, length: int) -> Map[Any, Any]:
     return made
 
 
-def encoded_key(key: object) -> bytes:
+def encode_key(key: object) -> bytes:
     """Encode the key as bytes with the same order.
 
-    >>> sorted([300, -1, 2, -300], key=encoded_key)
+    >>> sorted([300, -1, 2, -300], key=encode_key)
     [-300, -1, 2, 300]
     """
     match key:
@@ -311,23 +311,23 @@ def encoded_key(key: object) -> bytes:
             return b"b" + key
         case int() if type(key) is int:
             size = (key.bit_length() + 7) // 8
-            if size <= _LONGEST_NUMBER:
+            if size <= _MAX_NUMBER:
                 # Longer numbers come later if positive, and earlier if negative.
                 if key < 0:
                     return b"i" + bytes([128 - size]) + (key + (1 << 8 * size)).to_bytes(size)
                 return b"i" + bytes([128 + size]) + key.to_bytes(size)
         case tuple():
-            parts: bytes = msgspec.msgpack.encode([encoded_key(each) for each in key])
+            parts: bytes = msgspec.msgpack.encode([encode_key(each) for each in key])
             return b"t" + parts
     raise BadArgument(
         f"the key {key!r} of a Map is not a string, bytes, an integer, or a tuple of these"
     )
 
 
-def decoded_key(data: bytes) -> Any:
+def decode_key(data: bytes) -> Any:
     """Decode a key.
 
-    >>> decoded_key(encoded_key(("a", b"b", (-70000, 0))))
+    >>> decode_key(encode_key(("a", b"b", (-70000, 0))))
     ('a', b'b', (-70000, 0))
     """
     kind, rest = data[:1], data[1:]
@@ -340,8 +340,8 @@ def decoded_key(data: bytes) -> Any:
             number = int.from_bytes(rest[1:])
             return number if rest[0] >= 128 else number - (1 << 8 * (128 - rest[0]))
         case _:
-            return tuple(map(decoded_key, msgspec.msgpack.decode(rest, type=list[bytes])))
+            return tuple(map(decode_key, msgspec.msgpack.decode(rest, type=list[bytes])))
 
 
 def _key_at(place: bytes) -> Any:
-    return decoded_key(place.partition(b"/")[2])
+    return decode_key(place.partition(b"/")[2])

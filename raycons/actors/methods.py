@@ -28,8 +28,8 @@ from typing import Any, TypeVar
 import uvloop
 
 from raycons.actors import maps
-from raycons.actors.core import Actor, Call, Commit, raisable
-from raycons.actors.waits import Awaited, awaited
+from raycons.actors.core import ActorCall, ActorCommit, ActorCore, as_raisable
+from raycons.actors.waits import AwaitedCall, awaited_calls
 from raycons.steps.wait_warnings import actor
 
 log = logging.getLogger(__name__)
@@ -37,19 +37,19 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 SWEEP_S = 1.0  # how often changes by threads and tasks of the actor are looked for
-_NOT_OF_USERS = ("raycons", "uvloop", "asyncio", "AsyncIO")  # begin the names of threads
+_INTERNAL = ("raycons", "uvloop", "asyncio", "AsyncIO")  # begin the names of threads
 
 
-class Methods:
+class MethodThread:
     """Runs the user's code; other threads call `first`, `run` and `committed`."""
 
     def __init__(self, name: str, ended: Callable[[], None]) -> None:
         """`ended` is called in this thread after each call."""
         self._name = name
-        self.running: Call | None = None  # until its method has ended
+        self.running: ActorCall | None = None  # until its method has ended
         self._ended = ended
-        self._actor: Actor
-        self._inbox: deque[Call] = deque()
+        self._actor: ActorCore
+        self._inbox: deque[ActorCall] = deque()
         self._committed: deque[maps.Changes] = deque()  # which the actor has not been told of
         self._woken = False  # whether the loop will look into the inbox
         self._coroutine: asyncio.Task[None] | None = None  # the method that runs, if it is one
@@ -71,12 +71,12 @@ class Methods:
             try:
                 done.set_result(_outside_of_loop(code))
             except BaseException as error:  # noqa: BLE001  the caller gets it
-                done.set_exception(raisable("the start of the actor", error))
+                done.set_exception(as_raisable("the start of the actor", error))
 
         self._loop.call_soon_threadsafe(run, context=self._context)
         return await asyncio.wrap_future(done)
 
-    def run(self, actor: Actor, calls: Iterable[Call]) -> None:
+    def run(self, actor: ActorCore, calls: Iterable[ActorCall]) -> None:
         """Run these calls after all earlier ones."""
         self._actor = actor
         self._inbox += calls
@@ -84,20 +84,20 @@ class Methods:
             self._woken = True
             self._loop.call_soon_threadsafe(self._wake, context=self._context)
 
-    def sweep(self, actor: Actor) -> None:
+    def sweep(self, actor: ActorCore) -> None:
         """From now on, store what threads and tasks of the actor change between its calls."""
         self._actor = actor
         self._loop.call_soon_threadsafe(self._sweep, context=self._context)
 
-    def committed(self, commit: Commit) -> None:
+    def committed(self, commit: ActorCommit) -> None:
         """The commit is stored."""
         self._committed += [call.entries for call in commit.calls if call.entries]
 
-    def queue(self) -> list[Call]:
+    def queue(self) -> list[ActorCall]:
         """The calls that wait until the running one has ended."""
         return list(self._inbox)
 
-    def withdraw(self, call: Call) -> bool:
+    def withdraw(self, call: ActorCall) -> bool:
         """Do not run this call; returns False if that is too late."""
         try:
             self._inbox.remove(call)
@@ -105,9 +105,9 @@ class Methods:
             return False
         return True
 
-    def awaited(self) -> set[Awaited]:
+    def awaited(self) -> set[AwaitedCall]:
         """The calls for whose answers the running method waits."""
-        return awaited(self._thread, self._coroutine)
+        return awaited_calls(self._thread, self._coroutine)
 
     # --- this thread ------------------------------------------------------------------------------
 
@@ -156,7 +156,7 @@ class Methods:
         if self._coroutine is None:
             threads = threading.enumerate()
             has_company = bool(asyncio.all_tasks(self._loop)) or any(
-                thread not in self._others and not thread.name.startswith(_NOT_OF_USERS)
+                thread not in self._others and not thread.name.startswith(_INTERNAL)
                 for thread in threads
             )
             if (has_company or self._has_company) and _outside_of_loop(self._actor.sweep):
@@ -165,7 +165,7 @@ class Methods:
             self._quiet = len(threads)
         self._loop.call_later(SWEEP_S, self._sweep, context=self._context)
 
-    async def _wait(self, call: Call, coroutine: Coroutine[Any, Any, Any]) -> None:
+    async def _wait(self, call: ActorCall, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Wait for a method that is a coroutine."""
         try:
             result = await coroutine

@@ -15,25 +15,25 @@ from raycons.actors.results import CallId
 C = TypeVar("C")
 
 # How long a call waits for the caller's previous one:
-STRANGER_S = 0.1  # if the actor has restarted, and no call of this caller has run since
+UNKNOWN_CALLER_S = 0.1  # if the actor has restarted, and no call of this caller has run since
 MISSING_S = 2.0  # otherwise, because the previous call was sent to this process, too
 
-_MOST_CALLERS = 10_000
+_MAX_CALLERS = 10_000
 
 
-class _Early(NamedTuple, Generic[C]):
+class _EarlyCall(NamedTuple, Generic[C]):
     number: int
     call: C
 
 
-class Order(Generic[C]):
+class CallSequencer(Generic[C]):
     """Puts arriving calls in order."""
 
     def __init__(self, *, restarted: bool = False) -> None:
         self._restarted = restarted
         self._last: OrderedDict[str, int] = OrderedDict()  # the last call of each caller that ran
         self._held: dict[
-            str, dict[int, _Early[C]]
+            str, dict[int, _EarlyCall[C]]
         ] = {}  # by the number of the call that each waits for
         self._newest: dict[str, int] = {}  # the newest call of each caller in `_held`
         self._gaps: dict[str, bool] = {}  # the results of `has_gaps` since the last change
@@ -56,9 +56,11 @@ class Order(Generic[C]):
         last = self._last.get(id.caller)
         if previous > (last or 0):
             held = self._held.setdefault(id.caller, {})
-            held.setdefault(previous, _Early(id.number, call))  # a repeated call changes nothing
+            held.setdefault(
+                previous, _EarlyCall(id.number, call)
+            )  # a repeated call changes nothing
             self._newest[id.caller] = max(id.number, self._newest.get(id.caller, 0))
-            return [], STRANGER_S if last is None and self._restarted else MISSING_S
+            return [], UNKNOWN_CALLER_S if last is None and self._restarted else MISSING_S
         return [call, *self._after(id.caller, id.number)], 0.0
 
     def holds(self, caller: str, previous: int) -> bool:
@@ -93,5 +95,5 @@ class Order(Generic[C]):
     def _ran(self, caller: str, number: int) -> None:
         self._last[caller] = max(number, self._last.get(caller, 0))
         self._last.move_to_end(caller)
-        if len(self._last) > _MOST_CALLERS:
+        if len(self._last) > _MAX_CALLERS:
             self._last.popitem(last=False)

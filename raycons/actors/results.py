@@ -30,7 +30,7 @@ class CallId(NamedTuple):
     number: int  # 0: `caller` is the user's key, which can be used again once its answer is dropped
 
 
-class Page(msgspec.Struct, array_like=True):
+class ResultPage(msgspec.Struct, array_like=True):
     """The answers of one commit."""
 
     answers: list[tuple[str, int, bytes]] = []
@@ -38,7 +38,7 @@ class Page(msgspec.Struct, array_like=True):
     horizon: int = 0  # the highest such number of all dropped callers
 
 
-class _Kept(NamedTuple):
+class _PageInfo(NamedTuple):
     """The data about a page that is needed to drop it."""
 
     number: int
@@ -46,7 +46,7 @@ class _Kept(NamedTuple):
     callers: list[str]  # in its `over`
 
 
-class Answers:
+class ResultCache:
     """The answers of one actor."""
 
     def __init__(
@@ -61,14 +61,14 @@ class Answers:
         self._most_bytes = most_bytes
         self._most_callers = most_callers
         self._most_callers_of_page = most_callers_of_page
-        self._pages: deque[_Kept] = deque()
+        self._pages: deque[_PageInfo] = deque()
         self._answers: dict[CallId, bytes] = {}
         self._bytes = 0
         self._over: OrderedDict[str, int] = OrderedDict()  # the longest silent caller first
         self._written: dict[str, int] = {}  # by caller: the newest page with it in `over`
         self._horizon = 0
 
-    def load(self, pages: Iterable[tuple[int, Page]]) -> None:
+    def load(self, pages: Iterable[tuple[int, ResultPage]]) -> None:
         """Load all stored pages, in order."""
         for number, page in pages:
             self._horizon = max(self._horizon, page.horizon)
@@ -88,7 +88,7 @@ class Answers:
         """Whether the answer to a call is stored, or was; False if that is not known."""
         return call in self._answers or 0 < call.number <= self._over.get(call.caller, 0)
 
-    def add(self, answers: list[tuple[CallId, bytes]]) -> tuple[int, Page, list[int]]:
+    def add(self, answers: list[tuple[CallId, bytes]]) -> tuple[int, ResultPage, list[int]]:
         """Add answers; returns the number and content of a new page, and the pages to delete."""
         number = self._pages[-1].number + 1 if self._pages else 1
         many = len(self._answers) + len(answers) - self._most
@@ -100,7 +100,7 @@ class Answers:
             deleted.append(oldest.number)
             many -= len(oldest.calls)
             large -= self._forget(oldest, over)
-        page = Page([(*call, answer) for call, answer in answers], over)
+        page = ResultPage([(*call, answer) for call, answer in answers], over)
         self._take(number, page)
         excess = len(over) - self._most_callers_of_page
         if excess > 0:
@@ -117,7 +117,7 @@ class Answers:
         del self._written[caller]
         over.pop(caller, None)
 
-    def _take(self, number: int, page: Page) -> None:
+    def _take(self, number: int, page: ResultPage) -> None:
         calls = []
         for caller, place, answer in page.answers:
             calls.append(CallId(caller, place))
@@ -127,9 +127,9 @@ class Answers:
             self._over[caller] = last
             self._over.move_to_end(caller)
             self._written[caller] = number
-        self._pages.append(_Kept(number, calls, list(page.over)))
+        self._pages.append(_PageInfo(number, calls, list(page.over)))
 
-    def _forget(self, page: _Kept, over: dict[str, int]) -> int:
+    def _forget(self, page: _PageInfo, over: dict[str, int]) -> int:
         """Drop a page, and add what must remain to `over`; returns the number of freed bytes."""
         for caller in page.callers:
             if self._written.get(caller) == page.number:

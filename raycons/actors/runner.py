@@ -1,9 +1,10 @@
 """Runs the calls of a durable actor. Three threads share the work:
 
 Ray's event loop     receives the calls, and sends the answers
-the loop of `Runner` puts the calls in order, commits the changes of all that ended since the last
+the loop of `ActorRunner` puts the calls in order, commits the changes of all that ended since the
+last
                      commit, and answers them
-the loop of `Methods` runs them one by one
+the loop of `MethodThread` runs them one by one
 
 `core` has the rules. If a commit fails, the object differs from the stored state. So the process
 ends, and Ray restarts the actor, which loads that state. A repeated call then gets the committed
@@ -24,68 +25,68 @@ from typing import Any, NamedTuple
 
 import uvloop
 
-from raycons.actors.core import Actor, Call
-from raycons.actors.deadlock_detector import Lookout
-from raycons.actors.deadlocks import Circle, Step
-from raycons.actors.methods import Methods
-from raycons.actors.order import MISSING_S, STRANGER_S, Order
+from raycons.actors.core import ActorCall, ActorCore
+from raycons.actors.deadlock_detector import DeadlockDetector
+from raycons.actors.deadlocks import WaitCycle, WaitEdge
+from raycons.actors.methods import MethodThread
+from raycons.actors.order import MISSING_S, UNKNOWN_CALLER_S, CallSequencer
 from raycons.actors.results import CallId
-from raycons.actors.start import RunFirst
-from raycons.actors.storage import Storage, Superseded
+from raycons.actors.start import RunOnMethodThread
+from raycons.actors.storage import ActorStorage, Superseded
 from raycons.errors import NotApplied
 from raycons.serialization.pickles import loads
 
 log = logging.getLogger(__name__)
 
-DISORDER_S = 60.0  # how long a call waits at most while older ones still arrive
-LAST_WORDS_S = 0.5  # for errors to reach the callers before the process ends
+REORDER_S = 60.0  # how long a call waits at most while older ones still arrive
+EXIT_GRACE_S = 0.5  # for errors to reach the callers before the process ends
 
 
-class Request(NamedTuple):
+class CallRequest(NamedTuple):
     """A call as it arrives."""
 
     place: CallId  # among the calls of its caller
     previous: int  # the number of the caller's previous call
-    call: Call
+    call: ActorCall
     answer: asyncio.Future[Any]  # of Ray's event loop
     context: contextvars.Context | None = None  # in which Ray knows the id of its task
 
 
-Answers = list[tuple[Request, Any, BaseException | None]]
-Opening = Callable[[RunFirst], Coroutine[Any, Any, tuple[Actor, Storage]]]
+Answers = list[tuple[CallRequest, Any, BaseException | None]]
+Opening = Callable[[RunOnMethodThread], Coroutine[Any, Any, tuple[ActorCore, ActorStorage]]]
 
 
-class Runner:
+class ActorRunner:
     """Runs the calls of a durable actor; see the docstring of this module."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._arrived: deque[Request] = deque()
+        self._arrived: deque[CallRequest] = deque()
         self._woken = False  # whether the loop will look at the arrived requests
-        self._waiting: dict[CallId, list[Request]] = {}  # for the answer to each call
-        self._order: Order[Call | None]
+        self._waiting: dict[CallId, list[CallRequest]] = {}  # for the answer to each call
+        self._order: CallSequencer[ActorCall | None]
         self._last_arrival = 0.0
         self._early_us = 0  # calls up to this number may have waited for the start
         self._last_late = 0.0  # when one of these last arrived after a newer one of the same caller
         self._loop = uvloop.new_event_loop()
-        self._methods = Methods(name, self._call_ended)
-        self._lookout = Lookout(name, self._methods, self._tasks, self._end_circle)
+        self._methods = MethodThread(name, self._call_ended)
+        self._lookout = DeadlockDetector(name, self._methods, self._tasks, self._end_circle)
         self._asked = False  # whether the loop will begin commits
         self._leaves = False  # whether the process ends, and commits no more
         self._commits: asyncio.Task[None] | None = None
-        self._actor: Actor
-        self._storage: Storage
+        self._actor: ActorCore
+        self._storage: ActorStorage
 
     def start(self, open_actor: Opening) -> None:
         """Start the thread and open the actor. Raises the same as `open_actor`."""
         threading.Thread(target=self._run_loop, name="raycons-runner", daemon=True).start()
         opening = open_actor(self._methods.first)
         self._actor, self._storage = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
-        self._order = Order(restarted=self._actor.restarted)
+        self._order = CallSequencer(restarted=self._actor.restarted)
         self._early_us = time.time_ns() // 1000 + int(MISSING_S * 1e6)
         self._methods.sweep(self._actor)
 
-    def run(self, request: Request) -> None:
+    def run(self, request: CallRequest) -> None:
         """Run a call once, and set its answer; for Ray's event loop."""
         self._arrived.append(request)
         if not self._woken:
@@ -105,9 +106,9 @@ class Runner:
         while self._arrived:
             self._take(self._arrived.popleft())
 
-    def _take(self, request: Request) -> None:
+    def _take(self, request: CallRequest) -> None:
         """Queue a new call. One that is repeated keeps its place in the order, but does not run."""
-        call: Call | None = request.call
+        call: ActorCall | None = request.call
         id = request.call.id
         if id in self._waiting:
             self._waiting[id].append(request)
@@ -119,10 +120,10 @@ class Runner:
                     self._waiting[id] = [request]
                 else:
                     call = None
-                    _answer([(request, loads(answer), None)])
+                    _set_results([(request, loads(answer), None)])
             except Exception as error:  # noqa: BLE001  also from the user's classes
                 call = None
-                _answer([(request, None, error)])
+                _set_results([(request, None, error)])
         place, previous = request.place, request.previous
         if self._actor.answers.has_run(CallId(place.caller, previous)):
             previous = 0
@@ -145,26 +146,26 @@ class Runner:
             return
         self._take_arrived()  # the missing call may be among them
         now, recent = self._loop.time(), self._last_late
-        if wait_s == STRANGER_S and now < arrived + MISSING_S:
+        if wait_s == UNKNOWN_CALLER_S and now < arrived + MISSING_S:
             recent = self._last_arrival
         wait_until = recent + wait_s
         if wait_until <= now < max(arrived, self._last_late) + MISSING_S:
             if self._order.has_gaps(place.caller):
-                wait_until = now + STRANGER_S
-        wait_until = min(arrived + DISORDER_S, wait_until)
+                wait_until = now + UNKNOWN_CALLER_S
+        wait_until = min(arrived + REORDER_S, wait_until)
         if now < wait_until:
             self._loop.call_at(wait_until, self._release, place, previous, wait_s, arrived)
             return
         self._run(self._order.release(place, previous))
 
-    def _run(self, calls: list[Call | None]) -> None:
+    def _run(self, calls: list[ActorCall | None]) -> None:
         new = [call for call in calls if call is not None]
         if new:
             self._methods.run(self._actor, new)
             self._lookout.begin()
 
-    def _answer(self, calls: list[Call]) -> None:
-        _answer(
+    def _answer(self, calls: list[ActorCall]) -> None:
+        _set_results(
             [
                 (request, call.result, call.error)
                 for call in calls
@@ -180,14 +181,14 @@ class Runner:
         while True:
             # They remain in `_waiting`: a repeated one must not find its uncommitted answer.
             waiting = [request for requests in self._waiting.values() for request in requests]
-            _answer([(request, None, error) for request in waiting])
-            await asyncio.sleep(LAST_WORDS_S)
+            _set_results([(request, None, error) for request in waiting])
+            await asyncio.sleep(EXIT_GRACE_S)
             if not isinstance(error, Superseded):
                 os._exit(1)
 
     # --- methods that cannot end ------------------------------------------------------------------
 
-    async def follow(self, task: str, steps: list[Step]) -> Circle | None:
+    async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """See Lookout; from any event loop."""
         found = asyncio.run_coroutine_threadsafe(self._lookout.follow(task, steps), self._loop)
         return await asyncio.wrap_future(found)
@@ -212,26 +213,26 @@ class Runner:
                 "call changed none of its fields"
             )
             requests = self._waiting.pop(running.id, [])
-            _answer([(request, None, error) for request in requests])
-        self._loop.call_later(LAST_WORDS_S, os._exit, 1)
+            _set_results([(request, None, error) for request in requests])
+        self._loop.call_later(EXIT_GRACE_S, os._exit, 1)
 
-    def _tasks(self, call: Call) -> list[str]:
+    def _tasks(self, call: ActorCall) -> list[str]:
         """The ids that Ray gave this call, once for each time that it arrived."""
-        return [_task_of(request) for request in self._waiting.get(call.id, [])]
+        return [_ray_task_id(request) for request in self._waiting.get(call.id, [])]
 
-    def _end_circle(self, circle: Circle) -> None:
+    def _end_circle(self, circle: WaitCycle) -> None:
         """Answer the call for which a circle of methods waits with an error, and do not run it."""
         for call in self._methods.queue():
             requests = self._waiting.get(call.id, [])
             for request in requests:
-                if _task_of(request) != circle.task:
+                if _ray_task_id(request) != circle.task:
                     continue
                 if len(requests) == 1:  # else others wait for the same call, by its key
                     if not self._methods.withdraw(call):
                         return
                     del self._waiting[call.id]
                 requests.remove(request)
-                _answer([(request, None, circle.error(f"{self._name}.{call.method}"))])
+                _set_results([(request, None, circle.error(f"{self._name}.{call.method}"))])
                 return
 
     # --- commits ----------------------------------------------------------------------------------
@@ -264,7 +265,7 @@ class Runner:
         self._commits = None
 
 
-def _task_of(request: Request) -> str:
+def _ray_task_id(request: CallRequest) -> str:
     """The id that Ray gave the call."""
     import ray
 
@@ -272,7 +273,7 @@ def _task_of(request: Request) -> str:
     return (request.context.run(read) if request.context is not None else None) or ""
 
 
-def _answer(answers: Answers) -> None:
+def _set_results(answers: Answers) -> None:
     """Set the answers of some requests, on Ray's event loop."""
     if answers:
         answers[0][0].answer.get_loop().call_soon_threadsafe(_deliver, answers)

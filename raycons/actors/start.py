@@ -15,21 +15,28 @@ import msgspec
 
 import raycons
 from raycons.actors import maps
-from raycons.actors.core import Actor
-from raycons.actors.defaults import parameters
-from raycons.actors.storage import Batch, Head, MapEntries, Storage, class_origin, label
+from raycons.actors.core import ActorCore
+from raycons.actors.defaults import default_parameters
+from raycons.actors.storage import (
+    ActorMetadata,
+    ActorStorage,
+    MapEntries,
+    WriteBatch,
+    class_label,
+    class_origin,
+)
 from raycons.api.handle import AsyncCluster
-from raycons.autostart import end_program, key_of, running_programs
+from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cluster.joining import connect_cluster
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.errors import BadArgument, ClusterNotFound, NotApplied, RayconsError
 from raycons.serialization.origins import file_of
 
 RETRY_S = 0.2
-PATIENCE_S = 600.0  # how long a restarted actor waits for its cluster
+GRACE_S = 600.0  # how long a restarted actor waits for its cluster
 
 
-class Plan(msgspec.Struct, frozen=True):
+class StartPlan(msgspec.Struct, frozen=True):
     """Which actor to start, and with which class."""
 
     cluster: str
@@ -39,31 +46,34 @@ class Plan(msgspec.Struct, frozen=True):
     revival: bytes  # a pickled function that starts this actor; see `cluster.revival`
 
 
-class RunFirst(Protocol):
+class RunOnMethodThread(Protocol):
     """Runs the user's code in the thread that later runs the methods."""
 
-    async def __call__(self, code: Callable[[], Batch], /) -> Batch:
+    async def __call__(self, code: Callable[[], WriteBatch], /) -> WriteBatch:
         """Run this code."""
 
 
 async def start_actor(
-    plan: Plan, arguments: tuple[Any, ...], named: Mapping[str, Any], run_first: RunFirst
-) -> tuple[Actor, Storage]:
+    plan: StartPlan,
+    arguments: tuple[Any, ...],
+    named: Mapping[str, Any],
+    run_first: RunOnMethodThread,
+) -> tuple[ActorCore, ActorStorage]:
     """Load the actor, or create it with these arguments."""
-    cluster = await _connected(plan.cluster)
+    cluster = await _connect_with_retry(plan.cluster)
     limits = cluster.client.settings
-    storage = Storage(cluster.kv(), plan.name)
+    storage = ActorStorage(cluster.kv(), plan.name)
     entries = MapEntries(lambda: raycons.connect(plan.cluster).kv(), storage.prefix)
-    shelf = maps.Shelf(entries, limits.max_value_bytes)
-    maps.install(shelf)
-    actor = Actor(plan.kind, storage.prefix, shelf, limits)
+    shelf = maps.MapCache(entries, limits.max_value_bytes)
+    maps.install_cache(shelf)
+    actor = ActorCore(plan.kind, storage.prefix, shelf, limits)
     while True:
         old = await storage.head()
         state = old and (old.before or old)  # the head of the incarnation that stored the state
-        if old is not None and old.kind != label(plan.kind):
+        if old is not None and old.kind != class_label(plan.kind):
             _check_class(old.kind, await storage.file(), plan)
         is_abandoned = await asyncio.to_thread(_is_abandoned, old, plan)
-        head = _head_after(state if is_abandoned else old, plan)
+        head = _next_metadata(state if is_abandoned else old, plan)
         is_upgrade = state is not None and state.made and state.version != plan.version
         begun = msgspec.structs.replace(head, before=state) if is_upgrade else head
         if await storage.begin(begun, old):
@@ -77,46 +87,48 @@ async def start_actor(
     except Exception:
         with contextlib.suppress(RayconsError):
             if is_upgrade:  # the old version can start again
-                await storage.commit(Batch(), state)
+                await storage.commit(WriteBatch(), state)
             elif not head.made:  # another class can have the name
-                await storage.commit(Batch(deletes={storage.prefix + b"head"}))
+                await storage.commit(WriteBatch(deletes={storage.prefix + b"head"}))
         raise
-    batch.change(key_of(plan.name), plan.revival)
+    batch.change(program_key(plan.name), plan.revival)
     batch.change(storage.prefix + b"file", file_of(plan.kind).encode())
     await storage.commit(batch, msgspec.structs.replace(head, made=True))
     if is_upgrade:
-        await asyncio.to_thread(end_program, plan.cluster, plan.name, before=plan.version)
+        await asyncio.to_thread(kill_program, plan.cluster, plan.name, before=plan.version)
     return actor, storage
 
 
-def _is_abandoned(old: Head | None, plan: Plan) -> bool:
+def _is_abandoned(old: ActorMetadata | None, plan: StartPlan) -> bool:
     """Whether an upgrade to a newer version has ended half-way, and does not go on. May block."""
     if old is None or old.before is None or old.version <= plan.version:
         return False
     return old.version not in running_programs(plan.cluster).get(plan.name, ())
 
 
-def _check_class(stored: str, file: str, plan: Plan) -> None:
+def _check_class(stored: str, file: str, plan: StartPlan) -> None:
     """Raise BadArgument unless the stored class is that of the plan."""
     if not class_origin(plan.kind).is_stored_as(stored, file):
         raise BadArgument(
             f"durable actor {plan.name!r} is stored as a {stored}{f' of {file}' if file else ''}, "
-            f"and this is a {label(plan.kind)}: choose another name for this one"
+            f"and this is a {class_label(plan.kind)}: choose another name for this one"
         )
 
 
-def _head_after(old: Head | None, plan: Plan) -> Head:
+def _next_metadata(old: ActorMetadata | None, plan: StartPlan) -> ActorMetadata:
     """The head of this incarnation. Raises BadArgument if the stored version is newer."""
-    kind = label(plan.kind) if old is None else old.kind  # a host with an older release compares it
+    kind = (
+        class_label(plan.kind) if old is None else old.kind
+    )  # a host with an older release compares it
     if old is not None and old.version > plan.version:
         raise BadArgument(
             f"durable actor {plan.name!r} was stored by version {old.version} of {kind}, and this "
             f"is version {plan.version}: use the newer class"
         )
-    return Head(
+    return ActorMetadata(
         kind=kind,
         version=plan.version,
-        parameters=parameters(plan.kind),
+        parameters=default_parameters(plan.kind),
         epoch=1 if old is None else old.epoch + 1,
         made=False if old is None else old.made,
         host=socket.gethostname(),
@@ -133,9 +145,9 @@ def is_restart() -> bool:
         return bool(ray.get_runtime_context().was_current_actor_reconstructed)
 
 
-async def _connected(cluster: str) -> AsyncCluster:
+async def _connect_with_retry(cluster: str) -> AsyncCluster:
     """Connect to the cluster, which may start later than a restarted actor."""
-    deadline = time.monotonic() + (PATIENCE_S if is_restart() else 0.0)
+    deadline = time.monotonic() + (GRACE_S if is_restart() else 0.0)
     while True:
         try:
             await asyncio.to_thread(join_ray, cluster)

@@ -19,56 +19,58 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from raycons.actors.results import Page
+from raycons.actors.results import ResultPage
 from raycons.client.names import quoted, unquoted
 from raycons.errors import RayconsError
 from raycons.kv.entries import Entry
 from raycons.kv.handle import AsyncKv
-from raycons.kv.transactions import mark_freeing
-from raycons.serialization.origins import Origin, file_of, module_of
+from raycons.kv.transactions import allow_on_full_disk
+from raycons.serialization.origins import CodeOrigin, file_of, module_of
 
 if TYPE_CHECKING:
     from raycons.client.blocking import Kv
 
 ROOT = "raycons/actors/"
 
-_decode_page = msgspec.msgpack.Decoder(Page).decode
+_decode_page = msgspec.msgpack.Decoder(ResultPage).decode
 
 
-def prefix_of(name: str) -> bytes:
+def actor_prefix(name: str) -> bytes:
     """The prefix of all keys of an actor."""
     return f"{ROOT}{quoted(name)}/".encode()
 
 
-def label(kind: type) -> str:
+def class_label(kind: type) -> str:
     """The name of a class, for messages and comparisons."""
     return str(class_origin(kind))
 
 
-def class_origin(kind: type) -> Origin:
+def class_origin(kind: type) -> CodeOrigin:
     """Where a class is defined."""
     # The first releases stored no qualified names, because pickling by value loses them.
-    return Origin(module_of(kind), kind.__name__, file_of(kind))
+    return CodeOrigin(module_of(kind), kind.__name__, file_of(kind))
 
 
-class Head(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ActorMetadata(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the store holds about an actor besides its state."""
 
-    kind: str  # its class; see `label`
+    kind: str  # its class; see `class_label`
     version: int  # the class' version, from `durable(version=...)`
     parameters: list[str] = msgspec.field(name="assigned")  # of its __init__; see `defaults`
     epoch: int  # the number of starts
     made: bool  # whether its __init__ has completed, so that there is a state
     host: str
     pid: int
-    before: Head | None = None  # that of the stored state, until a new version has upgraded it
+    before: ActorMetadata | None = (
+        None  # that of the stored state, until a new version has upgraded it
+    )
 
 
 class Superseded(RayconsError):
     """A newer copy of the actor has started."""
 
 
-class Batch(msgspec.Struct):
+class WriteBatch(msgspec.Struct):
     """Changes to commit together."""
 
     puts: dict[bytes, bytes] = {}
@@ -92,7 +94,7 @@ class Batch(msgspec.Struct):
         self.deletes = {key for key in self.deletes if not key.startswith(prefix)}
         self.ranges.append(prefix)
 
-    def add(self, later: Batch) -> None:
+    def add(self, later: WriteBatch) -> None:
         """Add the changes of a later batch."""
         for prefix in later.ranges:
             self.delete_all(prefix)
@@ -107,31 +109,31 @@ class Batch(msgspec.Struct):
         return bool(self.puts or self.deletes or self.ranges)
 
 
-class Storage:
+class ActorStorage:
     """One actor's part of a cluster's key-value store."""
 
     def __init__(self, kv: AsyncKv[bytes], name: str) -> None:
-        self.prefix = prefix_of(name)
+        self.prefix = actor_prefix(name)
         self._kv = kv
         self._head = self.prefix + b"head"
         self._answers = self.prefix + b"answers/"
         self._written = 0  # the revision of the head that this copy wrote
 
-    async def head(self) -> Head | None:
+    async def head(self) -> ActorMetadata | None:
         """The actor's head; None if the actor does not exist."""
         entry = await self._kv.get_entry(self._head)
-        return None if entry is None else _head(entry)
+        return None if entry is None else _decode_metadata(entry)
 
     async def file(self) -> str:
         """The source file of the actor's class; "" if it is not known."""
         return (await self._kv.get(self.prefix + b"file") or b"").decode()
 
-    async def begin(self, head: Head, instead_of: Head | None) -> bool:
+    async def begin(self, head: ActorMetadata, instead_of: ActorMetadata | None) -> bool:
         """Start an incarnation; returns False if another one has replaced `instead_of`."""
         kv = self._kv
         old = None if instead_of is None else msgspec.msgpack.encode(instead_of)
         txn = kv.txn().when(kv.key(self._head).value == old)
-        mark_freeing(txn)  # an actor must start before it can delete
+        allow_on_full_disk(txn)  # an actor must start before it can delete
         done = await txn.then(kv.op.put(self._head, msgspec.msgpack.encode(head))).commit()
         self._written = done.revision
         return done.succeeded
@@ -142,7 +144,7 @@ class Storage:
         found = await self._kv.range(prefix=start)
         return {entry.key[len(start) :].decode(): entry.value or b"" for entry in found}
 
-    async def answers(self) -> list[tuple[int, Page]]:
+    async def answers(self) -> list[tuple[int, ResultPage]]:
         """All pages of answers."""
         start = self._answers
         return [
@@ -161,7 +163,7 @@ class Storage:
                 return names
             names.append(found[0].key[len(start) :].partition(b"/")[0].decode())
 
-    async def commit(self, batch: Batch, head: Head | None = None) -> None:
+    async def commit(self, batch: WriteBatch, head: ActorMetadata | None = None) -> None:
         """Commit all changes or none. Raises Superseded if a newer copy has started."""
         kv = self._kv
         txn = kv.txn().when(kv.key(self._head).mod_revision == self._written)
@@ -173,10 +175,10 @@ class Storage:
         # Some actors replace old answers in each commit, which frees nothing.
         deletes_data = any(not key.startswith(self._answers) for key in batch.deletes)
         if head is not None or batch.ranges or deletes_data:
-            mark_freeing(txn)
+            allow_on_full_disk(txn)
         done = await txn.commit(timeout=COMMIT_S)
         if not done.succeeded:
-            raise _superseded()
+            raise _superseded_error()
         if head is not None:
             self._written = done.revision
 
@@ -184,7 +186,7 @@ class Storage:
         """Raise Superseded if a newer copy has started."""
         entry = await self._kv.get_entry(self._head, timeout=COMMIT_S)
         if entry is None or entry.mod_revision != self._written:
-            raise _superseded()
+            raise _superseded_error()
 
 
 COMMIT_S = 30.0  # the timeout of a commit, longer than an election; after it, the actor restarts
@@ -214,9 +216,9 @@ class MapEntries:
         return [(entry.key[cut:], entry.value or b"") for entry in page], page.more
 
 
-def heads(kv: Kv[bytes]) -> Mapping[str, Head]:
+def list_metadata(kv: Kv[bytes]) -> Mapping[str, ActorMetadata]:
     """All actors of a cluster, by name."""
-    found: dict[str, Head] = {}
+    found: dict[str, ActorMetadata] = {}
     start = ROOT.encode()
     while True:
         page = kv.range(start=start, end=ROOT.encode()[:-1] + b"0", limit=1)
@@ -226,15 +228,15 @@ def heads(kv: Kv[bytes]) -> Mapping[str, Head]:
         own = ROOT.encode() + part
         entry = kv.get_entry(own + b"/head")
         if entry is not None:
-            found[unquoted(part.decode())] = _head(entry)
+            found[unquoted(part.decode())] = _decode_metadata(entry)
         start = own + b"0"
 
 
-def _head(entry: Entry[bytes]) -> Head:
-    return msgspec.msgpack.decode(entry.value or b"", type=Head)
+def _decode_metadata(entry: Entry[bytes]) -> ActorMetadata:
+    return msgspec.msgpack.decode(entry.value or b"", type=ActorMetadata)
 
 
-def _superseded() -> Superseded:
+def _superseded_error() -> Superseded:
     return Superseded(
         "a newer copy of this actor has started, so this one ends and commits nothing more"
     )

@@ -16,21 +16,21 @@ from typing import Any, NamedTuple
 _NO_TIMEOUT_S = 10**6  # what `ray.wait` uses instead of None
 
 
-class Awaited(NamedTuple):
+class AwaitedCall(NamedTuple):
     """A call for whose answer a method waits."""
 
     task: str  # the id that Ray gave the call
     actor: str  # and that of the Ray actor that runs it
 
 
-def awaited(thread: threading.Thread, method: asyncio.Task[Any] | None) -> set[Awaited]:
+def awaited_calls(thread: threading.Thread, method: asyncio.Task[Any] | None) -> set[AwaitedCall]:
     """The calls without which this thread, or the coroutine that runs in it, cannot go on."""
-    references = _of_thread(thread) or list(_of_future(method))
+    references = _awaited_by_thread(thread) or list(_awaited_by_future(method))
     tasks = [reference.task_id() for reference in references]
-    return {Awaited(task.hex(), task.actor_id().hex()) for task in tasks}
+    return {AwaitedCall(task.hex(), task.actor_id().hex()) for task in tasks}
 
 
-def _of_thread(thread: threading.Thread) -> list[Any]:
+def _awaited_by_thread(thread: threading.Thread) -> list[Any]:
     frame = sys._current_frames().get(thread.ident or 0)
     if frame is None or frame.f_globals.get("__name__") != "ray._private.worker":
         return []
@@ -43,13 +43,13 @@ def _of_thread(thread: threading.Thread) -> list[Any]:
     return []
 
 
-def _of_future(future: Any) -> Iterator[Any]:
+def _awaited_by_future(future: Any) -> Iterator[Any]:
     if isinstance(future, asyncio.Task):
         future = future._fut_waiter  # type: ignore[attr-defined]
     if future is None or future.done():
         return
     for part in getattr(future, "_children", ()):  # of `asyncio.gather`
-        yield from _of_future(part)
+        yield from _awaited_by_future(part)
     for callback, _ in future._callbacks or ():
         for cell in getattr(callback, "__closure__", None) or ():
             reference = getattr(cell.cell_contents, "object_ref", None)  # Ray's future has it

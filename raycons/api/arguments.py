@@ -23,13 +23,13 @@ from raycons.config import WITH_A_LOG, MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.consensus.shapes import shape_of
 from raycons.errors import BadArgument
-from raycons.etcd.hosting.service import Wish, without_log
+from raycons.etcd.hosting.service import GatewayRequest, needs_log_error
 from raycons.etcd.settings import FILES, EtcdSettings, check_etcd_settings
 from raycons.numeric import whole_number
 from raycons.store.host import expanded
 
 # Actor calls take some milliseconds, ten times as long as sockets, so all timeouts are longer.
-_ACTOR_PACE = RaftSettings(
+_ACTOR_TIMING = RaftSettings(
     election_timeout_s=0.6, heartbeat_interval_s=0.15, reconnect_stagger_s=0.02
 )
 
@@ -63,7 +63,7 @@ def settings_of_start(
         "roles": roles,
         "transport": transport,
         "reads": reads,
-        "path": root_of(path),
+        "path": absolute_root(path),
         "port_range": port_range,
         "fault_injection": fault_injection,
         "repair_grace_s": repair_grace,
@@ -71,9 +71,9 @@ def settings_of_start(
         "member": member,
     }
     if quorums is not None and replicas is None:
-        arguments["replicas"] = _members_of(quorums)
+        arguments["replicas"] = _quorum_members(quorums)
     asked = {name: value for name, value in arguments.items() if value is not None}
-    settings = check_settings(ClusterSettings(**{"raft": _pace(transport)} | asked))
+    settings = check_settings(ClusterSettings(**{"raft": _default_timing(transport)} | asked))
     if quorums is not None and quorums.acceptors != frozenset(range(1, settings.replicas + 1)):
         raise BadArgument(
             f"quorums={type(quorums).__name__} has members {sorted(quorums.acceptors)}, and "
@@ -82,7 +82,7 @@ def settings_of_start(
     return settings, frozenset(asked)
 
 
-def _members_of(quorums: QuorumSystem) -> int | None:
+def _quorum_members(quorums: QuorumSystem) -> int | None:
     """The number of replicas that the quorum system covers; None if it is the default number.
 
     `replicas` then counts as not given, so that an existing cluster keeps its own number.
@@ -92,11 +92,11 @@ def _members_of(quorums: QuorumSystem) -> int | None:
     return size if numbered and size != ClusterSettings().replicas else None
 
 
-def _pace(transport: object) -> RaftSettings:
-    return _ACTOR_PACE if transport == "actor" else RaftSettings()
+def _default_timing(transport: object) -> RaftSettings:
+    return _ACTOR_TIMING if transport == "actor" else RaftSettings()
 
 
-def root_of(path: str | os.PathLike[str] | None) -> str | None:
+def absolute_root(path: str | os.PathLike[str] | None) -> str | None:
     """The absolute path of the data root `path`; None: the default root. Raises BadArgument."""
     if path is None:
         return None
@@ -106,7 +106,7 @@ def root_of(path: str | os.PathLike[str] | None) -> str | None:
         raise BadArgument(f"path={path!r}: expected a str or a pathlib.Path") from None
 
 
-def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
+def parse_etcd_argument(etcd: object, settings: ClusterSettings) -> GatewayRequest:
     """What the argument `etcd` of `start` means, with absolute paths. Raises BadArgument."""
     if etcd is None or etcd is False:
         return etcd
@@ -117,7 +117,7 @@ def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
     if not isinstance(etcd, EtcdSettings):
         raise BadArgument(f"etcd={etcd!r}: expected a port, raycons.EtcdSettings(...), or False")
     if settings.protocol not in WITH_A_LOG:
-        raise BadArgument(without_log(settings.protocol))
+        raise BadArgument(needs_log_error(settings.protocol))
     checked = check_etcd_settings(with_absolute_paths(etcd))
     if not checked.port:
         raise BadArgument("port 0 for etcd's protocol: all hosts need the same one, such as 2379")
@@ -127,7 +127,7 @@ def wish_for_etcd(etcd: object, settings: ClusterSettings) -> Wish:
 
 def with_absolute_paths(etcd: EtcdSettings) -> EtcdSettings:
     """The same settings for a process with another directory or home. Raises BadArgument."""
-    files = {name: root_of(getattr(etcd, name)) for name in FILES if getattr(etcd, name)}
+    files = {name: absolute_root(getattr(etcd, name)) for name in FILES if getattr(etcd, name)}
     return msgspec.structs.replace(etcd, **files)
 
 
@@ -139,7 +139,7 @@ def check_start(
     return seconds, None if client is None else check_numbers("client", client, ClientSettings)
 
 
-def chosen_to_restore(
+def restore_overrides(
     name: str | None,
     replicas: int | None,
     storage: Storage | None,
@@ -151,7 +151,11 @@ def chosen_to_restore(
     """
     if name is not None:
         check_name(name)
-    arguments: dict[str, Any] = {"replicas": replicas, "storage": storage, "path": root_of(path)}
+    arguments: dict[str, Any] = {
+        "replicas": replicas,
+        "storage": storage,
+        "path": absolute_root(path),
+    }
     chosen = {name: value for name, value in arguments.items() if value is not None}
     checked = check_settings(ClusterSettings(**chosen))
     return {name: getattr(checked, name) for name in chosen}

@@ -14,15 +14,15 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, overload
 
 from raycons.api.arguments import (
+    absolute_root,
     check_start,
-    chosen_to_restore,
-    root_of,
+    parse_etcd_argument,
+    restore_overrides,
     settings_of_start,
-    wish_for_etcd,
 )
 from raycons.api.blocking_features import Coordination
 from raycons.api.handle import AsyncCluster, open_handles
-from raycons.api.references import remaker
+from raycons.api.references import unpickler_for
 from raycons.backups.restoring import restore_backup
 from raycons.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.client.background import background
@@ -34,9 +34,9 @@ from raycons.cluster import lifecycle
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.joining import connect_cluster
-from raycons.cluster.listing import ClusterSummary, is_joined, list_in_time
+from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.cluster.naming import check_name
-from raycons.cluster.runtime.connecting import join_or_start_ray, join_ray, refuse_worker
+from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
 from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
 from raycons.config import MemberSettings, RaftSettings, Roles
@@ -46,7 +46,7 @@ from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
 from raycons.limiters.handles import Limiters
 from raycons.serialization.codecs import ValueCodec
-from raycons.serialization.unreadable import Tolerant
+from raycons.serialization.unreadable import TolerantCodec
 from raycons.transport.contract import PeerId  # noqa: F401 - see `forward`
 
 T = TypeVar("T")
@@ -65,7 +65,7 @@ class Cluster(Coordination, Limiters):
         self._client = BlockingClient(connect, cluster.client_settings, cluster, owns=owns)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return remaker("arrived_cluster"), (self._cluster.passport(),)
+        return unpickler_for("unpickle_cluster"), (self._cluster.passport(),)
 
     @property
     def name(self) -> str:
@@ -93,7 +93,7 @@ class Cluster(Coordination, Limiters):
                 back as a `raycons.Unreadable`.
         """
         self._cluster.check_open()
-        return Kv(self._client, codec if strict else Tolerant(codec))
+        return Kv(self._client, codec if strict else TolerantCodec(codec))
 
     status = forward(AsyncCluster.status)
     digest = forward(AsyncCluster.digest)
@@ -218,7 +218,7 @@ def start(
             protocol.
     """
     refuse_fork("raycons.start")
-    refuse_worker("raycons.start")
+    check_not_in_worker("raycons.start")
     settings, asked = settings_of_start(
         replicas=replicas,
         storage=storage,
@@ -234,7 +234,7 @@ def start(
         raft=raft,
         member=member,
     )
-    wish = wish_for_etcd(etcd, settings)
+    wish = parse_etcd_argument(etcd, settings)
     timeout, client = check_start(timeout, client)
     machines = check_machines(machines)
     check_name(name)
@@ -279,15 +279,15 @@ def restore(
         MembersMissing, InsideRayWorker, ClusterError: as for `start`.
     """
     refuse_fork("raycons.restore")
-    refuse_worker("raycons.restore")
-    chosen = chosen_to_restore(name, replicas, storage, path)
+    check_not_in_worker("raycons.restore")
+    chosen = restore_overrides(name, replicas, storage, path)
     timeout, _ = check_start(timeout, None)
     machines = check_machines(machines)
     join_or_start_ray()
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
-    return Cluster(background().run(lifecycle.or_end_ray(restoring)))
+    return Cluster(background().run(lifecycle.shutdown_ray_on_failure(restoring)))
 
 
 def connect(name: str, *, client: ClientSettings | None = None, timeout: float = 60.0) -> Cluster:
@@ -326,9 +326,9 @@ def stop(
     InsideRayWorker.
     """
     refuse_fork("raycons.stop")
-    refuse_worker("raycons.stop")
+    check_not_in_worker("raycons.stop")
     check_name(name)
-    root, timeout = root_of(path), check_seconds("timeout", timeout)
+    root, timeout = absolute_root(path), check_seconds("timeout", timeout)
     if lifecycle.stop_without_ray(name, destroy=destroy, path=root):
         return
     background().run(lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
@@ -342,4 +342,4 @@ def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:
     that do not answer are left out. Raises Unavailable after `timeout` seconds.
     """
     refuse_fork("raycons.clusters")
-    return background().run(list_in_time(timeout, with_ray=is_joined()))
+    return background().run(list_with_timeout(timeout, with_ray=try_join_ray()))

@@ -1,6 +1,6 @@
 """The locks, elections, leases, queues, steps and batches of a `Cluster`."""
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from raycons.api.features import AsyncCoordination, check_ttl
-from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import text_bytes
 from raycons.kv.fencing import AsyncLease
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
-from raycons.locks.claimants import Claimant, claimants
-from raycons.locks.handles import EVERYTHING, wanted
-from raycons.machines.kv.coordination import Who
+from raycons.locks.claimants import Claimant, decode_claimants
+from raycons.locks.handles import EVERYTHING, lock_claim_request
+from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import Length, Schedule, lengths
 from raycons.queues.blocking import Queue
-from raycons.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.queues.builder import KEEP_S, Delay, QueueOperationBuilder
 from raycons.queues.handle import schedules
 from raycons.serialization.codecs import ValueCodec, codec_named
 from raycons.steps.blocking import Once
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 V = TypeVar("V")
 
 
-@documented_like(AsyncCoordination)
+@inherit_docstrings(AsyncCoordination)
 class Coordination:
     """Locks, semaphores, read-write locks, elections, leases and queues of a cluster.
 
@@ -47,7 +47,7 @@ class Coordination:
     def lock(
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
     ) -> Lock:
-        return self._lock(name, wanted("lock", name, 1, 1, at_most), on_lost)
+        return self._lock(name, lock_claim_request("lock", name, 1, 1, at_most), on_lost)
 
     def semaphore(
         self,
@@ -57,21 +57,25 @@ class Coordination:
         at_most: float | None = None,
         on_lost: OnLost | None = None,
     ) -> Lock:
-        return self._lock(name, wanted("semaphore", name, 1, capacity, at_most), on_lost)
+        return self._lock(
+            name, lock_claim_request("semaphore", name, 1, capacity, at_most), on_lost
+        )
 
     def rwlock(
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
     ) -> RwLock:
-        wanted("rwlock", name, 1, EVERYTHING, at_most)  # raises BadArgument for invalid arguments
+        lock_claim_request(
+            "rwlock", name, 1, EVERYTHING, at_most
+        )  # raises BadArgument for invalid arguments
         return RwLock(
             lambda units: self._lock(
-                name, wanted("rwlock", name, units, EVERYTHING, at_most), on_lost
+                name, lock_claim_request("rwlock", name, units, EVERYTHING, at_most), on_lost
             )
         )
 
     def election(self, name: str, *, on_lost: OnLost | None = None) -> Election:
         self._cluster.check_open()
-        wants = wanted("election", name, 1, 1, None)
+        wants = lock_claim_request("election", name, 1, 1, None)
         return Election(self._client, name, wants, on_lost)
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> Lease:
@@ -116,7 +120,7 @@ class Coordination:
         keep: float = KEEP_S,
     ) -> Queue[Any]:
         self._cluster.check_open()
-        builder: QueueBuilder[Any] = QueueBuilder(
+        builder: QueueOperationBuilder[Any] = QueueOperationBuilder(
             name,
             codec_named(codec),
             self._client.settings,
@@ -159,14 +163,14 @@ class Coordination:
         bar: bool = True,
         timeout: float | None = None,
     ) -> Batch[Any]:
-        from raycons.batches.arguments import check_inputs, wanted_batch
+        from raycons.batches.arguments import build_batch_spec, check_inputs
         from raycons.batches.blocking import Batch, start_batch
-        from raycons.batches.handle import Reader
+        from raycons.batches.handle import ResultOptions
 
         self._cluster.check_open()
-        reader = Reader(ordered, errors, bar, timeout).checked()
+        reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
-        wanted, code = wanted_batch(name, function, parallel, attempts, delay)
+        wanted, code = build_batch_spec(name, function, parallel, attempts, delay)
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
         return Batch(self._client, self._cluster.name, *found, reader)
 
@@ -180,26 +184,28 @@ class Coordination:
         timeout: float | None = None,
     ) -> Batch[Any]:
         from raycons.batches.blocking import Batch
-        from raycons.batches.handle import Reader, find_batch
+        from raycons.batches.handle import ResultOptions, find_batch
 
         self._cluster.check_open()
-        reader = Reader(ordered, errors, bar, timeout).checked()
+        reader = ResultOptions(ordered, errors, bar, timeout).checked()
         found = self._client.run(lambda client: find_batch(client, self._cluster.name, name))
         return Batch(self._client, self._cluster.name, *found, reader)
 
     def batches(self, *, timeout: float | None = None) -> list[Batch[Any]]:
         from raycons.batches.blocking import Batch
-        from raycons.batches.handle import Reader, all_batches
+        from raycons.batches.handle import ResultOptions, all_batches
 
         self._cluster.check_open()
         found = self._client.run(lambda client: all_batches(client, timeout))
-        return [Batch(self._client, self._cluster.name, *each, Reader()) for each in found]
+        return [Batch(self._client, self._cluster.name, *each, ResultOptions()) for each in found]
 
     def locks(self, prefix: str = "", *, timeout: float | None = None) -> tuple[Claimant, ...]:
-        return claimants(
-            self._client.run(lambda client: client.ask(Who(text_bytes("prefix", prefix)), timeout))
+        return decode_claimants(
+            self._client.run(
+                lambda client: client.ask(ListClaims(text_bytes("prefix", prefix)), timeout)
+            )
         )
 
-    def _lock(self, name: str, wants: Wanted, on_lost: OnLost | None) -> Lock:
+    def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> Lock:
         self._cluster.check_open()
         return Lock(self._client, name, wants, on_lost)

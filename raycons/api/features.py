@@ -8,28 +8,28 @@ from collections.abc import AsyncIterable, Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import text_bytes
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument
 from raycons.kv.fencing import AsyncLease
-from raycons.locks.claimants import Claimant, claimants
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, wanted
-from raycons.machines.kv.coordination import Who
+from raycons.locks.claimants import Claimant, decode_claimants
+from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, lock_claim_request
+from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import AsyncQueue, Length, Schedule, lengths
-from raycons.queues.builder import KEEP_S, Delay, QueueBuilder
+from raycons.queues.builder import KEEP_S, Delay, QueueOperationBuilder
 from raycons.queues.handle import schedules
 from raycons.serialization.codecs import ValueCodec, codec_named
 from raycons.steps.handle import AsyncOnce
-from raycons.steps.nesting import Runs
+from raycons.steps.nesting import RunningSteps
 
 if TYPE_CHECKING:
     from raycons.batches.handle import AsyncBatch
     from raycons.batches.provenance import IfChanged
     from raycons.batches.results import Errors
-    from raycons.client.not_picklable import Origin
+    from raycons.client.not_picklable import HandleOrigin
     from raycons.client.shell import AsyncClient
-    from raycons.cluster.member_actors import Charter
+    from raycons.cluster.member_actors import ClusterSpec
 
 V = TypeVar("V")
 H = TypeVar("H", AsyncLock, AsyncElection, AsyncLease)
@@ -60,9 +60,9 @@ class AsyncCoordination:
     cannot reach, for example because its host is down, loses them after 10 s.
     """
 
-    charter: Charter
+    charter: ClusterSpec
     client: AsyncClient
-    outer_steps: Runs = ()  # from which this handle was passed on
+    outer_steps: RunningSteps = ()  # from which this handle was passed on
 
     def check_open(self) -> None:
         """Raise Closed if the handle is closed."""
@@ -78,7 +78,7 @@ class AsyncCoordination:
             at_most: the maximum seconds that a program can hold it; None: no limit.
             on_lost: called with the reason if the lock is lost.
         """
-        return self._lock(name, wanted("lock", name, 1, 1, at_most), on_lost)
+        return self._lock(name, lock_claim_request("lock", name, 1, 1, at_most), on_lost)
 
     def semaphore(
         self,
@@ -92,16 +92,20 @@ class AsyncCoordination:
 
         Acquiring it raises BadArgument while others hold it, or wait for it, with another capacity.
         """
-        return self._lock(name, wanted("semaphore", name, 1, capacity, at_most), on_lost)
+        return self._lock(
+            name, lock_claim_request("semaphore", name, 1, capacity, at_most), on_lost
+        )
 
     def rwlock(
         self, name: str, *, at_most: float | None = None, on_lost: OnLost | None = None
     ) -> AsyncRwLock:
         """A lock with two modes: `read()` for many at a time, `write()` for one; see `lock`."""
-        wanted("rwlock", name, 1, EVERYTHING, at_most)  # raises BadArgument for invalid arguments
+        lock_claim_request(
+            "rwlock", name, 1, EVERYTHING, at_most
+        )  # raises BadArgument for invalid arguments
         return AsyncRwLock(
             lambda units: self._lock(
-                name, wanted("rwlock", name, units, EVERYTHING, at_most), on_lost
+                name, lock_claim_request("rwlock", name, units, EVERYTHING, at_most), on_lost
             )
         )
 
@@ -109,7 +113,7 @@ class AsyncCoordination:
         """A lock whose holder is the leader, which every program can look up; see `lock`."""
         self.check_open()
         presence = self.client.coordinator.presence
-        wants = wanted("election", name, 1, 1, None)
+        wants = lock_claim_request("election", name, 1, 1, None)
         return self._kept(AsyncElection(presence, name, wants, on_lost))
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> AsyncLease:
@@ -171,7 +175,7 @@ class AsyncCoordination:
         `attempts`, `at_most` and `delay` apply to the items that this handle takes.
         """
         self.check_open()
-        builder: QueueBuilder[Any] = QueueBuilder(
+        builder: QueueOperationBuilder[Any] = QueueOperationBuilder(
             name,
             codec_named(codec),
             self.client.settings,
@@ -181,7 +185,7 @@ class AsyncCoordination:
             keep=keep,
             cluster=self.charter.uuid,
         )
-        return AsyncQueue(self.client, builder, cast("Origin", self))
+        return AsyncQueue(self.client, builder, cast("HandleOrigin", self))
 
     async def queues(self, *, timeout: float | None = None) -> list[Length]:
         """The queues that have items, by name."""
@@ -251,13 +255,13 @@ class AsyncCoordination:
                 names the first difference. Or, with `if_changed="raise"`, it has results of other
                 code.
         """
-        from raycons.batches.arguments import check_inputs, wanted_batch
-        from raycons.batches.handle import AsyncBatch, Reader, start_batch
+        from raycons.batches.arguments import build_batch_spec, check_inputs
+        from raycons.batches.handle import AsyncBatch, ResultOptions, start_batch
 
         self.check_open()
-        reader = Reader(ordered, errors, bar, timeout).checked()
+        reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
-        wanted, code = wanted_batch(name, function, parallel, attempts, delay)
+        wanted, code = build_batch_spec(name, function, parallel, attempts, delay)
         found = await start_batch(
             self.client, self.charter.name, wanted, code, inputs, key, if_changed
         )
@@ -278,10 +282,10 @@ class AsyncCoordination:
 
         Raises BadArgument if there is none.
         """
-        from raycons.batches.handle import AsyncBatch, Reader, find_batch
+        from raycons.batches.handle import AsyncBatch, ResultOptions, find_batch
 
         self.check_open()
-        reader = Reader(ordered, errors, bar, timeout).checked()
+        reader = ResultOptions(ordered, errors, bar, timeout).checked()
         found = await find_batch(self.client, self.charter.name, name)
         batch: AsyncBatch[Any] = AsyncBatch(self.client, self.charter.name, *found, reader)
         batch.holder = self
@@ -289,11 +293,11 @@ class AsyncCoordination:
 
     async def batches(self, *, timeout: float | None = None) -> list[AsyncBatch[Any]]:
         """All batches, by name."""
-        from raycons.batches.handle import AsyncBatch, Reader, all_batches
+        from raycons.batches.handle import AsyncBatch, ResultOptions, all_batches
 
         self.check_open()
         batches: list[AsyncBatch[Any]] = [
-            AsyncBatch(self.client, self.charter.name, *found, Reader())
+            AsyncBatch(self.client, self.charter.name, *found, ResultOptions())
             for found in await all_batches(self.client, timeout)
         ]
         for batch in batches:
@@ -305,9 +309,11 @@ class AsyncCoordination:
     ) -> tuple[Claimant, ...]:
         """The programs that hold a lock, or wait for one; `prefix` is that of its `kind/name`."""
         self.check_open()
-        return claimants(await self.client.ask(Who(text_bytes("prefix", prefix)), timeout))
+        return decode_claimants(
+            await self.client.ask(ListClaims(text_bytes("prefix", prefix)), timeout)
+        )
 
-    def _lock(self, name: str, wants: Wanted, on_lost: OnLost | None) -> AsyncLock:
+    def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> AsyncLock:
         self.check_open()
         return self._kept(AsyncLock(self.client.coordinator.presence, name, wants, on_lost))
 

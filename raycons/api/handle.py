@@ -16,38 +16,43 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from raycons.api.features import AsyncCoordination
-from raycons.api.references import Passport, Remaker, remaker
+from raycons.api.references import ClusterReference, HandleUnpickler, unpickler_for
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import find, has_supervisor, open_client, wait_for_member
-from raycons.cluster.deadline import MARGIN_S, within
-from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.connection import (
+    find_live_members,
+    has_supervisor,
+    open_client,
+    wait_for_member,
+)
+from raycons.cluster.deadline import MARGIN_S, with_deadline
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.naming import running_members
-from raycons.cluster.runtime.addresses import is_head_away
-from raycons.cluster.runtime.connecting import unwrap
+from raycons.cluster.runtime.addresses import is_head_down
+from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.heads import HEAD_S, joined_head
 from raycons.cluster.settings import check_seconds
 from raycons.cluster.status import (
-    NOBODY,
+    NO_MEMBER,
     ClusterStatus,
     configuration_of,
+    head_down_note,
     newest_configuration,
     summarize,
-    without_head,
 )
-from raycons.cluster.survey import has_answered, survey
+from raycons.cluster.survey import collect_statuses, has_answered
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.errors import BadArgument, Closed, NoSuchMember, OutcomeUnknown, Unavailable
 from raycons.forks import refuse_fork
 from raycons.kv.handle import AsyncKv
 from raycons.limiters.handles import AsyncLimiters
-from raycons.member.protocol import Transfer
-from raycons.member.runtime.lookup import actor_named, ask
+from raycons.member.protocol import TransferLeadership
+from raycons.member.runtime.lookup import actor_named, call_in_thread
 from raycons.member.runtime.naming import supervisor_name
-from raycons.member.runtime.rediscovery import REST_S, Found
+from raycons.member.runtime.rediscovery import REST_S, FoundMember
 from raycons.numeric import whole_number
 from raycons.serialization.codecs import ValueCodec
-from raycons.serialization.unreadable import Tolerant
+from raycons.serialization.unreadable import TolerantCodec
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
@@ -87,30 +92,30 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     _closed = True  # until the constructor has finished
     owns_client = True  # no other handle uses it
 
-    def __init__(self, charter: Charter, client: AsyncClient | None) -> None:
+    def __init__(self, charter: ClusterSpec, client: AsyncClient | None) -> None:
         """`client`: None if a subclass creates it later."""
         self.charter = charter  # what all members share, including the secret
         if client is not None:
             self.client = client
         self.reopened: AsyncClient | None = None  # the client of a forked child
-        self._fleet = Fleet(charter)
-        self._known = NOBODY  # the newest configuration of any status
+        self._fleet = MemberActors(charter)
+        self._known = NO_MEMBER  # the newest configuration of any status
         self._closed = False
         _open.add(self)
 
     @classmethod
     async def open(
         cls,
-        charter: Charter,
+        charter: ClusterSpec,
         settings: ClientSettings | None,
-        found: Mapping[PeerId, Found] | None = None,
+        found: Mapping[PeerId, FoundMember] | None = None,
     ) -> AsyncCluster:
         """Connect to the cluster that `charter` describes.
 
         `found` are the members that answered just now; None: look for them.
         """
         if found is None:
-            found = await find(charter, REST_S)
+            found = await find_live_members(charter, REST_S)
         cluster = cls(charter, await open_client(charter, settings, found))
         cluster._fleet.take(found)
         return cluster
@@ -120,26 +125,26 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """The limits and timings of this handle."""
         return self.client.settings
 
-    def passport(self) -> Passport:
+    def passport(self) -> ClusterReference:
         """What a handle in another process needs to continue this one's session."""
         client = self.reopened or self.client
-        return Passport.of(self.charter, self.client_settings, client.mark)
+        return ClusterReference.of(self.charter, self.client_settings, client.mark)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return remaker("ArrivedCluster"), (self.passport(),)
+        return unpickler_for("UnpickledCluster"), (self.passport(),)
 
     def remade_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.client.not_picklable.Origin`."""
-        return remaker("arrived_kv" if blocking else "ArrivedKv"), (self.passport(), codec)
+        """See `raycons.client.not_picklable.HandleOrigin`."""
+        return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (self.passport(), codec)
 
     def remade_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
-        """See `raycons.client.not_picklable.Origin`."""
-        name: Remaker = "arrived_ticket" if blocking else "arrived_async_ticket"
-        return remaker(name), (self.passport(), queue, id, codec)
+        """See `raycons.client.not_picklable.HandleOrigin`."""
+        name: HandleUnpickler = "unpickle_ticket" if blocking else "unpickle_async_ticket"
+        return unpickler_for(name), (self.passport(), queue, id, codec)
 
     @property
     def name(self) -> str:
@@ -167,7 +172,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
                 back as a `raycons.Unreadable`.
         """
         self.check_open()
-        kv: AsyncKv[Any] = AsyncKv(self.client, codec if strict else Tolerant(codec))
+        kv: AsyncKv[Any] = AsyncKv(self.client, codec if strict else TolerantCodec(codec))
         kv.holder = self
         return kv
 
@@ -184,19 +189,19 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         self._enter("status")
         timeout = check_seconds("timeout", timeout)
         silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
-        async with within(timeout, silent):
+        async with with_deadline(timeout, silent):
             share_s = SHARE * timeout
             self._fleet.forget_old_ray()
             had_actors = bool(self._fleet.ids)
             named, trouble = await self._named(min(HEAD_S, share_s))
             answers, notes = await asyncio.gather(
-                survey(self.client, self._fleet, named, min(MEMBERS_S, share_s)),
+                collect_statuses(self.client, self._fleet, named, min(MEMBERS_S, share_s)),
                 self._notes(trouble, min(NOTES_S, share_s)),
             )
             if not any(map(has_answered, answers.values())) and not self._fleet.ids:
                 # A supervisor restores members that have just ended.
                 if trouble or not had_actors or not await has_supervisor(self.name):
-                    await find(self.charter)  # raises the reason
+                    await find_live_members(self.charter)  # raises the reason
             self._known = newest_configuration(answers) or self._known
         return summarize(self.charter, answers, notes, self.client.leader, self._known)
 
@@ -207,15 +212,15 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """
         try:
             async with asyncio.timeout(seconds):
-                away = await ask(is_head_away)
+                away = await call_in_thread(is_head_down)
             if not away:
                 async with asyncio.timeout(seconds):
-                    return await ask(running_members, self.name), ""
+                    return await call_in_thread(running_members, self.name), ""
         except Unavailable as error:
             return [], str(error)
         except TimeoutError:
             pass
-        return [], without_head(joined_head())
+        return [], head_down_note(joined_head())
 
     async def _notes(self, trouble: str, seconds: float) -> tuple[str, ...]:
         """What the supervisor reports, or the reason why Ray cannot reach it."""
@@ -240,7 +245,9 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """
         self._enter("digest")
         member, timeout = _member_id(member), check_seconds("timeout", timeout)
-        async with within(timeout, f"member {member} of cluster {self.name!r} did not answer"):
+        async with with_deadline(
+            timeout, f"member {member} of cluster {self.name!r} did not answer"
+        ):
             peer = await self._check_member(member, timeout)
             if not peer.duty.applies:
                 role = peer.duty.name.lower()
@@ -265,7 +272,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             role = duty.name.lower()
             raise BadArgument(f"member {to} cannot lead: its role is {role}; name a proposer")
         left_s = max(0.001, deadline - clock())
-        managed = await self.client.manage(Transfer(to), timeout_s=left_s)
+        managed = await self.client.manage(TransferLeadership(to), timeout_s=left_s)
         return managed.value
 
     async def backup(
@@ -328,16 +335,16 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         silent = f"member {member} of cluster {self.name!r} did not answer; status() may say why"
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
-        async with within(timeout, silent):
+        async with with_deadline(timeout, silent):
             found = await wait_for_member(self.charter, member)
             if found is None:
                 await self._check_member(member, timeout)
                 raise Unavailable(f"member {member} of cluster {self.name!r} does not answer")
         try:
-            async with within(max(0.001, deadline - clock()), silent, OutcomeUnknown):
+            async with with_deadline(max(0.001, deadline - clock()), silent, OutcomeUnknown):
                 await found.handle.fault.remote(isolate, clients)
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None
+            raise unwrap_ray_error(error) from None
 
     async def _check_member(self, id: PeerId, timeout: float) -> Peer:
         configuration = await self._configuration(timeout)
@@ -358,11 +365,11 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         timeout = check_seconds("timeout", timeout)
         silent = f"the supervisor of {self.name!r} did not answer; see status()"
         try:
-            async with within(timeout, silent, OutcomeUnknown, MARGIN_S):
+            async with with_deadline(timeout, silent, OutcomeUnknown, MARGIN_S):
                 supervisor = await self._supervisor()
                 return await getattr(supervisor, method).remote(*arguments, timeout)
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None
+            raise unwrap_ray_error(error) from None
         except ray.exceptions.RayError as error:
             raise OutcomeUnknown(
                 f"the supervisor of {self.name!r} ended, or Ray lost the call to it or the answer;"
@@ -370,7 +377,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             ) from error
 
     async def _supervisor(self) -> Any:
-        supervisor = await ask(actor_named, supervisor_name(self.name))
+        supervisor = await call_in_thread(actor_named, supervisor_name(self.name))
         if supervisor is None:
             raise Unavailable(
                 f"cluster {self.name!r} has no supervisor; raycons.start({self.name!r}) makes one"

@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 
 from raycons.api.blocking import Cluster
 from raycons.api.handle import AsyncCluster
-from raycons.api.references import Passport
-from raycons.api.shared_clients import SpareClient, client_for
+from raycons.api.references import ClusterReference
+from raycons.api.shared_clients import PooledClient, client_for
 from raycons.client.blocking import Kv
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
@@ -29,12 +29,12 @@ from raycons.kv.transactions import Steps
 from raycons.queues import AsyncTicket
 from raycons.queues.blocking import Ticket
 from raycons.serialization.codecs import ValueCodec
-from raycons.steps.nesting import runs
+from raycons.steps.nesting import running_steps
 
 V = TypeVar("V")
 
 
-class ArrivedCluster(AsyncCluster):
+class UnpickledCluster(AsyncCluster):
     """A cluster's handle from another process.
 
     The first use raises ClusterNotFound if no Ray runs here, and ClusterLost if the cluster is
@@ -43,10 +43,10 @@ class ArrivedCluster(AsyncCluster):
 
     owns_client = False
 
-    def __init__(self, passport: Passport) -> None:
+    def __init__(self, passport: ClusterReference) -> None:
         self._passport = passport
         self._refusal: ClusterError | None = None
-        self._used: SpareClient | None = None
+        self._used: PooledClient | None = None
         if not without_ray():
             try:
                 join_ray(passport.charter.name)
@@ -71,11 +71,11 @@ class ArrivedCluster(AsyncCluster):
         """See AsyncCluster."""
         return self._passport.settings
 
-    def passport(self) -> Passport:
+    def passport(self) -> ClusterReference:
         """See AsyncCluster."""
         unused = self._used is None and self.reopened is None
         passport = self._passport if unused else super().passport()
-        return passport._replace(steps=(*self.outer_steps, *runs()))
+        return passport._replace(steps=(*self.outer_steps, *running_steps()))
 
     async def close(self) -> None:
         """Release the handle; the cluster continues."""
@@ -92,11 +92,11 @@ class ArrivedCluster(AsyncCluster):
             self._used.leave()
 
 
-class ArrivedKv(AsyncKv[V]):
+class UnpickledKv(AsyncKv[V]):
     """A key-value handle for asyncio from another process."""
 
-    def __init__(self, passport: Passport, codec: ValueCodec[V]) -> None:
-        self.holder: ArrivedCluster = ArrivedCluster(passport)
+    def __init__(self, passport: ClusterReference, codec: ValueCodec[V]) -> None:
+        self.holder: UnpickledCluster = UnpickledCluster(passport)
         self._builder = OperationBuilder(codec, passport.settings)
         self.op = Steps(self._builder)
 
@@ -105,22 +105,24 @@ class ArrivedKv(AsyncKv[V]):
         return self.holder.client
 
 
-def arrived_cluster(passport: Passport) -> Cluster:
+def unpickle_cluster(passport: ClusterReference) -> Cluster:
     """A blocking handle from another process."""
-    return Cluster(ArrivedCluster(passport))
+    return Cluster(UnpickledCluster(passport))
 
 
-def arrived_kv(passport: Passport, codec: Any) -> Kv[Any]:
+def unpickle_kv(passport: ClusterReference, codec: Any) -> Kv[Any]:
     """A blocking key-value handle from another process."""
-    return arrived_cluster(passport).kv(codec)
+    return unpickle_cluster(passport).kv(codec)
 
 
-def arrived_ticket(passport: Passport, queue: str, id: int, codec: Any) -> Ticket:
+def unpickle_ticket(passport: ClusterReference, queue: str, id: int, codec: Any) -> Ticket:
     """A blocking ticket from another process."""
-    return arrived_cluster(passport).queue(queue, codec).ticket(id)
+    return unpickle_cluster(passport).queue(queue, codec).ticket(id)
 
 
-def arrived_async_ticket(passport: Passport, queue: str, id: int, codec: Any) -> AsyncTicket:
+def unpickle_async_ticket(
+    passport: ClusterReference, queue: str, id: int, codec: Any
+) -> AsyncTicket:
     """A ticket for asyncio from another process."""
-    cluster = ArrivedCluster(passport)
+    cluster = UnpickledCluster(passport)
     return AsyncTicket(lambda: cluster.client, queue, id, codec, cluster)

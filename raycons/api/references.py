@@ -8,47 +8,48 @@ from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from raycons.client.requests.follower_reads import Mark
+from raycons.client.requests.follower_reads import SessionPosition
 from raycons.client.settings import ClientSettings
-from raycons.cluster.member_actors import Charter
-from raycons.steps.nesting import Runs, runs
+from raycons.cluster.member_actors import ClusterSpec
+from raycons.steps.nesting import RunningSteps, running_steps
 
-# Pickles contain these names, and other releases read them, so they never change. The module is
-# built on the handles, and is imported when the first handle is pickled.
-_REMAKERS = "raycons.api.passing"
-Remaker = Literal[
-    "ArrivedCluster",
-    "ArrivedKv",
-    "arrived_cluster",
-    "arrived_kv",
-    "arrived_ticket",
-    "arrived_async_ticket",
+# The module is built on the handles, and is imported when the first handle is pickled.
+_UNPICKLERS = "raycons.api.passing"
+HandleUnpickler = Literal[
+    "UnpickledCluster",
+    "UnpickledKv",
+    "unpickle_cluster",
+    "unpickle_kv",
+    "unpickle_ticket",
+    "unpickle_async_ticket",
 ]
 
 
-def remaker(name: Remaker) -> Callable[..., Any]:
+def unpickler_for(name: HandleUnpickler) -> Callable[..., Any]:
     """What makes a handle from a passport; for `__reduce__`."""
-    found: Callable[..., Any] = getattr(importlib.import_module(_REMAKERS), name)
+    found: Callable[..., Any] = getattr(importlib.import_module(_UNPICKLERS), name)
     return found
 
 
-class Passport(NamedTuple):
+class ClusterReference(NamedTuple):
     """The cluster, the settings, and how far the session is.
 
     `charter` lacks the secret, because the pickle may end up anywhere: a process that is connected
     to Ray learns it from the members.
     """
 
-    charter: Charter
+    charter: ClusterSpec
     settings: ClientSettings
-    mark: Mark
-    steps: Runs = ()  # in which the sender runs
+    mark: SessionPosition
+    steps: RunningSteps = ()  # in which the sender runs
 
     @classmethod
-    def of(cls, charter: Charter, settings: ClientSettings, mark: Mark) -> Passport:
+    def of(
+        cls, charter: ClusterSpec, settings: ClientSettings, mark: SessionPosition
+    ) -> ClusterReference:
         """The passport of a handle with these values."""
-        return cls(replace(charter, secret=b""), settings, mark, runs())
+        return cls(replace(charter, secret=b""), settings, mark, running_steps())
 
     def __reduce__(self) -> tuple[Any, ...]:
         # A host whose release has no `steps` reads all other handles.
-        return Passport, tuple(self) if self.steps else tuple(self)[:-1]
+        return ClusterReference, tuple(self) if self.steps else tuple(self)[:-1]

@@ -15,9 +15,9 @@ import os
 from collections.abc import Coroutine, Mapping
 from typing import Any
 
-from raycons.api.references import Passport
+from raycons.api.references import ClusterReference
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import Reach, home, is_there
+from raycons.cluster.connection import ClusterLocator, cluster_exists, local_host
 from raycons.cluster.runtime.connecting import in_worker
 from raycons.errors import ClusterLost, Unavailable
 from raycons.transport.contract import Address, PeerId
@@ -25,12 +25,12 @@ from raycons.transport.contract import Address, PeerId
 KEEP_S = 60.0  # how long a worker keeps a client that has no handle
 
 
-class SpareClient:
+class PooledClient:
     """A client for one handle after the other; create it on the loop that will run it."""
 
-    def __init__(self, passport: Passport) -> None:
+    def __init__(self, passport: ClusterReference) -> None:
         self._loop = asyncio.get_running_loop()
-        self._reach = Reach(passport.charter)
+        self._reach = ClusterLocator(passport.charter)
         self._settings = passport.settings
         self._ending: asyncio.TimerHandle | None = None  # if no handle uses it
         self._work: set[asyncio.Task[None]] = set()
@@ -40,10 +40,10 @@ class SpareClient:
             self._find,
             passport.settings,
             cluster=passport.charter.uuid,
-            home=home(),
+            home=local_host(),
         )
 
-    def fits(self, passport: Passport) -> bool:
+    def fits(self, passport: ClusterReference) -> bool:
         """Whether a handle with this passport can use it on the running loop.
 
         Without a connection it cannot tell whether the cluster is gone for good; a new client can.
@@ -76,12 +76,12 @@ class SpareClient:
         if in_worker() and not self.client.closed:
             self._begin(self.client.end_claims())
             self._ending = self._loop.call_later(KEEP_S, self._end)
-            _spare.append(self)
+            _pool.append(self)
         else:
             self._begin(self.client.close())
 
     def _end(self) -> None:
-        _spare.remove(self)
+        _pool.remove(self)
         self._begin(self.client.close())
 
     def _begin(self, work: Coroutine[Any, Any, None]) -> None:
@@ -100,7 +100,7 @@ class SpareClient:
             raise
         except Unavailable as error:
             name = charter.name
-            if charter.secret or await is_there(name):
+            if charter.secret or await cluster_exists(name):
                 raise
             raise ClusterLost(
                 f"cluster {name!r} of this handle ({charter.uuid}) does not run any more: it "
@@ -109,20 +109,20 @@ class SpareClient:
             ) from error
 
 
-_spare: list[SpareClient] = []
+_pool: list[PooledClient] = []
 
 
-def client_for(passport: Passport) -> SpareClient:
+def client_for(passport: ClusterReference) -> PooledClient:
     """The client for a new handle with this passport, on the running loop."""
-    for spare in [*_spare]:  # loops in other threads add and remove theirs meanwhile
+    for spare in [*_pool]:  # loops in other threads add and remove theirs meanwhile
         if spare.stranded:
             with contextlib.suppress(ValueError):  # another thread has removed it
-                _spare.remove(spare)
+                _pool.remove(spare)
         elif spare.fits(passport):
-            _spare.remove(spare)
+            _pool.remove(spare)
             spare.take()
             return spare
-    return SpareClient(passport)
+    return PooledClient(passport)
 
 
-os.register_at_fork(after_in_child=_spare.clear)  # their connections belong to the parent
+os.register_at_fork(after_in_child=_pool.clear)  # their connections belong to the parent

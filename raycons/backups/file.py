@@ -36,7 +36,7 @@ _LENGTH = struct.Struct(">I")
 _AT_ONCE = 1024 * 1024  # bytes that are read to check a file
 
 
-class Header(msgspec.Struct, frozen=True, kw_only=True):
+class BackupHeader(msgspec.Struct, frozen=True, kw_only=True):
     """The origin of a backup, and the last log entry that it includes."""
 
     cluster: str
@@ -69,7 +69,7 @@ class BackupWriter:
         self._out: IO[bytes] = open(aside, "wb")  # noqa: SIM115  # `__exit__` closes it
         self._write(MAGIC)
 
-    def begin(self, header: Header) -> None:
+    def begin(self, header: BackupHeader) -> None:
         """Write the header."""
         self._frame(msgspec.msgpack.encode(header))
 
@@ -178,9 +178,9 @@ class BackupReader:
     def _damaged(self) -> StoreCorrupt:
         return StoreCorrupt(f"{self._file} is damaged or incomplete: use another backup")
 
-    def _header(self) -> Header:
+    def _header(self) -> BackupHeader:
         try:
-            header = msgspec.msgpack.decode(self._frame(), type=Header)
+            header = msgspec.msgpack.decode(self._frame(), type=BackupHeader)
         except (struct.error, ValueError, msgspec.MsgspecError):
             raise StoreCorrupt(f"{self._file} is damaged: its header cannot be read") from None
         if header.store_format != FORMAT or header.version > VERSION:
@@ -199,7 +199,7 @@ class BackupReader:
         return int(length)
 
 
-def header_of(file: Path) -> Header:
+def read_header(file: Path) -> BackupHeader:
     """The header of a backup that is whole; raises as `BackupReader`."""
     with closing(BackupReader(file)) as reader:
         reader.check()  # the header has no checksum of its own

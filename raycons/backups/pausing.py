@@ -21,17 +21,17 @@ _BATCHES = PAIR + MADE
 _PROGRAMS = PAIR + autostart.ROOT.encode()
 
 
-def paused(key: bytes, record: bytes, original: str) -> bytes:
+def pause_record(key: bytes, record: bytes, original: str) -> bytes:
     """A record of the state, for a copy of the cluster with the name `original`."""
     if key.startswith(_BATCHES):
         return record[:HEADER_BYTES] + _paused_batch(record[HEADER_BYTES:], original)
     if key.startswith(_PROGRAMS):
         return record.removesuffix(autostart.PAUSED) + autostart.PAUSED
-    return schedules.paused(key, record)
+    return schedules.pause_record(key, record)
 
 
 def _paused_batch(description: bytes, original: str) -> bytes:
-    try:  # not as a `Description`, which would drop the fields of a later release
+    try:  # not as a `BatchSpec`, which would drop the fields of a later release
         fields = msgspec.msgpack.decode(description, type=dict[str, Any])
     except msgspec.DecodeError:
         return description  # no coordinator can read it either

@@ -12,15 +12,15 @@ from raycons.api.handle import AsyncCluster
 from raycons.backups.file import BackupReader
 from raycons.backups.saving import Progress
 from raycons.cluster import lifecycle
-from raycons.cluster.hosts import bring_raycons, decode_settings
-from raycons.cluster.runtime.shipping import environment, lacks_raycons
-from raycons.cluster.settings import restored
-from raycons.cluster.supervision.initial_state import BackupSource, Seed
+from raycons.cluster.hosts import decode_settings, install_raycons
+from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
+from raycons.cluster.settings import settings_for_restore
+from raycons.cluster.supervision.initial_state import BackupSource, InitialState
 from raycons.errors import ClusterError
 from raycons.machines.restored import SKIPPED_INDEXES
 from raycons.member.storage.layout import LogBase
 
-LOOK_S = 0.1  # between two reports of a restore's progress
+POLL_S = 0.1  # between two reports of a restore's progress
 
 
 async def restore_backup(
@@ -45,24 +45,24 @@ async def restore_backup(
         await asyncio.to_thread(reader.check)
     finally:
         reader.close()
-    settings = restored(decode_settings(header.settings.encode()), chosen)
+    settings = settings_for_restore(decode_settings(header.settings.encode()), chosen)
     base = LogBase(header.index + SKIPPED_INDEXES, header.term, header.time_us)
     name = name or header.cluster
     renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
 
     async def load() -> AsyncCluster:
-        source = await asyncio.to_thread(_source_beside, file, *renamed)
+        source = await asyncio.to_thread(_start_local_source, file, *renamed)
         beginning = asyncio.ensure_future(
             lifecycle.restore_cluster(
                 name,
                 settings,
-                Seed(source, base),
+                InitialState(source, base),
                 timeout_s=timeout_s,
                 machines=machines,
             )
         )
         try:
-            return await _watched(beginning, source, size_bytes, progress)
+            return await _with_progress(beginning, source, size_bytes, progress)
         finally:
             beginning.cancel()
             ray.kill(source)  # if this was interrupted, the supervisor removes what there is
@@ -72,11 +72,11 @@ async def restore_backup(
     except ClusterError as error:
         if not lacks_raycons(error):
             raise
-    await bring_raycons()
+    await install_raycons()
     return await load()
 
 
-async def _watched(
+async def _with_progress(
     beginning: asyncio.Future[AsyncCluster],
     source: Any,
     size_bytes: int,
@@ -86,20 +86,20 @@ async def _watched(
     import ray
 
     while not beginning.done():
-        await asyncio.wait([beginning], timeout=LOOK_S)
+        await asyncio.wait([beginning], timeout=POLL_S)
         if progress is not None:
             with contextlib.suppress(ray.exceptions.RayError):  # `beginning` says what is wrong
                 progress(await source.position.remote(), size_bytes)
     return beginning.result()
 
 
-def _source_beside(file: Path, *name: str) -> Any:
+def _start_local_source(file: Path, *name: str) -> Any:
     """An actor on this node that reads the file, until this process ends or drops it."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
     here = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(num_cpus=0)(BackupSource)
-    return actor.options(scheduling_strategy=here, runtime_env=environment() or {}).remote(
+    return actor.options(scheduling_strategy=here, runtime_env=worker_runtime_env() or {}).remote(
         os.path.abspath(file), *name
     )

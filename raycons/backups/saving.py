@@ -11,20 +11,20 @@ from typing import Any
 
 import msgspec
 
-from raycons.backups.file import BackupWriter, Header
+from raycons.backups.file import BackupHeader, BackupWriter
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import encode_settings
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.config import WITH_A_LOG
 from raycons.errors import Unavailable, Unsupported
 from raycons.kv.handle import AsyncKv
 from raycons.machines.restored import revision_in
-from raycons.member.protocol import Copied
-from raycons.member.storage.state_view import decode_piece
+from raycons.member.protocol import BackupChunk
+from raycons.member.storage.state_view import decode_chunk
 from raycons.store.directory import FORMAT
 
 ATTEMPTS = 5  # to copy a member's state, each from its beginning
-PIECE_S = 30.0  # the timeout for one piece
+CHUNK_S = 30.0  # the timeout for one piece
 
 Progress = Callable[[int, int], None]  # the bytes done, and about all of them; 0: not known yet
 
@@ -40,7 +40,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def save(
-    charter: Charter, client: AsyncClient, file: Path, progress: Progress | None = None
+    charter: ClusterSpec, client: AsyncClient, file: Path, progress: Progress | None = None
 ) -> Backup:
     """Write the cluster's present state into `file`, which is replaced only when this is complete.
 
@@ -63,13 +63,13 @@ async def save(
 
 
 async def _copy(
-    charter: Charter, client: AsyncClient, writer: BackupWriter, progress: Progress | None
+    charter: ClusterSpec, client: AsyncClient, writer: BackupWriter, progress: Progress | None
 ) -> Backup:
-    member, copy = await _spare_member(client), random.getrandbits(62) + 1
-    piece = await _piece(client, member, copy, 0)
+    member, copy = await _pick_source_member(client), random.getrandbits(62) + 1
+    piece = await _fetch_chunk(client, member, copy, 0)
     made_at = time.time()
-    records = ((key, value) for _, key, value in decode_piece(piece.records))
-    header = Header(
+    records = ((key, value) for _, key, value in decode_chunk(piece.records))
+    header = BackupHeader(
         cluster=charter.name,
         uuid=charter.uuid,
         settings=encode_settings(charter.settings).decode(),
@@ -82,7 +82,7 @@ async def _copy(
         time_us=piece.time_us,
     )
     writer.begin(header)
-    gauge = None if progress is None else Gauge(client, progress)
+    gauge = None if progress is None else BackupProgress(client, progress)
     try:
         number = 0
         while True:
@@ -92,7 +92,7 @@ async def _copy(
             if piece.final:
                 break
             number += 1
-            piece = await _piece(client, member, copy, number)
+            piece = await _fetch_chunk(client, member, copy, number)
         size_bytes = await asyncio.to_thread(writer.finish)
     finally:
         if gauge is not None:
@@ -106,7 +106,7 @@ async def _copy(
     )
 
 
-class Gauge:
+class BackupProgress:
     """Reports how far a backup is. It counts the keys meanwhile, to estimate the size of all."""
 
     def __init__(self, client: AsyncClient, progress: Progress) -> None:
@@ -116,7 +116,7 @@ class Gauge:
 
     def copied(self, piece: bytes) -> None:
         """Report another piece."""
-        self._records += len(decode_piece(piece))
+        self._records += len(decode_chunk(piece))
         self._bytes += len(piece)
         total_bytes = 0
         if self._counting.done() and self._counting.exception() is None:
@@ -129,19 +129,19 @@ class Gauge:
         self._counting.cancel()
 
 
-async def _spare_member(client: AsyncClient) -> int:
+async def _pick_source_member(client: AsyncClient) -> int:
     """A follower that answers its leader, which has more to do; else the leader."""
-    leader = await client.inspect(timeout_s=PIECE_S)
+    leader = await client.inspect(timeout_s=CHUNK_S)
     progress_of: dict[str, Any] = leader.get("followers", {})
     followers = [int(id) for id, each in progress_of.items() if each["silent_s"] < 1]
     return random.choice(followers) if followers else int(leader["id"])
 
 
-async def _piece(client: AsyncClient, member: int, copy: int, number: int) -> Copied:
-    said = await client.inspect(member, copy=(copy, number), timeout_s=PIECE_S)
+async def _fetch_chunk(client: AsyncClient, member: int, copy: int, number: int) -> BackupChunk:
+    said = await client.inspect(member, copy=(copy, number), timeout_s=CHUNK_S)
     if "records" not in said:
         raise Unsupported(f"member {member} runs an earlier release, which cannot be copied")
-    piece = msgspec.convert(said, Copied)
+    piece = msgspec.convert(said, BackupChunk)
     if not piece.records:
         raise Unavailable(f"member {member} restarted, or was away, while it was copied")
     return piece

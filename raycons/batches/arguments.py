@@ -13,21 +13,21 @@ from raycons.batches.code.contents import is_instance
 from raycons.batches.code.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.code.functions import (
     StoredFunction,
+    is_callable_class,
     is_loading,
-    makes_function,
-    stored_function,
+    serialize_function,
 )
 from raycons.batches.core.planner import NEVER
 from raycons.batches.running.ray_options import job_environment
 from raycons.batches.running.remote_code import RemoteCode, unwrap_remote
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.names import check_quoted
 from raycons.errors import BadArgument
 from raycons.numeric import whole_number
 from raycons.queues.builder import checked_attempts, checked_delays_us
 from raycons.serialization.pickles import dumps
 
-LONGEST_NAME = 7000  # bytes, so that keys have at most 8 KiB
+MAX_NAME = 7000  # bytes, so that keys have at most 8 KiB
 
 _TABLES = (
     ("pandas", "DataFrame", 'itertuples() or table.to_dict("records")'),
@@ -37,9 +37,9 @@ _TABLES = (
 )
 
 
-def wanted_batch(
+def build_batch_spec(
     name: str, function: Any, parallel: Any, attempts: Any, delay: Any
-) -> tuple[Description, bytes]:
+) -> tuple[BatchSpec, bytes]:
     """The description of a batch without its inputs, and its function as bytes.
 
     Raises BadArgument for invalid arguments.
@@ -49,21 +49,21 @@ def wanted_batch(
             "a module calls map while a worker imports it: call map from a function, or under "
             '`if __name__ == "__main__":`'
         )
-    check_quoted("a batch", name, LONGEST_NAME)
-    parallel = None if parallel is None else _count("parallel", parallel)
+    check_quoted("a batch", name, MAX_NAME)
+    parallel = None if parallel is None else _check_count("parallel", parallel)
     attempts = checked_attempts(attempts) or NEVER
     delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
     remote = unwrap_remote(function).with_attempts(attempts)
-    code, options, is_class = remote.code, remote.options, makes_function(remote.code)
-    stored = _stored(remote)
-    description = Description(
+    code, options, is_class = remote.code, remote.options, is_callable_class(remote.code)
+    stored = _serialize(remote)
+    description = BatchSpec(
         name,
         total=0,
         attempts=remote.attempts,
         max_deaths=remote.max_deaths,
         delay_s=delay_s,
         later_delays_s=(*later_delays_s,),
-        source=_source_of(code),
+        source=_source_hash(code),
         fingerprint=fingerprint(code),
         data_fingerprint=data_fingerprint(code),
         parallel=parallel or int(is_class),
@@ -85,14 +85,14 @@ def check_inputs(inputs: object) -> None:
             )
 
 
-def _count(what: str, given: Any) -> int:
+def _check_count(what: str, given: Any) -> int:
     count = whole_number(given)
     if count is None or not 1 <= count < 1 << 63:
         raise BadArgument(f"{what} is {given!r}; give a whole number from 1 on")
     return count
 
 
-def _source_of(code: Any) -> str:
+def _source_hash(code: Any) -> str:
     """A hash of the text of a function, or of its instructions if it was typed at a prompt."""
     if isinstance(code, partial):
         code = code.func
@@ -111,9 +111,9 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def _stored(remote: RemoteCode) -> StoredFunction:
+def _serialize(remote: RemoteCode) -> StoredFunction:
     try:
-        return stored_function(remote.code, remote.retry_on)
+        return serialize_function(remote.code, remote.retry_on)
     except (TypeError, PicklingError) as error:
         raise BadArgument(
             f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "

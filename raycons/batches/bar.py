@@ -20,7 +20,7 @@ FIRST_S = 1.0  # a program that gets all results sooner shows no bar
 BAR_CELLS = 20
 
 
-class Screen(Protocol):
+class Display(Protocol):
     """Where a bar appears."""
 
     every_s: float  # between two looks at the progress
@@ -38,10 +38,10 @@ class Screen(Protocol):
         """Leave the bar where it is, for good."""
 
 
-class Bar:
+class ProgressBar:
     """The bar of one batch. In a `with` block it is on the screen."""
 
-    def __init__(self, name: str, screen: Screen | None) -> None:
+    def __init__(self, name: str, screen: Display | None) -> None:
         self.due_at = None if screen is None else time.monotonic() + FIRST_S  # the next `show`
         self.was_shown = False
         self._name = printable(name)
@@ -70,18 +70,18 @@ class Bar:
         self._screen, self.due_at, self.was_shown = None, None, False
 
 
-def find_screen() -> Screen | None:
+def find_display() -> Display | None:
     """The notebook or the terminal of this program; None: it has neither."""
     ipython: Any = sys.modules.get("IPython")
     if ipython is not None and hasattr(ipython.get_ipython(), "kernel"):
-        return Notebook(ipython.display.DisplayHandle())
+        return NotebookDisplay(ipython.display.DisplayHandle())
     with suppress(AttributeError, ValueError):  # a daemon has replaced or closed the stream
         if sys.stderr.isatty() and os.environ.get("TERM") != "dumb":
-            return Terminal(sys.stderr)
+            return TerminalDisplay(sys.stderr)
     return None
 
 
-class Terminal:
+class TerminalDisplay:
     """One line, which is written again and again.
 
     `rich.live` would hide the cursor, which a program that is killed cannot undo.
@@ -102,10 +102,10 @@ class Terminal:
         from rich.table import Table
         from rich.text import Text
 
-        console, words = Console(file=self._stream), in_words(progress)
+        console, words = Console(file=self._stream), format_progress(progress)
         columns = console.width - 1  # a line that is folded could not be written again
         cells = min(BAR_CELLS, columns - cell_len(name) - cell_len(words) - 2)
-        bar = ProgressBar(total=1.0, completed=_share(progress), width=cells)
+        bar = ProgressBar(total=1.0, completed=_fraction_done(progress), width=cells)
         row = [Text(name), bar, Text(words)] if cells >= 5 else [Text(f"{name}: {words}")]
         grid = Table.grid(padding=(0, 1))
         for _ in row:
@@ -135,7 +135,7 @@ class Terminal:
                 self._stream.flush()
 
 
-class Notebook:
+class NotebookDisplay:
     """An output of the cell that waits."""
 
     every_s = 0.5
@@ -146,8 +146,8 @@ class Notebook:
 
     def draw(self, name: str, progress: Progress) -> None:
         """See Screen."""
-        words = in_words(progress)
-        bar = f'<progress value="{_share(progress):.4f}"></progress>'
+        words = format_progress(progress)
+        bar = f'<progress value="{_fraction_done(progress):.4f}"></progress>'
         page = f"{html.escape(name)} {bar} {html.escape(words)}"
         self._show({"text/plain": f"{name}: {words}", "text/html": page}, raw=True)
         self._show = self._handle.update
@@ -158,7 +158,7 @@ class Notebook:
     unhide = keep = hide
 
 
-class Log:
+class LogDisplay:
     """A line from time to time, for a file or a pipe."""
 
     every_s = 2.0
@@ -171,7 +171,7 @@ class Log:
         """See Screen."""
         news = progress.done, progress.failed, progress.trouble
         if news != self._last:
-            print(f"{name}: {in_words(progress)}", file=self._stream, flush=True)
+            print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
         self._last = news
 
     def hide(self) -> None:
@@ -180,23 +180,23 @@ class Log:
     unhide = keep = hide
 
 
-def _share(progress: Progress) -> float:
+def _fraction_done(progress: Progress) -> float:
     return (progress.done + progress.failed) / progress.total if progress.total else 1.0
 
 
-def in_words(progress: Progress) -> str:
+def format_progress(progress: Progress) -> str:
     """The progress as text.
 
-    >>> in_words(Progress(1200, 3, 5000, per_second=41.7, left_s=91.2))
+    >>> format_progress(Progress(1200, 3, 5000, per_second=41.7, left_s=91.2))
     '1,200 of 5,000, 3 failed, 42 a second, 1:31 left'
     """
     parts = [f"{progress.done:,} of {progress.total:,}"]
     if progress.failed:
         parts.append(f"{progress.failed:,} failed")
     if progress.per_second:
-        parts.append(rate(progress.per_second))
+        parts.append(format_rate(progress.per_second))
     if progress.left_s:
-        parts.append(f"{duration(progress.left_s)} left")
+        parts.append(f"{format_duration(progress.left_s)} left")
     if progress.cancelled:
         parts.append("cancelled")
     if progress.trouble:
@@ -204,10 +204,10 @@ def in_words(progress: Progress) -> str:
     return ", ".join(parts)
 
 
-def rate(per_second: float) -> str:
+def format_rate(per_second: float) -> str:
     """A rate, in a unit in which it is at least 1.
 
-    >>> rate(4120.4), rate(2.54), rate(0.05), rate(1 / 600)
+    >>> format_rate(4120.4), format_rate(2.54), format_rate(0.05), format_rate(1 / 600)
     ('4,120 a second', '2.5 a second', '3.0 a minute', '6.0 an hour')
     """
     units = {"a second": per_second, "a minute": 60 * per_second, "an hour": 3600 * per_second}
@@ -215,10 +215,10 @@ def rate(per_second: float) -> str:
     return f"{units[unit]:,.{0 if units[unit] >= 10 else 1}f} {unit}"
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """A duration as on a clock.
 
-    >>> duration(91.2), duration(7500)
+    >>> format_duration(91.2), format_duration(7500)
     ('1:31', '2:05:00')
     """
     minutes, rest = divmod(round(seconds), 60)

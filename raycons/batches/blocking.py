@@ -1,6 +1,6 @@
 """Batches for blocking code: `cluster.map` and `cluster.batch`."""
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from raycons.batches.handle import (
     SEND_INSTEAD,
     AsyncBatch,
     FailedUnit,  # noqa: F401 - see `forward`
-    Reader,
-    Watching,
-    begun,
-    warn_of_change,
+    ProgressPoller,
+    ResultOptions,
+    begin_storing_inputs,
+    warn_of_code_change,
 )
 from raycons.batches.progress import Progress
 from raycons.batches.provenance import IfChanged
 from raycons.batches.results import Results
-from raycons.batches.storage.spec import Description
-from raycons.client.blocking import BlockingClient, documented_like
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
@@ -30,7 +30,7 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-@documented_like(AsyncBatch)
+@inherit_docstrings(AsyncBatch)
 class Batch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
@@ -44,8 +44,8 @@ class Batch(NotPicklable, Generic[R]):
         client: BlockingClient,
         cluster: str,
         id: str,
-        description: Description,
-        reader: Reader,
+        description: BatchSpec,
+        reader: ResultOptions,
     ) -> None:
         self.name = description.name
         self.total = description.total
@@ -62,7 +62,7 @@ class Batch(NotPicklable, Generic[R]):
     progress = forward(AsyncBatch[R].progress)
 
     def watch(self, *, timeout: float | None = None) -> Progress:
-        watching = self._wait(lambda batch: _watching(batch, timeout))
+        watching = self._wait(lambda batch: _progress_poller(batch, timeout))
         with watching.bar as bar:
             while not (progress := self._client.run(lambda _: watching.look())).finished:
                 bar.show(progress)
@@ -92,8 +92,8 @@ async def _results(batch: AsyncBatch[R]) -> Results[R]:
     return aiter(batch)
 
 
-async def _watching(batch: AsyncBatch[Any], timeout_s: float | None) -> Watching:
-    return Watching(batch, timeout_s)
+async def _progress_poller(batch: AsyncBatch[Any], timeout_s: float | None) -> ProgressPoller:
+    return ProgressPoller(batch, timeout_s)
 
 
 class BlockingResults(Iterator[R]):
@@ -120,14 +120,16 @@ class BlockingResults(Iterator[R]):
 def start_batch(
     client: BlockingClient,
     cluster: str,
-    wanted: Description,
+    wanted: BatchSpec,
     code: bytes,
     inputs: Iterable[Any],
     key: Callable[[Any], object] | None,
     if_changed: IfChanged,
-) -> tuple[str, Description]:
+) -> tuple[str, BatchSpec]:
     """See `batches.start_batch`."""
-    starting = client.run(lambda client: begun(client, cluster, wanted, code, key, if_changed))
+    starting = client.run(
+        lambda client: begin_storing_inputs(client, cluster, wanted, code, key, if_changed)
+    )
     try:
         for each in inputs:
             if starting.add(each):
@@ -135,5 +137,5 @@ def start_batch(
         found = client.run(lambda _: starting.end())
     finally:
         client.run(lambda _: starting.close())
-    warn_of_change(starting, wanted.name)
+    warn_of_code_change(starting, wanted.name)
     return found

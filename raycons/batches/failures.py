@@ -6,26 +6,26 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.batches.core.bitmaps import PAGE, span, spans
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.core.execution import Answer, Record, Store
-from raycons.batches.storage.catalogue import Batches
-from raycons.batches.storage.records import BatchRecords, inlined
-from raycons.batches.storage.selection import Selection
+from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, range_bitmap
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.records import BatchRecords, inlined_value
+from raycons.batches.storage.selection import UnitSelection
 from raycons.kv.transactions import Condition
 
 
-class Failure(NamedTuple):
+class FailedInput(NamedTuple):
     """An input whose unit has failed."""
 
     place: int  # in the list of inputs
     unit: int
-    answer: Answer
+    answer: UnitResult
 
 
-async def failures(records: BatchRecords, selection: Selection) -> list[Failure]:
+async def list_failures(records: BatchRecords, selection: UnitSelection) -> list[FailedInput]:
     """The inputs that have failed, in their order."""
-    found: dict[int, Answer] = {}
+    found: dict[int, UnitResult] = {}
     for page, coverage in (await records.pages()).items():
         if failed := coverage.failed & selection.pages.get(page, 0):
             async for _, record in records.answers_of(page):
@@ -35,13 +35,15 @@ async def failures(records: BatchRecords, selection: Selection) -> list[Failure]
                     if failed >> unit % PAGE & 1
                 }
     return [
-        Failure(place, unit, found[unit])
+        FailedInput(place, unit, found[unit])
         for place, unit in enumerate(selection.units)
         if unit in found
     ]
 
 
-async def retry_failures(batches: Batches, records: BatchRecords, selection: Selection) -> int:
+async def retry_failures(
+    batches: BatchCatalog, records: BatchRecords, selection: UnitSelection
+) -> int:
     """Have the failed units run again; returns the number of inputs whose unit this is."""
     pages = await records.pages()
     count = sum((each.failed & selection.pages.get(n, 0)).bit_count() for n, each in pages.items())
@@ -51,11 +53,11 @@ async def retry_failures(batches: Batches, records: BatchRecords, selection: Sel
         await batches.change(
             records.id, lambda now: msgspec.structs.replace(now, retried=max(now.retried, until))
         )
-        await release_failures(records, until)
+        await clear_failures(records, until)
     return count
 
 
-async def release_failures(records: BatchRecords, until: int) -> None:
+async def clear_failures(records: BatchRecords, until: int) -> None:
     """Remove the failures that were stored up to this revision, so that their units run again.
 
     Several processes can do it at the same time, and none removes what has failed since.
@@ -66,10 +68,10 @@ async def release_failures(records: BatchRecords, until: int) -> None:
                 if revision <= until:
                     answers = enumerate(record.answers, record.first % PAGE)
                     failed = sum(1 << place for place, answer in answers if answer.failed)
-                    await _release(records, page, record, revision, failed)
+                    await _remove_from_record(records, page, record, revision, failed)
 
 
-async def remove_answers(
+async def remove_results(
     records: BatchRecords, page: int, units: int, condition: Condition
 ) -> None:
     """Remove the answers of these units of a page, as long as the condition holds."""
@@ -79,40 +81,40 @@ async def remove_answers(
             answer.data
             async for _, record in records.answers_of(page)
             for answer in record.answers
-            if inlined(answer.data) is None
+            if inlined_value(answer.data) is None
         ]
         if await records.clear(page, state, condition):
             for packed in long:
                 await records.drop_long(packed)
             return
     async for revision, record in records.answers_of(page):
-        if await _release(records, page, record, revision, units, condition):
+        if await _remove_from_record(records, page, record, revision, units, condition):
             for place, answer in enumerate(record.answers, record.first % PAGE):
                 if units >> place & 1:
                     await records.drop_long(answer.data)
 
 
-async def _release(
+async def _remove_from_record(
     records: BatchRecords,
     page: int,
-    record: Record,
+    record: ResultRecord,
     revision: int,
     units: int,
     *conditions: Condition,
 ) -> bool:
     """Replace a record by its parts without these units; returns whether this call did it."""
     first = record.first % PAGE
-    whole = span(first, first + len(record.answers))
+    whole = range_bitmap(first, first + len(record.answers))
     if not (units := units & whole):
         return False
     parts = [
-        Record(page * PAGE + start, record.answers[start - first : end - first])
-        for start, end in spans(whole & ~units)
+        ResultRecord(page * PAGE + start, record.answers[start - first : end - first])
+        for start, end in bitmap_ranges(whole & ~units)
     ]
     state = await records.page(page)
     while True:
         recorded, failed = state.coverage
-        change = Store(Coverage(recorded & ~units, failed & ~units), parts)
+        change = StoreResults(DoneBitmap(recorded & ~units, failed & ~units), parts)
         is_done, now = await records.replace(
             page, state, change, record.first, revision, *conditions
         )

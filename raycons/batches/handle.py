@@ -20,24 +20,24 @@ from typing import Any, Generic, NamedTuple, TypeVar, get_args
 
 import msgspec
 
-from raycons.batches.bar import Bar, Log, find_screen
-from raycons.batches.failures import failures, retry_failures
-from raycons.batches.liveness import Outlook
+from raycons.batches.bar import LogDisplay, ProgressBar, find_display
+from raycons.batches.failures import list_failures, retry_failures
+from raycons.batches.liveness import LivenessCheck
 from raycons.batches.progress import Progress, progress_of
 from raycons.batches.provenance import IfChanged
-from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.results import Errors, Results, patiently, time_limit
+from raycons.batches.reading import AsCompletedReader, OrderedReader
+from raycons.batches.results import Errors, Results, retry_until_leader, time_limit
 from raycons.batches.running.coordinator import ensure_coordinator, start_coordinator
-from raycons.batches.starting import Starting
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.starting import BatchStarter
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import decode_failure
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.retrying import served
+from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.cluster.deadline import within
+from raycons.cluster.deadline import with_deadline
 from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 from raycons.serialization.pickles import loads
@@ -49,7 +49,7 @@ T = TypeVar("T")
 SEND_INSTEAD = "the cluster and the batch's name, and call cluster.batch(name) there"
 
 
-class Reader(NamedTuple):
+class ResultOptions(NamedTuple):
     """How a program wants the results; see `cluster.map`."""
 
     ordered: bool = True
@@ -57,7 +57,7 @@ class Reader(NamedTuple):
     bar: bool = True
     timeout_s: float | None = None
 
-    def checked(self) -> Reader:
+    def checked(self) -> ResultOptions:
         """Itself, with a timeout that is a float; raises BadArgument if it is invalid."""
         if self.errors not in ("raise", "return"):
             raise BadArgument(f'errors is {self.errors!r}; give "raise" or "return"')
@@ -85,7 +85,12 @@ class AsyncBatch(NotPicklable, Generic[R]):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self, client: AsyncClient, cluster: str, id: str, description: Description, reader: Reader
+        self,
+        client: AsyncClient,
+        cluster: str,
+        id: str,
+        description: BatchSpec,
+        reader: ResultOptions,
     ) -> None:
         self.name = description.name
         self.total = description.total
@@ -94,15 +99,17 @@ class AsyncBatch(NotPicklable, Generic[R]):
         self._records = BatchRecords(client, id)
         self._description = description
         self._reader = reader
-        self._selected: Selection | None = None
+        self._selected: UnitSelection | None = None
 
     def __repr__(self) -> str:
         return f"<AsyncBatch {self.name!r} of {self.total:,} units>"
 
     def __aiter__(self) -> Results[R]:
         ordered, errors, has_bar, timeout_s = self._reader
-        reading = (InOrder if ordered else AsTheyCome)(self._records, self._description)
-        bar = Bar(self.name, find_screen() if has_bar else None)
+        reading = (OrderedReader if ordered else AsCompletedReader)(
+            self._records, self._description
+        )
+        bar = ProgressBar(self.name, find_display() if has_bar else None)
         return Results(reading, self._records, errors, bar, self.progress, timeout_s)
 
     async def progress(self, *, timeout: float | None = None) -> Progress:
@@ -111,7 +118,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         Raises:
             BatchDeleted: the batch was deleted.
         """
-        return await limited(self._progress, timeout)
+        return await retry_until_timeout(self._progress, timeout)
 
     async def watch(self, *, timeout: float | None = None) -> Progress:
         """Show a progress bar until all units have a result or have failed; returns the end.
@@ -124,7 +131,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
             BadArgument: the batch has other inputs now.
             TimeoutError: it has not ended after `timeout` seconds, and goes on.
         """
-        watching = Watching(self, timeout)
+        watching = ProgressPoller(self, timeout)
         with watching.bar as bar:
             while not (progress := await watching.look()).finished:
                 bar.show(progress)
@@ -133,22 +140,22 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
         """The units that have failed, in the order of the inputs."""
-        return await limited(self._failed, timeout)
+        return await retry_until_timeout(self._failed, timeout)
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
-        count = await limited(self._retry, timeout, OutcomeUnknown)
+        count = await retry_until_timeout(self._retry, timeout, OutcomeUnknown)
         await ensure_coordinator(self._client, self._cluster)
         return count
 
     async def cancel(self, *, timeout: float | None = None) -> None:
         """Run no more units. The results stay; `retry`, or the same `map` again, goes on."""
-        await limited(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
+        await retry_until_timeout(partial(self._change, is_cancelled=True), timeout, OutcomeUnknown)
 
     async def delete(self, *, timeout: float | None = None) -> bool:
         """Delete the batch with its results; returns whether it existed."""
-        delete = partial(Batches(self._client).delete, self.name, self._records.id)
-        return await limited(delete, timeout, OutcomeUnknown)
+        delete = partial(BatchCatalog(self._client).delete, self.name, self._records.id)
+        return await retry_until_timeout(delete, timeout, OutcomeUnknown)
 
     forget = delete
     """@private The former name."""
@@ -158,24 +165,26 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def _failed(self) -> list[FailedUnit]:
         found = []
-        for place, unit, answer in await failures(self._records, await self._selection()):
+        for place, unit, answer in await list_failures(self._records, await self._selection()):
             (packed,) = await self._records.inputs(unit, unit + 1)
-            value = readable(await self._records.unpacked(packed))
+            value = decode_or_unreadable(await self._records.unpacked(packed))
             error = decode_failure(await self._records.unpacked(answer.data))
             found.append(FailedUnit(place, value, error))
         return found
 
     async def _retry(self) -> int:
-        count = await retry_failures(Batches(self._client), self._records, await self._selection())
+        count = await retry_failures(
+            BatchCatalog(self._client), self._records, await self._selection()
+        )
         await self._change(is_cancelled=False, paused="")
         return count
 
     async def _change(self, **fields: Any) -> None:
-        await Batches(self._client).change(
+        await BatchCatalog(self._client).change(
             self._records.id, lambda before: msgspec.structs.replace(before, **fields)
         )
 
-    async def _selection(self) -> Selection:
+    async def _selection(self) -> UnitSelection:
         if self._selected is None:
             self._selected = await self._records.selection(self._description)
         return self._selected
@@ -184,31 +193,31 @@ class AsyncBatch(NotPicklable, Generic[R]):
         return SEND_INSTEAD
 
 
-class Watching:
+class ProgressPoller:
     """Looks at the progress of a batch as often as its bar wants."""
 
     def __init__(self, batch: AsyncBatch[Any], timeout_s: float | None) -> None:
         if timeout_s is not None:
             timeout_s = check_seconds("timeout", timeout_s)
         self._timeout_s, self._since = timeout_s, time.monotonic()
-        screen = find_screen() or Log(sys.stderr)
-        self.bar = Bar(batch.name, screen)
+        screen = find_display() or LogDisplay(sys.stderr)
+        self.bar = ProgressBar(batch.name, screen)
         self._every_s = screen.every_s
         self._batch = batch
-        self._outlook: Outlook | None = None
+        self._outlook: LivenessCheck | None = None
 
     async def look(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
         async with time_limit(self._timeout_s, self._since, "its end"):
             if self._outlook is None:
-                self._outlook = Outlook(self._batch._records, await self._batch._selection())
+                self._outlook = LivenessCheck(self._batch._records, await self._batch._selection())
             else:
-                await patiently(self._outlook.check)
+                await retry_until_leader(self._outlook.check)
                 await asyncio.sleep(self._every_s)
-            return await patiently(self._batch.progress)
+            return await retry_until_leader(self._batch.progress)
 
 
-async def limited(
+async def retry_until_timeout(
     call: Callable[[], Awaitable[T]],
     timeout_s: float | None,
     error: type[RayconsError] = Unavailable,
@@ -216,11 +225,11 @@ async def limited(
     """Repeat `call` until the cluster answers or the time is over; None: call it once."""
     if timeout_s is None:
         return await call()
-    async with within(timeout_s, "the cluster did not answer: repeat the call", error):
-        return await served(call)
+    async with with_deadline(timeout_s, "the cluster did not answer: repeat the call", error):
+        return await retry_until_served(call)
 
 
-def readable(pickled: bytes) -> Any:
+def decode_or_unreadable(pickled: bytes) -> Any:
     """The value, or an `Unreadable` that says why this program cannot read it."""
     try:
         return loads(pickled)
@@ -228,24 +237,24 @@ def readable(pickled: bytes) -> Any:
         return Unreadable(pickled, str(error))
 
 
-async def begun(
+async def begin_storing_inputs(
     client: AsyncClient,
     cluster: str,
-    wanted: Description,
+    wanted: BatchSpec,
     code: bytes,
     key: Callable[[Any], object] | None,
     if_changed: IfChanged,
-) -> Starting:
+) -> BatchStarter:
     """Begin to store the inputs of a batch."""
     if if_changed not in get_args(IfChanged):
         raise BadArgument(f'if_changed is {if_changed!r}; give "keep", "redo" or "raise"')
-    starting = Starting(client, wanted, code, key, if_changed)
+    starting = BatchStarter(client, wanted, code, key, if_changed)
     await start_coordinator(client, cluster)  # which deletes them if this program dies meanwhile
     await starting.begin()
     return starting
 
 
-def warn_of_change(starting: Starting, name: str) -> None:
+def warn_of_code_change(starting: BatchStarter, name: str) -> None:
     """Say how many answers are of other code, at the line that has called `map`."""
     if any(starting.stale):
         caller = sys._getframe(3)
@@ -263,14 +272,14 @@ def warn_of_change(starting: Starting, name: str) -> None:
 async def start_batch(
     client: AsyncClient,
     cluster: str,
-    wanted: Description,
+    wanted: BatchSpec,
     code: bytes,
     inputs: Iterable[Any] | AsyncIterable[Any],
     key: Callable[[Any], object] | None,
     if_changed: IfChanged,
-) -> tuple[str, Description]:
+) -> tuple[str, BatchSpec]:
     """Store a batch unless it exists, and have it run; returns its identity and description."""
-    starting = await begun(client, cluster, wanted, code, key, if_changed)
+    starting = await begin_storing_inputs(client, cluster, wanted, code, key, if_changed)
     try:
         if isinstance(inputs, AsyncIterable):
             async for each in inputs:
@@ -283,13 +292,13 @@ async def start_batch(
         found = await starting.end()
     finally:
         await starting.close()
-    warn_of_change(starting, wanted.name)
+    warn_of_code_change(starting, wanted.name)
     return found
 
 
-async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, Description]:
+async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str, BatchSpec]:
     """The identity and the description of a batch; raises BadArgument if there is none."""
-    found = await Batches(client).find(name)
+    found = await BatchCatalog(client).find(name)
     if found is None:
         raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
     id, _ = found
@@ -301,9 +310,7 @@ async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str,
     return id, description
 
 
-async def all_batches(
-    client: AsyncClient, timeout_s: float | None
-) -> list[tuple[str, Description]]:
+async def all_batches(client: AsyncClient, timeout_s: float | None) -> list[tuple[str, BatchSpec]]:
     """The identities and descriptions of all batches, by name."""
-    found = await limited(Batches(client).all, timeout_s)
+    found = await retry_until_timeout(BatchCatalog(client).all, timeout_s)
     return sorted(found.items(), key=lambda each: each[1].name)

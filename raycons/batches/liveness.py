@@ -5,18 +5,18 @@ from __future__ import annotations
 import logging
 
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description, replaced
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.errors import BatchCancelled
 from raycons.legible import printable
 
 log = logging.getLogger(__name__)
 
 
-class Outlook:
+class LivenessCheck:
     """The outlook for the answers of some inputs."""
 
-    def __init__(self, records: BatchRecords, selection: Selection) -> None:
+    def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self._records = records
         self._selection = selection
         self._known = b""  # a selection that has all inputs without an answer
@@ -41,10 +41,10 @@ class Outlook:
             )
         self._trouble = trouble
 
-    async def _compare(self, description: Description) -> None:
+    async def _compare(self, description: BatchSpec) -> None:
         present = await self._records.selection(description)
         if any(units & ~present.pages[page] for page, units in (await self._missing()).items()):
-            raise replaced(description)
+            raise inputs_replaced_error(description)
         self._known = description.selection
 
     async def _missing(self) -> dict[int, int]:

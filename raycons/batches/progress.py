@@ -7,7 +7,7 @@ from collections import deque
 from typing import NamedTuple
 
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.selection import UnitSelection
 
 # The rate is that of the last seconds, or of the last runs if these took longer.
 RECENT_S = 20.0
@@ -31,7 +31,7 @@ class Progress(NamedTuple):
         return self.done + self.failed == self.total
 
 
-async def progress_of(records: BatchRecords, selection: Selection) -> Progress:
+async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
     """The progress of the selected units; raises BatchDeleted."""
     pages, pace = await asyncio.gather(records.pages(), records.pace())
     _, description = await records.description()  # last: the pages of a deleted batch look empty
@@ -50,10 +50,10 @@ async def progress_of(records: BatchRecords, selection: Selection) -> Progress:
     return counts._replace(per_second=pace.units_per_s, left_s=left_s)
 
 
-class Speedometer:
+class RateMeter:
     """The recent rate of a batch, whether its units take microseconds or hours.
 
-    >>> speedometer = Speedometer(now=0.0)
+    >>> speedometer = RateMeter(now=0.0)
     >>> speedometer.count(1, now=600.0)
     >>> speedometer.count(1, now=1200.0)
     >>> 3600 * speedometer.units_per_s(now=1440.0)

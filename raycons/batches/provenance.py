@@ -6,13 +6,14 @@ An answer is of the present version unless the record lists it. A change has two
 
 1. `map` writes the description and marks the record as changing, in one transaction. Each store of
    a worker requires the revision of an unchanging record, so no answer is stored from then on.
-2. `finish_change` lists the answers that there are under the previous version, or removes them for
+2. `finish_code_change` lists the answers that there are under the previous version, or removes them
+for
    `if_changed="redo"`, and clears the mark. A worker of an earlier version then drops its answers.
 
 Programs, conductors and workers all do the second step if they find the mark. It is idempotent, and
 each of its writes requires the marked record. So any of them can die in it, or come late.
 
-A batch of a release without this record has the version that `Description.source` names. Workers of
+A batch of a release without this record has the version that `BatchSpec.source` names. Workers of
 such a release ignore the record: their conductor ends them when the function's text changes.
 """
 
@@ -26,12 +27,12 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.core.execution import Store
-from raycons.batches.failures import remove_answers
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.execution import StoreResults
+from raycons.batches.failures import remove_results
 from raycons.batches.storage.records import BatchRecords, PageState
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description, Replaced
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec, InputsReplaced
 from raycons.errors import BatchDeleted
 from raycons.serialization.bytecode import PYTHON
 
@@ -42,23 +43,23 @@ class CodeChanged(Exception):
     """The batch has another function than this worker has loaded."""
 
 
-class Version(msgspec.Struct, frozen=True):
+class CodeVersion(msgspec.Struct, frozen=True):
     """A version of the function."""
 
-    source: str  # see `Description`
+    source: str  # see `BatchSpec`
     fingerprint: str = ""
     data_fingerprint: str = ""
     python: str = ""  # that has computed the fingerprints; "": there are none
 
     @classmethod
-    def of(cls, description: Description) -> Version:
+    def of(cls, description: BatchSpec) -> CodeVersion:
         """The version that this program wants to store."""
         python = PYTHON if description.fingerprint else ""
         return cls(
             description.source, description.fingerprint, description.data_fingerprint, python
         )
 
-    def matches(self, other: Version) -> bool:
+    def matches(self, other: CodeVersion) -> bool:
         """Whether both are the same code, as far as their digests can be compared."""
         if not self.python or not other.python:
             return self.source == other.source
@@ -67,33 +68,33 @@ class Version(msgspec.Struct, frozen=True):
         return self.fingerprint == other.fingerprint
 
 
-_UNKNOWN = Version("unknown")
+_UNKNOWN = CodeVersion("unknown")
 
 
-class _Record(msgspec.Struct, frozen=True):
-    present: Version
-    earlier: bytes = b""  # a list of `_Earlier`, compressed and packed
-    previous: Version | None = None  # marks a change: unlisted answers are of this version
+class _VersionRecord(msgspec.Struct, frozen=True):
+    present: CodeVersion
+    earlier: bytes = b""  # a list of `_EarlierResults`, compressed and packed
+    previous: CodeVersion | None = None  # marks a change: unlisted answers are of this version
     redo: bool = False  # the change removes the answers of other versions
     pythons: frozenset[str] = frozenset({""})  # of all programs that have started it; "": unknown
 
 
-class _Earlier(msgspec.Struct, frozen=True):
+class _EarlierResults(msgspec.Struct, frozen=True):
     """The answers of an earlier version."""
 
-    version: Version
+    version: CodeVersion
     revision: int  # of the change that has ended it; a later `retry` removes its failures
-    pages: dict[int, bytes]  # see `Coverage.encode`
+    pages: dict[int, bytes]  # see `DoneBitmap.encode`
 
 
-class _State(NamedTuple):
+class _VersionState(NamedTuple):
     revision: int  # of the record; 0: there is none
-    record: _Record
+    record: _VersionRecord
     described_at: int  # the revision of the description
-    description: Description
+    description: BatchSpec
 
 
-class Stale(NamedTuple):
+class StaleResultCount(NamedTuple):
     """How many inputs have an answer of other code."""
 
     results: int = 0
@@ -102,7 +103,7 @@ class Stale(NamedTuple):
     def describe(self, name: str) -> str:
         """The counts as text, for the batch of this name.
 
-        >>> print(Stale(1200, 1).describe("a"))
+        >>> print(StaleResultCount(1200, 1).describe("a"))
         the function of batch 'a' has changed: other code has computed 1,200 results and 1 failure
         """
         counts = zip(self, ("result", "failure"), strict=True)
@@ -110,22 +111,24 @@ class Stale(NamedTuple):
         return f"the function of batch {name!r} has changed: other code has computed {counted}"
 
 
-async def store_first(draft: BatchRecords, description: Description) -> None:
+async def store_first_version(draft: BatchRecords, description: BatchSpec) -> None:
     """Store the version of a new batch."""
-    record = _Record(Version.of(description), pythons=frozenset({PYTHON}))
+    record = _VersionRecord(CodeVersion.of(description), pythons=frozenset({PYTHON}))
     await draft.put_first_code(msgspec.msgpack.encode(record))
 
 
 async def has_other_python(records: BatchRecords) -> bool:
     """Whether another version of Python may have stored some of a batch's inputs."""
     _, data = await records.code()
-    return data is None or msgspec.msgpack.decode(data, type=_Record).pythons != {PYTHON}
+    return data is None or msgspec.msgpack.decode(data, type=_VersionRecord).pythons != {PYTHON}
 
 
 class Provenance:
     """The versions of a batch's answers, at a moment without a change."""
 
-    def __init__(self, records: BatchRecords, state: _State, earlier: list[_Earlier]) -> None:
+    def __init__(
+        self, records: BatchRecords, state: _VersionState, earlier: list[_EarlierResults]
+    ) -> None:
         self.description = state.description
         self._records = records
         self._state = state
@@ -140,26 +143,26 @@ class Provenance:
         while True:
             state = await _finished(records)
             with suppress(BatchDeleted):  # another change has just replaced the list
-                return cls(records, state, await _earlier(records, state))
+                return cls(records, state, await _earlier_results(records, state))
 
-    async def stale(self, wanted: Version, selection: Selection) -> Stale:
+    async def stale(self, wanted: CodeVersion, selection: UnitSelection) -> StaleResultCount:
         """Count the selected answers that are not of this version."""
         if self._present.matches(wanted) and not self._earlier:
-            return Stale()
+            return StaleResultCount()
         pages = await self._records.pages()
-        listed = _with_rest(self._earlier, pages, self._present, self._state)
+        listed = _with_unlisted_results(self._earlier, pages, self._present, self._state)
         stale = _units([each for each in listed if not each.version.matches(wanted)], pages)
         selected = [(each, selection.pages.get(page, 0)) for page, each in stale.items()]
         answers = sum((each.recorded & units).bit_count() for each, units in selected)
         failures = sum((each.failed & units).bit_count() for each, units in selected)
-        return Stale(answers - failures, failures)
+        return StaleResultCount(answers - failures, failures)
 
-    async def replace(self, description: Description, *, redo: bool) -> bool:
+    async def replace(self, description: BatchSpec, *, redo: bool) -> bool:
         """Store a description with its version; returns False if another one was stored since.
 
         With `redo`, the selected answers of other versions run again.
         """
-        state, wanted = self._state, Version.of(description)
+        state, wanted = self._state, CodeVersion.of(description)
         record = replace(state.record, present=wanted, pythons=state.record.pythons | {PYTHON})
         if redo or not self._present.matches(wanted):
             record = replace(record, previous=self._present, redo=redo)
@@ -175,12 +178,12 @@ class Provenance:
         )
 
 
-class Fence:
+class CodeVersionFence:
     """Lets a worker store answers only while the function that it has loaded is the present one."""
 
     def __init__(self, records: BatchRecords) -> None:
         self._records = records
-        self._version: Version | None = None  # None: it has loaded nothing
+        self._version: CodeVersion | None = None  # None: it has loaded nothing
         self._revision = 0  # of the record
 
     async def function(self) -> tuple[str, bytes]:
@@ -192,7 +195,9 @@ class Fence:
                 self._version, self._revision = state.record.present, state.revision
                 return function
 
-    async def store(self, page: int, before: PageState, change: Store) -> tuple[bool, PageState]:
+    async def store(
+        self, page: int, before: PageState, change: StoreResults
+    ) -> tuple[bool, PageState]:
         """See `BatchRecords.store`; also raises CodeChanged."""
         records = self._records
         conditions = [] if self._version is None else [records.has_code(self._revision)]
@@ -206,41 +211,41 @@ class Fence:
         return False, await records.page(page)
 
 
-async def finish_change(records: BatchRecords) -> None:
+async def finish_code_change(records: BatchRecords) -> None:
     """Finish the change of a batch's function, if one has begun. Raises BatchDeleted."""
     await _finished(records)
 
 
-async def _finished(records: BatchRecords) -> _State:
+async def _finished(records: BatchRecords) -> _VersionState:
     while (state := await _read(records)).record.previous is not None:
         with suppress(
-            BatchDeleted, Replaced
+            BatchDeleted, InputsReplaced
         ):  # another process was faster; or `_read` raises it again
             await _finish(records, state, state.record.previous)
     return state
 
 
-async def _read(records: BatchRecords) -> _State:
+async def _read(records: BatchRecords) -> _VersionState:
     """The record and the description, as they were at one moment."""
     while True:
         revision, data = await records.code()
         described_at, description = await records.description()
         if (await records.code())[0] == revision:
-            record = _Record(Version(description.source))
+            record = _VersionRecord(CodeVersion(description.source))
             if data is not None:
-                record = msgspec.msgpack.decode(data, type=_Record)
-            return _State(revision, record, described_at, description)
+                record = msgspec.msgpack.decode(data, type=_VersionRecord)
+            return _VersionState(revision, record, described_at, description)
 
 
-async def _finish(records: BatchRecords, state: _State, previous: Version) -> None:
+async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVersion) -> None:
     present, pages = state.record.present, await records.pages()
-    listed = _with_rest(await _earlier(records, state), pages, previous, state)
+    listed = _with_unlisted_results(await _earlier_results(records, state), pages, previous, state)
     listed = [each for each in listed if not each.version.matches(present)]
     if state.record.redo:
         selection = await records.selection(state.description)
         for page, stale in _units(listed, pages).items():
             if units := stale.recorded & selection.pages.get(page, 0):
-                await remove_answers(records, page, units, records.has_code(state.revision))
+                await remove_results(records, page, units, records.has_code(state.revision))
         # A `retry` may have split a record meanwhile, whose parts were then passed over.
         left = _units(listed, await records.pages())
         if any(each.recorded & selection.pages.get(page, 0) for page, each in left.items()):
@@ -251,7 +256,7 @@ async def _finish(records: BatchRecords, state: _State, previous: Version) -> No
     earlier = await records.packed_separately(data) if listed else b""
     # The description again: its conductor, of any release, then looks for units without an answer.
     is_done = await records.put_code(
-        msgspec.msgpack.encode(_Record(present, earlier, pythons=state.record.pythons)),
+        msgspec.msgpack.encode(_VersionRecord(present, earlier, pythons=state.record.pythons)),
         state.revision,
         state.description if state.record.redo else None,
         state.described_at,
@@ -259,42 +264,49 @@ async def _finish(records: BatchRecords, state: _State, previous: Version) -> No
     await records.drop_long(state.record.earlier if is_done else earlier)
 
 
-async def _earlier(records: BatchRecords, state: _State) -> list[_Earlier]:
+async def _earlier_results(records: BatchRecords, state: _VersionState) -> list[_EarlierResults]:
     """The listed answers, without the failures that were retried since."""
     if not state.record.earlier:
         return []
     data = zlib.decompress(await records.unpacked(state.record.earlier))
-    listed = msgspec.msgpack.decode(data, type=list[_Earlier])
+    listed = msgspec.msgpack.decode(data, type=list[_EarlierResults])
     return [
-        _without(each, {page: Coverage.decode(units).failed for page, units in each.pages.items()})
+        _without(
+            each, {page: DoneBitmap.decode(units).failed for page, units in each.pages.items()}
+        )
         if each.revision <= state.description.retried
         else each
         for each in listed
     ]
 
 
-def _with_rest(
-    listed: list[_Earlier], pages: Mapping[int, Coverage], version: Version, state: _State
-) -> list[_Earlier]:
+def _with_unlisted_results(
+    listed: list[_EarlierResults],
+    pages: Mapping[int, DoneBitmap],
+    version: CodeVersion,
+    state: _VersionState,
+) -> list[_EarlierResults]:
     """The list, with all answers that it lacks under this version."""
-    everything = _Earlier(version, state.revision, {n: each.encode() for n, each in pages.items()})
+    everything = _EarlierResults(
+        version, state.revision, {n: each.encode() for n, each in pages.items()}
+    )
     known = {page: each.recorded for page, each in _units(listed, pages).items()}
     return [*listed, _without(everything, known)]
 
 
-def _units(listed: list[_Earlier], pages: Mapping[int, Coverage]) -> dict[int, Coverage]:
+def _units(listed: list[_EarlierResults], pages: Mapping[int, DoneBitmap]) -> dict[int, DoneBitmap]:
     """The listed answers that the pages still have."""
     found = dict.fromkeys(pages, 0)
     for each in listed:
         for page in each.pages.keys() & pages.keys():
-            then, now = Coverage.decode(each.pages[page]), pages[page]
+            then, now = DoneBitmap.decode(each.pages[page]), pages[page]
             found[page] |= then.recorded & now.recorded & ~(then.failed ^ now.failed)
-    return {page: Coverage(units, units & pages[page].failed) for page, units in found.items()}
+    return {page: DoneBitmap(units, units & pages[page].failed) for page, units in found.items()}
 
 
-def _without(earlier: _Earlier, units: Mapping[int, int]) -> _Earlier:
+def _without(earlier: _EarlierResults, units: Mapping[int, int]) -> _EarlierResults:
     left = {
-        page: Coverage(*(each & ~units.get(page, 0) for each in Coverage.decode(data)))
+        page: DoneBitmap(*(each & ~units.get(page, 0) for each in DoneBitmap.decode(data)))
         for page, data in earlier.pages.items()
     }
     return replace(earlier, pages={n: each.encode() for n, each in left.items() if each.recorded})

@@ -14,23 +14,23 @@ from collections.abc import Iterable
 from functools import cached_property
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.execution import Answer, Record
-from raycons.batches.liveness import Outlook
+from raycons.batches.core.execution import ResultRecord, UnitResult
+from raycons.batches.liveness import LivenessCheck
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 
 KEPT_BYTES = 32 << 20  # of answers that were read before those of earlier inputs
 
-Answers = list[tuple[int, Answer]]  # by unit
+ResultList = list[tuple[int, UnitResult]]  # by unit
 
 
-class _Wanted:
+class _PendingResults:
     """The answers of the inputs, each of which is taken once."""
 
-    def __init__(self, records: BatchRecords, selection: Selection) -> None:
+    def __init__(self, records: BatchRecords, selection: UnitSelection) -> None:
         self.units = selection.units
-        self.outlook = Outlook(records, selection)
+        self.outlook = LivenessCheck(records, selection)
         self._left = {**selection.pages}
 
     @cached_property
@@ -38,7 +38,7 @@ class _Wanted:
         """The numbers of the inputs, by unit."""
         return {unit: number for number, unit in enumerate(self.units)}
 
-    def of(self, record: Record) -> Answers:
+    def of(self, record: ResultRecord) -> ResultList:
         """Those in a record that were not taken."""
         left = self._left.get(record.first // PAGE, 0) >> record.first % PAGE
         return [
@@ -47,28 +47,28 @@ class _Wanted:
             if left >> place & 1
         ]
 
-    def take(self, answers: Iterable[tuple[int, Answer]]) -> None:
+    def take(self, answers: Iterable[tuple[int, UnitResult]]) -> None:
         """Note that these were taken."""
         for unit, _ in answers:
             self._left[unit // PAGE] ^= 1 << unit % PAGE
 
 
-class Reading(ABC):
+class ResultReader(ABC):
     """Reads all answers of a batch, each once."""
 
-    def __init__(self, records: BatchRecords, description: Description) -> None:
+    def __init__(self, records: BatchRecords, description: BatchSpec) -> None:
         self._records = records
         self._description = description
-        self._wanted: _Wanted | None = None
+        self._wanted: _PendingResults | None = None
 
-    async def next(self) -> Answers:
+    async def next(self) -> ResultList:
         """The next answers, as soon as there are some; [] at the end.
 
         Raises BatchDeleted, BatchCancelled or Replaced if they will not come.
         """
         if self._wanted is None:
             selection = await self._records.selection(self._description)
-            self._wanted = _Wanted(self._records, selection)
+            self._wanted = _PendingResults(self._records, selection)
         return await self._next(self._wanted)
 
     @property
@@ -81,7 +81,7 @@ class Reading(ABC):
         assert self._wanted is not None
         return self._wanted.numbers[unit] if self._description.is_keyed else unit
 
-    async def again(self, unit: int) -> Answer:
+    async def again(self, unit: int) -> UnitResult:
         """The next answer of a unit whose answer was removed after `next` had returned it."""
         assert self._wanted is not None
         while (record := await self._records.record_with(unit)) is None:
@@ -90,20 +90,20 @@ class Reading(ABC):
         return record.answers[unit - record.first]
 
     @abstractmethod
-    async def _next(self, wanted: _Wanted) -> Answers: ...
+    async def _next(self, wanted: _PendingResults) -> ResultList: ...
 
 
-class InOrder(Reading):
+class OrderedReader(ResultReader):
     """Reads the answers in the order of the inputs."""
 
-    def __init__(self, records: BatchRecords, description: Description) -> None:
+    def __init__(self, records: BatchRecords, description: BatchSpec) -> None:
         super().__init__(records, description)
         self._place = 0  # the next input
-        self._kept: dict[int, Answer] = {}  # of later inputs, by unit
+        self._kept: dict[int, UnitResult] = {}  # of later inputs, by unit
         self._kept_bytes = 0
         self._end = 0  # the unit after those that were fetched last
 
-    async def _next(self, wanted: _Wanted) -> Answers:
+    async def _next(self, wanted: _PendingResults) -> ResultList:
         while self._place < len(wanted.units):
             if answers := self._take(wanted):
                 return answers
@@ -113,9 +113,9 @@ class InOrder(Reading):
                     await wanted.outlook.check()
         return []
 
-    def _take(self, wanted: _Wanted) -> Answers:
+    def _take(self, wanted: _PendingResults) -> ResultList:
         """The answers of the next inputs that were fetched."""
-        answers: Answers = []
+        answers: ResultList = []
         for unit in wanted.units[self._place : self._place + PAGE]:
             if unit not in self._kept:
                 break
@@ -125,7 +125,7 @@ class InOrder(Reading):
         wanted.take(answers)
         return answers
 
-    async def _fetch(self, wanted: _Wanted, unit: int) -> bool:
+    async def _fetch(self, wanted: _PendingResults, unit: int) -> bool:
         """Fetch the answer of a unit, and those beside it; returns whether there is one."""
         records = await self._records.answers_from(unit) if unit == self._end else []
         if not records:  # failed units that ran again may have their answers in another record
@@ -144,15 +144,15 @@ class InOrder(Reading):
         return True
 
 
-class AsTheyCome(Reading):
+class AsCompletedReader(ResultReader):
     """Reads the answers in the order in which they were stored."""
 
-    def __init__(self, records: BatchRecords, description: Description) -> None:
+    def __init__(self, records: BatchRecords, description: BatchSpec) -> None:
         super().__init__(records, description)
         self._count = 0  # of the answers that were read
         self._news = records.news()
 
-    async def _next(self, wanted: _Wanted) -> Answers:
+    async def _next(self, wanted: _PendingResults) -> ResultList:
         while self._count < len(wanted.units):
             record = await self._news.next()
             if record is None:

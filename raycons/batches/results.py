@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Literal, TypeVar
 
-from raycons.batches.bar import Bar
-from raycons.batches.core.execution import Answer
+from raycons.batches.bar import ProgressBar
+from raycons.batches.core.execution import UnitResult
 from raycons.batches.progress import Progress
-from raycons.batches.reading import Reading
+from raycons.batches.reading import ResultReader
 from raycons.batches.storage.outcomes import decode_failure, decode_result, unreadable_result
-from raycons.batches.storage.records import BatchRecords, inlined, with_inlined
+from raycons.batches.storage.records import BatchRecords, inline_value, inlined_value
 from raycons.errors import BatchDeleted, Overloaded, Unavailable, Unreachable
 
 R = TypeVar("R")
@@ -31,10 +31,10 @@ class Results(AsyncIterator[R]):
 
     def __init__(
         self,
-        reading: Reading,
+        reading: ResultReader,
         records: BatchRecords,
         errors: Errors,
-        bar: Bar,
+        bar: ProgressBar,
         progress: Callable[[], Awaitable[Progress]],
         timeout_s: float | None = None,
     ) -> None:
@@ -45,7 +45,7 @@ class Results(AsyncIterator[R]):
         self._records = records
         self._raises = errors == "raise"
         self._progress = progress
-        self._answers: deque[tuple[int, Answer]] = deque()  # that were read, by unit
+        self._answers: deque[tuple[int, UnitResult]] = deque()  # that were read, by unit
         self._fetching: asyncio.Task[None] | None = None
 
     async def __anext__(self) -> R:
@@ -63,7 +63,7 @@ class Results(AsyncIterator[R]):
     @property
     def is_ready(self) -> bool:
         """Whether `take` has the next result."""
-        return bool(self._answers) and inlined(self._answers[0][1].data) is not None
+        return bool(self._answers) and inlined_value(self._answers[0][1].data) is not None
 
     async def wait(self, since: float) -> Progress | None:
         """Wait for the next result, or the end. Returns the progress if the bar is due before.
@@ -94,7 +94,7 @@ class Results(AsyncIterator[R]):
 
     async def progress(self) -> Progress:
         """The progress of the batch, as soon as the cluster answers."""
-        return await patiently(self._progress)
+        return await retry_until_leader(self._progress)
 
     async def last_progress(self) -> Progress:
         """The progress after the last result."""
@@ -104,7 +104,7 @@ class Results(AsyncIterator[R]):
     def take(self) -> R:
         """The next result; raises what the unit raised, unless the user wants it as a result."""
         unit, answer = self._answers.popleft()
-        data = inlined(answer.data) or b""
+        data = inlined_value(answer.data) or b""
         if answer.failed:
             error = decode_failure(data)
         else:
@@ -118,14 +118,14 @@ class Results(AsyncIterator[R]):
 
     async def _fetch(self) -> None:
         if not self._answers:
-            self._answers.extend(await patiently(self._reading.next))
+            self._answers.extend(await retry_until_leader(self._reading.next))
         while self._answers and not self.is_ready:
             unit, answer = self._answers[0]
             try:
-                data = await patiently(partial(self._records.long, answer.data))
-                self._answers[0] = unit, Answer(with_inlined(data), answer.failed)
+                data = await retry_until_leader(partial(self._records.long, answer.data))
+                self._answers[0] = unit, UnitResult(inline_value(data), answer.failed)
             except BatchDeleted:  # the batch, or only this answer: another program has it run again
-                present = await patiently(partial(self._reading.again, unit))
+                present = await retry_until_leader(partial(self._reading.again, unit))
                 if present == answer:
                     raise
                 self._answers[0] = unit, present
@@ -143,7 +143,7 @@ async def time_limit(timeout_s: float | None, since: float, what: str) -> AsyncI
         raise TimeoutError(f"the batch goes on, but {what} took over {timeout_s:g} s") from None
 
 
-async def patiently(call: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_leader(call: Callable[[], Awaitable[T]]) -> T:
     """Repeat `call` while the cluster has no leader: a reader waits for hours in any case."""
     while True:
         try:

@@ -28,20 +28,20 @@ from typing import Any
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.inputs.digests import Input, Recognition
-from raycons.batches.inputs.intake import HELD_BYTES, Intake, stored_inputs
+from raycons.batches.inputs.digests import DigestedInput, InputHasher
+from raycons.batches.inputs.intake import MAX_BUFFERED_BYTES, InputMatcher, stored_inputs
 from raycons.batches.provenance import (
+    CodeVersion,
     IfChanged,
     Provenance,
-    Stale,
-    Version,
+    StaleResultCount,
     has_other_python,
-    store_first,
+    store_first_version,
 )
-from raycons.batches.storage.catalogue import Batches
-from raycons.batches.storage.records import BatchRecords, Pace, with_inlined
-from raycons.batches.storage.selection import Selection, encode
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.records import BatchRecords, Throughput, inline_value
+from raycons.batches.storage.selection import UnitSelection, encode
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, BatchDeleted, LeaseEnded
 from raycons.kv.fencing import AsyncLease
@@ -49,21 +49,23 @@ from raycons.kv.fencing import AsyncLease
 LEASE_S = 60.0  # a program that is silent for longer has to start again
 
 
-class Starting:
+class BatchStarter:
     """Stores the inputs of a new batch, or finds them in an existing one."""
 
     def __init__(
         self,
         client: AsyncClient,
-        description: Description,
+        description: BatchSpec,
         function: bytes,
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
     ) -> None:
         """`description` lacks the number of inputs; see `cluster.map` for the last two."""
-        self.stale = Stale()  # the answers of other code that the batch keeps for these inputs
+        self.stale = (
+            StaleResultCount()
+        )  # the answers of other code that the batch keeps for these inputs
         self._if_changed = if_changed
-        self._batches = Batches(client)
+        self._batches = BatchCatalog(client)
         self._client = client
         self._wanted = msgspec.structs.replace(
             description,
@@ -71,10 +73,10 @@ class Starting:
             code=int.from_bytes(blake2b(function, digest_size=7).digest()),
         )
         self._function = function
-        self._recognition = Recognition(key)
-        self._added: list[Input] = []
+        self._recognition = InputHasher(key)
+        self._added: list[DigestedInput] = []
         self._added_bytes = 0
-        self._intake: Intake
+        self._intake: InputMatcher
         self._found: BatchRecords | None = None
         self._lease: AsyncLease | None = None  # of the draft
         self._draft: BatchRecords | None = None
@@ -86,7 +88,7 @@ class Starting:
         self._lease = AsyncLease(self._client.coordinator.leases, LEASE_S, None)
         await self._lease.begin()
         self._draft = await self._batches.draft(self._lease)
-        self._intake = Intake(self._draft, is_keyed=self._wanted.is_keyed)
+        self._intake = InputMatcher(self._draft, is_keyed=self._wanted.is_keyed)
 
     def add(self, value: Any) -> bool:
         """Add the next input as it is now; returns whether it is time for `flush`.
@@ -96,14 +98,14 @@ class Starting:
         added = self._recognition.input(value)
         self._added.append(added)
         self._added_bytes += len(added.pickled)
-        return len(self._added) >= PAGE or self._added_bytes >= HELD_BYTES
+        return len(self._added) >= PAGE or self._added_bytes >= MAX_BUFFERED_BYTES
 
     async def flush(self) -> None:
         """Store the inputs that were added, or find them."""
         added, self._added, self._added_bytes = self._added, [], 0
         await self._intake.take(added)
 
-    async def end(self) -> tuple[str, Description]:
+    async def end(self) -> tuple[str, BatchSpec]:
         """All inputs were added. Returns the identity and the description of the batch.
 
         Raises BadArgument if there is a batch of this name with other inputs and no `key`, or with
@@ -113,8 +115,8 @@ class Starting:
         await self._intake.end()
         while self._found is None:
             assert self._draft is not None
-            await self._draft.put_pace(Pace())
-            await store_first(self._draft, self._wanted)
+            await self._draft.put_pace(Throughput())
+            await store_first_version(self._draft, self._wanted)
             made = await self._described(self._draft)
             if await self._batches.make(self._draft, made):
                 self._found = self._draft
@@ -150,7 +152,7 @@ class Starting:
         self._found = BatchRecords(self._client, id)
         refuse = None if is_keyed else self._changed
         is_mixed = await has_other_python(self._found)
-        self._intake = Intake(
+        self._intake = InputMatcher(
             self._found, is_keyed=is_keyed, refuse=refuse, has_other_python=is_mixed
         )
         await self._intake.begin()
@@ -160,9 +162,12 @@ class Starting:
         self._found = None
         return await self._find()
 
-    async def _renew(self, records: BatchRecords) -> Description:
+    async def _renew(self, records: BatchRecords) -> BatchSpec:
         """Use the present inputs, function and options."""
-        version, selection = Version.of(self._wanted), Selection.decode(encode(self._intake.units))
+        version, selection = (
+            CodeVersion.of(self._wanted),
+            UnitSelection.decode(encode(self._intake.units)),
+        )
         renewed, is_stored = self._wanted, False
         # Count again after the change: workers of the previous function store answers until then.
         while True:
@@ -182,9 +187,7 @@ class Starting:
                 if old != new:
                     await records.drop_long(old if is_stored else new)
 
-    async def _described(
-        self, records: BatchRecords, before: Description | None = None
-    ) -> Description:
+    async def _described(self, records: BatchRecords, before: BatchSpec | None = None) -> BatchSpec:
         """The description with the present inputs."""
         wanted = msgspec.structs.replace(self._wanted, total=len(self._intake.units))
         if before is not None:
@@ -206,11 +209,11 @@ class Starting:
                 return msgspec.structs.replace(wanted, selection=before.selection)
         return msgspec.structs.replace(wanted, selection=await records.packed_separately(units))
 
-    def _whole(self, description: Description) -> Description:
+    def _whole(self, description: BatchSpec) -> BatchSpec:
         """See `BatchRecords.whole_description`."""
         if not description.is_keyed:
             return description
-        selection = with_inlined(encode(self._intake.units))
+        selection = inline_value(encode(self._intake.units))
         return msgspec.structs.replace(description, selection=selection)
 
     def _has_stale(self) -> BadArgument:

@@ -20,7 +20,7 @@ import uvloop
 from raycons.aio import AsyncCluster
 from raycons.client.settings import ClientSettings
 from raycons.cluster.connection import reopen_client
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import BadArgument, ClusterError
 from raycons.transport.contract import Address, PeerId
 
@@ -35,7 +35,7 @@ END_S = 10.0  # for a process to end
 class _Way(NamedTuple):
     """The data with which a process connects to the cluster without Ray."""
 
-    charter: Charter
+    charter: ClusterSpec
     members: Mapping[PeerId, Address]
     settings: ClientSettings
 

@@ -21,10 +21,10 @@ from ray.job_submission import JobDetails, JobSubmissionClient
 from raycons.bench.bare import IN_A_JOB, PACKAGE, command, with_raycons, worker_of
 from raycons.bench.suite.environment import REVISION, revision
 from raycons.bench.suite.records import SUITE, Records, Suite
-from raycons.cluster.runtime.connecting import explained, join_or_start_ray
-from raycons.cluster.runtime.heads import takes_connections
+from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray
+from raycons.cluster.runtime.heads import accepts_connections
 from raycons.errors import BadArgument, ClusterError
-from raycons.member.monitoring.logs import ray_logs
+from raycons.member.monitoring.logs import ray_log_directory
 
 RESULTS = "raycons-suites"  # in Ray's log directory, with a directory for each job
 PARTS = (SUITE, "results/*.json", "samples/*.npz")  # the files in it, as `Records` writes them
@@ -45,7 +45,7 @@ def results_directory() -> Path:
     if IN_A_JOB not in os.environ:
         raise BadArgument("a suite needs a directory for its results: --out DIR, but in a Ray job")
     join_or_start_ray()
-    logs = ray_logs()
+    logs = ray_log_directory()
     assert logs is not None  # a driver always knows its node
     return logs / RESULTS / ray.get_runtime_context().get_job_id()
 
@@ -111,12 +111,12 @@ def reach(address: str) -> Dashboard:
         "http://HEAD:8265, and start the head with `ray start --head --dashboard-host=0.0.0.0`, "
         "where ray[default] is installed"
     )
-    if not takes_connections(url.hostname or "", port):
+    if not accepts_connections(url.hostname or "", port):
         raise ClusterError(absent)
     try:
         return Dashboard(url.geturl())
     except ray.exceptions.RayError as error:
-        raise explained(error) from error
+        raise explain_refusal(error) from error
     except (OSError, RuntimeError, ValueError, LookupError) as error:
         raise ClusterError(f"{absent} ({_first_line(error)})") from error
 

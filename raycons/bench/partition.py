@@ -26,8 +26,8 @@ from raycons.bench.reading import Freshness
 from raycons.bench.severed import SeveredClientTransport
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import find, serving, transport_to
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.connection import find_live_members, serving_members, transport_to
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.errors import ClusterError, RayconsError
 from raycons.member.clock import boottime
 from raycons.member.runtime.rediscovery import addresses
@@ -160,10 +160,10 @@ async def cut_in_two(
 
 
 async def _client(
-    charter: Charter, only_member: PeerId
+    charter: ClusterSpec, only_member: PeerId
 ) -> tuple[AsyncClient, SeveredClientTransport]:
     """A client, and its connections, which can be cut."""
-    found = await find(charter)
+    found = await find_live_members(charter)
     make = await transport_to(charter, found)
     made: list[SeveredClientTransport] = []
 
@@ -174,7 +174,9 @@ async def _client(
     settings = ClientSettings(
         timeout_s=PATIENCE_S, attempt_timeout_s=ATTEMPT_S, only_member=only_member
     )
-    client = AsyncClient(transport, addresses(serving(found)), None, settings, cluster=charter.uuid)
+    client = AsyncClient(
+        transport, addresses(serving_members(found)), None, settings, cluster=charter.uuid
+    )
     return client, made[0]
 
 

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Any
 
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
-from raycons.etcd.schema import METHODS, Message, message
+from raycons.etcd.schema import METHODS, Message, message_class
 
 CALL_S = 10.0  # longer than a gateway waits for the cluster
 ANSWER_S = 2.0  # for a gateway to show that it serves again
@@ -131,7 +131,7 @@ class EtcdClient:
         """Set a key if it has the expected value; None: if it is absent."""
         has = {"target": "VALUE", "value": expect}
         wanted = has if expect is not None else {"target": "VERSION", "version": 0}
-        compare = message("Compare")(key=key.encode(), **wanted)
+        compare = message_class("Compare")(key=key.encode(), **wanted)
         done = await self._call("Txn", compare=[compare], success=[_put(key, value)])
         return bool(done.succeeded)
 

@@ -15,7 +15,7 @@ from raycons.cluster.status import ReplicaStatus
 from raycons.errors import Unavailable
 from raycons.etcd.hosting.actor import EtcdGateway, running_gateways
 from raycons.etcd.settings import EtcdSettings
-from raycons.member.runtime.lookup import actor_named, ask
+from raycons.member.runtime.lookup import actor_named, call_in_thread
 
 
 async def open_gateways(cluster: str, *, on_own_hosts: bool) -> None:
@@ -42,9 +42,9 @@ class KillGateway:
     async def inject(self) -> None:
         """Ask the gateway for its process, and send the signal."""
         address = self._beside.node_address
-        names = await ask(running_gateways, self._cluster)
+        names = await call_in_thread(running_gateways, self._cluster)
         name = next((name for name in names if name.endswith(f"-{address}")), None)
-        actor = await ask(actor_named, name) if name is not None else None
+        actor = await call_in_thread(actor_named, name) if name is not None else None
         if actor is None:
             raise Unavailable(f"{address} has no gateway at present")
         async with asyncio.timeout(CALL_S):

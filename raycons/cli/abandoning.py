@@ -47,14 +47,14 @@ def check_abandoned(name: str, *, asks: bool) -> None:
 def _open_transactions(name: str) -> Sequence[TransactionInfo]:
     """What remains open after an attempt to finish it; nothing if the cluster cannot say."""
     import raycons
-    from raycons.databases.listing import last_known, transactions
+    from raycons.databases.listing import last_known_transactions, transactions
 
     try:
         with raycons.connect(name, timeout=ANSWER_S) as cluster:
             try:
                 return transactions(cluster, resolve=True).transactions
             except (Unavailable, OutcomeUnknown):  # a cluster without a majority is often destroyed
-                return last_known(cluster)
+                return last_known_transactions(cluster)
     except (ClusterNotFound, Unsupported):  # it does not run, or has no transactions
         return ()
     except RayconsError as error:

@@ -75,10 +75,10 @@ def restore(
     until `raycons down`.
     """
     import raycons
-    from raycons.backups.file import header_of
+    from raycons.backups.file import read_header
 
     prepare()
-    original = header_of(file).cluster
+    original = read_header(file).cluster
     name = name or original
     with ray_for(name), _bar("restored") as progress:
         restored = raycons.restore(

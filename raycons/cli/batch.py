@@ -129,7 +129,7 @@ def _shown(batch: Batch[Any]) -> Shown:
 
 
 def _table(found: Sequence[Shown]) -> RenderableType:
-    from raycons.batches.bar import duration, rate
+    from raycons.batches.bar import format_duration, format_rate
 
     if not found:
         return "there are no batches: cluster.map(name, function, inputs) starts one"
@@ -143,20 +143,20 @@ def _table(found: Sequence[Shown]) -> RenderableType:
             printable(each.name),
             each.state,
             *(f"{count:,}" for count in (each.done, each.failed, each.total)),
-            rate(each.per_second) if each.per_second else "",
-            duration(each.left_s) if each.left_s else "",
+            format_rate(each.per_second) if each.per_second else "",
+            format_duration(each.left_s) if each.left_s else "",
         )
     waiting = [f"{printable(each.name)} waits: {each.trouble}" for each in found if each.trouble]
     return Group(table, *waiting)
 
 
 def _failures(batch: Batch[Any]) -> list[Failure]:
-    from raycons.batches.storage.outcomes import described
+    from raycons.batches.storage.outcomes import describe_failure
 
     short = reprlib.Repr()
     short.maxstring = short.maxother = 200
     return [
-        Failure(each.number, short.repr(each.input), *described(each.error))
+        Failure(each.number, short.repr(each.input), *describe_failure(each.error))
         for each in batch.failed()
     ]
 

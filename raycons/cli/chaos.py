@@ -169,10 +169,10 @@ def _plan(
 
 def _check_etcd(protocol: str) -> None:
     from raycons.chaos.etcd_client import check_grpc
-    from raycons.etcd.hosting.service import without_log
+    from raycons.etcd.hosting.service import needs_log_error
 
     if protocol not in WITH_A_LOG:
-        raise BadArgument(without_log(protocol))
+        raise BadArgument(needs_log_error(protocol))
     check_grpc()
 
 

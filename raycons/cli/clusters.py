@@ -28,7 +28,7 @@ from raycons.cli.session import (
     running_option,
     timeout_option,
 )
-from raycons.cluster.runtime.ray_record import recorded
+from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.config import PROTOCOLS
 from raycons.errors import ClusterNotFound, RayconsError
 
@@ -175,13 +175,13 @@ def ray_for(name: str) -> Iterator[None]:
     Raises ClusterHeld if the cluster runs in the Ray of a program, and so would end with that.
     """
     from raycons.cluster.runtime.connecting import join_ray
-    from raycons.cluster.store_holders import refuse_held
+    from raycons.cluster.store_holders import check_not_held
 
     starts_ray = False
     try:
         join_ray("")
     except ClusterNotFound:
-        refuse_held(name)
+        check_not_held(name)
         note("no Ray runs here: starting one for this host")
         localray.start()
         os.environ.pop("RAY_ADDRESS", None)  # "local" would start another Ray, for this process
@@ -196,14 +196,14 @@ def ray_for(name: str) -> Iterator[None]:
 
 def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
     """Reject invalid arguments before a Ray is started. Raises BadArgument."""
-    from raycons.api.arguments import settings_of_start, wish_for_etcd
+    from raycons.api.arguments import parse_etcd_argument, settings_of_start
     from raycons.cluster.naming import check_name
 
     check_name(name)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # the start itself will repeat the warnings
         settings, _ = settings_of_start(**asked, raft=None, member=None)
-    wish_for_etcd(etcd, settings)
+    parse_etcd_argument(etcd, settings)
 
 
 @click.command()
@@ -278,7 +278,7 @@ def _end_unused_ray(beside: str | None = None) -> bool:
 
     from raycons.cluster.naming import running_clusters
 
-    record = recorded()
+    record = read_ray_record()
     if record is None or not ray.is_initialized():
         return False
     if str(ray.get_runtime_context().gcs_address) != record.address:
@@ -342,7 +342,7 @@ def clusters(timeout: float, form: Format) -> None:
 
 
 def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
-    from raycons.cluster.store_holders import moment
+    from raycons.cluster.store_holders import format_time
 
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     for column in ("name", "state", "replicas", "size", "since", "data"):
@@ -353,7 +353,7 @@ def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
             Text(each.state, style="green" if each.state == "running" else ""),
             str(each.replicas),
             _mebibytes(each.size_bytes),
-            moment(each.since) if each.since is not None else "",
+            format_time(each.since) if each.since is not None else "",
             Text("\n".join(each.places) or each.holder),
         )
     return table
@@ -361,11 +361,11 @@ def _clusters_table(found: Sequence[ClusterSummary]) -> Table:
 
 def status_table(status: ClusterStatus) -> Group:
     """A cluster's status for a terminal."""
-    from raycons.cluster.status import counted_machines
+    from raycons.cluster.status import format_machines
 
     losses = "no quorum"
     if status.tolerates >= 0:
-        losses = f"survives the loss of {counted_machines(status.tolerates_machines)}"
+        losses = f"survives the loss of {format_machines(status.tolerates_machines)}"
     quorums = "" if status.quorums == "majority" else f"quorums {status.quorums}, "
     leader = f"replica {status.leader}" if status.leader else "none"
     head = Text.assemble(

@@ -115,18 +115,18 @@ def command(name: str | None, etcd: EtcdSettings, form: Format) -> None:
 def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
     from raycons.api.arguments import with_absolute_paths
     from raycons.client.background import background
-    from raycons.etcd.hosting.process import LOOK_S, Lookout, charter_now, listen
+    from raycons.etcd.hosting.process import POLL_S, ClusterMonitor, fetch_cluster_spec, listen
 
     settings = with_absolute_paths(settings)
     with connected(name) as cluster:
-        charter = background().run(charter_now(cluster.name))
+        charter = background().run(fetch_cluster_spec(cluster.name))
     _interrupt_at_sigterm()
     listening = background().run(listen(charter, settings, beside_members=False))
     try:
-        lookout, url = Lookout(charter, listening.client), listening.gateway.url
+        lookout, url = ClusterMonitor(charter, listening.client), listening.gateway.url
         emit({"name": charter.name, "url": url}, form, lambda: url)
         while True:
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
             background().run(lookout.look())
             _interrupt_at_sigterm()
     finally:

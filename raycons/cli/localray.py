@@ -22,11 +22,11 @@ from pathlib import Path
 import msgspec
 
 from raycons.cluster.runtime.connecting import ENVIRONMENT
-from raycons.cluster.runtime.ray_record import RECORD, LocalRay, forget
+from raycons.cluster.runtime.ray_record import RECORD, LocalRay, remove_ray_record
 from raycons.cluster.runtime.tokens import MODE, make_token
 from raycons.errors import ClusterError
 from raycons.store.host import default_root, make_directory, replace_file
-from raycons.store.privacy import FILE, close_root
+from raycons.store.privacy import FILE, restrict_root
 from raycons.system.processes import start_time
 from raycons.transport.contract import Address
 
@@ -89,7 +89,7 @@ def writable(root: Path) -> Path:
     try:
         make_directory(root)
         (root / LOG).touch(FILE)
-        close_root(root)
+        restrict_root(root)
     except OSError as error:
         raise ClusterError(
             f"{root}, where the data would go, cannot be written ({error.strerror}): set "
@@ -130,7 +130,7 @@ def stop(record: LocalRay) -> None:
             os.kill(record.pid, signal.SIGTERM)
             if not _wait(lambda: start_time(record.pid) != record.started, STOP_TIMEOUT_S):
                 os.killpg(record.pid, signal.SIGKILL)
-    forget(record)
+    remove_ray_record(record)
 
 
 def _free_port() -> int:

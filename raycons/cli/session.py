@@ -14,7 +14,7 @@ from raycons.errors import ClusterNotFound, Unavailable
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
-    from raycons.cluster.without_ray import Neighbour
+    from raycons.cluster.without_ray import LocalCluster
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -111,11 +111,11 @@ def connected(name: str | None) -> Iterator[Cluster]:
 
 
 @contextlib.contextmanager
-def observed(name: str | None) -> Iterator[Cluster | Neighbour]:
+def observed(name: str | None) -> Iterator[Cluster | LocalCluster]:
     """As `connected`, but on a host with a member this also works while Ray's head is away."""
-    from raycons.cluster.without_ray import neighbours
+    from raycons.cluster.without_ray import running_local_clusters
 
-    found = neighbours()
+    found = running_local_clusters()
     one = next(iter(found.values())) if name is None and len(found) == 1 else None
     neighbour = found.get(DEFAULT_NAME if name is None else name, one)
     if neighbour is not None:
@@ -131,12 +131,12 @@ def _running() -> list[str]:
     """
     import ray
 
-    from raycons.cluster.listing import stored_here, summaries
+    from raycons.cluster.listing import local_clusters, summaries
     from raycons.cluster.naming import running_clusters
 
     if ray.is_initialized():
         return running_clusters()
-    return [each.name for each in summaries(stored_here(), {}) if each.state == "elsewhere"]
+    return [each.name for each in summaries(local_clusters(), {}) if each.state == "elsewhere"]
 
 
 def _stopped(name: str | None) -> ClusterNotFound | None:

@@ -71,7 +71,7 @@ def resolve(context: click.Context, name: str | None, form: Format) -> None:
 @click.pass_context
 def forget(context: click.Context, database: str, name: str | None, form: Format) -> int:
     """Stop waiting for DATABASE, an address from the list, because it will not return."""
-    from raycons.databases.listing import forget as forget_database
+    from raycons.databases.listing import forget_database
 
     with connected(name or context.obj) as cluster:
         known = forget_database(cluster, database)
@@ -82,7 +82,7 @@ def forget(context: click.Context, database: str, name: str | None, form: Format
 
 def _show(name: str | None, form: Format, *, resolve: bool) -> None:
     from raycons.databases.listing import transactions as open_transactions
-    from raycons.databases.lockouts import warning
+    from raycons.databases.lockouts import unreachable_warning
 
     with connected(name) as cluster:
         found = open_transactions(cluster, resolve=resolve)
@@ -97,7 +97,7 @@ def _show(name: str | None, form: Format, *, resolve: bool) -> None:
     emit(report, form, lambda: _tables(report))
     for database in found.databases:
         if database.resolver:
-            note(f"warning: {warning(database.address, database.resolver)}")
+            note(f"warning: {unreachable_warning(database.address, database.resolver)}")
 
 
 def _tables(report: Report) -> Group:

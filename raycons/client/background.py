@@ -26,7 +26,7 @@ T = TypeVar("T")
 TICK_S = 0.001  # at the end of the program
 
 
-class Waiter(Generic[T]):
+class ThreadWaiter(Generic[T]):
     """A thread that waits for a task of the loop."""
 
     __slots__ = ("_error", "_gate", "_result")
@@ -59,8 +59,8 @@ class Waiter(Generic[T]):
         return self._result  # type: ignore[return-value]  # set where there is no error
 
 
-class Call(Waiter[T]):
-    """A thread that waits for a coroutine, which `Background.start` runs on the loop."""
+class BlockingCall(ThreadWaiter[T]):
+    """A thread that waits for a coroutine, which `BackgroundLoop.start` runs on the loop."""
 
     __slots__ = ("abandoned", "coroutine", "task")
 
@@ -71,12 +71,12 @@ class Call(Waiter[T]):
         self.abandoned = False  # before the loop has made the task
 
 
-class Background:
+class BackgroundLoop:
     """An event loop in a daemon thread, for use from other threads."""
 
     def __init__(self) -> None:
         self.loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
-        self._arrived: deque[Call[Any]] = deque()
+        self._arrived: deque[BlockingCall[Any]] = deque()
         self._woken = False  # set to schedule `_begin`, which clears it
         self._tasks: set[asyncio.Task[Any]] = set()  # the loop itself keeps only weak references
         self.inherited = False  # whether this is a forked child, where the thread does not run
@@ -89,7 +89,7 @@ class Background:
         An interrupt of the waiting thread (Ctrl-C) cancels the coroutine. Raises Closed while the
         interpreter exits.
         """
-        call = Call(coroutine)
+        call = BlockingCall(coroutine)
         try:
             self.start(call)
             call.wait()
@@ -100,14 +100,14 @@ class Background:
 
     def finish(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt only ends the wait: the coroutine goes on."""
-        call = Call(coroutine)
+        call = BlockingCall(coroutine)
         self.start(call)
         call.wait()
         return call.outcome()
 
     def run_to_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt is raised only after the coroutine has ended."""
-        call = Call(coroutine)
+        call = BlockingCall(coroutine)
         self.start(call)
         interrupt: BaseException | None = None
         while True:
@@ -123,11 +123,11 @@ class Background:
     def check_wait(self) -> None:
         """Raise an exception if this thread would wait forever for the loop."""
         if sys.is_finalizing():
-            raise _ending()
+            raise _exiting_error()
         if threading.current_thread() is self._thread:
             raise RuntimeError("a blocking call on raycons' own event loop would never return")
 
-    def start(self, call: Call[Any]) -> None:
+    def start(self, call: BlockingCall[Any]) -> None:
         """Have the loop begin its coroutine."""
         try:
             self.check_wait()
@@ -158,7 +158,7 @@ class Background:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def cancel(self, call: Call[Any]) -> None:
+    def cancel(self, call: BlockingCall[Any]) -> None:
         """Cancel what `start` began, or will begin; call this on the loop."""
         if call.task is not None:
             call.task.cancel()
@@ -183,24 +183,24 @@ class Background:
 
 
 _lock = threading.Lock()
-_background: Background | None = None
+_background: BackgroundLoop | None = None
 
 
-def background() -> Background:
+def background() -> BackgroundLoop:
     """This process's background loop, created by the first call.
 
     Raises Closed if the interpreter is already exiting.
     """
     global _background
     if _background is None and sys.is_finalizing():
-        raise _ending()
+        raise _exiting_error()
     with _lock:
         if _background is None:
-            _background = Background()
+            _background = BackgroundLoop()
         return _background
 
 
-def _ending() -> Closed:
+def _exiting_error() -> Closed:
     return Closed(
         "the interpreter is ending, and the thread that serves raycons' handles has stopped; "
         "nothing was sent: call this before the program ends, or in an atexit handler"
@@ -208,7 +208,7 @@ def _ending() -> Closed:
 
 
 @atexit.register
-def _prepare_for_the_end() -> None:
+def _prepare_exit() -> None:
     if _background is not None:
         _background.loop.call_soon_threadsafe(_background.tick)
 

@@ -6,7 +6,7 @@ leave in one frame. A forked child opens its own connections. Inside a coroutine
 block the coroutine's loop: use `raycons.aio` there.
 """
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
-from raycons.client.background import Background, background
+from raycons.client.background import BackgroundLoop, background
 from raycons.client.forwarding import forward
-from raycons.client.interrupts import Acquisition, GiveBack, Surrender
-from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
+from raycons.client.interrupts import Acquisition, PreparedRelease, ReleaseCallback
+from raycons.client.not_picklable import BY_NAME, HandleOrigin, NotPicklable, not_picklable_error
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.errors import Closed, RayconsError
 from raycons.kv.builder import OperationBuilder, read_level
 from raycons.kv.entries import Entries, Entry, Key, Outcome
-from raycons.kv.fencing import Held, Leased  # noqa: F401 - see `forward`
-from raycons.kv.handle import AsyncKv, AsyncTxn, Level, count_others, read_first, write
-from raycons.kv.transactions import Draft, KeyOf, Steps
+from raycons.kv.fencing import Holdable, LeaseLike  # noqa: F401 - see `forward`
+from raycons.kv.handle import AsyncKv, AsyncTxn, Level, count_beyond_limit, read_first, write
+from raycons.kv.transactions import KeyOf, Steps, TxnBuilder
 from raycons.kv.watch import AsyncWatch, Change
 from raycons.serialization.codecs import ValueCodec, codec_named
 
@@ -40,7 +40,7 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 
-def documented_like(model: type) -> Callable[[C], C]:
+def inherit_docstrings(model: type) -> Callable[[C], C]:
     """Class decorator: copy missing docstrings from the methods of `model` with the same names."""
 
     def decorate(cls: C) -> C:
@@ -80,7 +80,7 @@ class BlockingClient(NotPicklable):
         self,
         connect: Callable[[], Awaitable[AsyncClient]],
         settings: ClientSettings | None = None,
-        origin: Origin | None = None,
+        origin: HandleOrigin | None = None,
         *,
         owns: bool = True,
     ) -> None:
@@ -105,7 +105,7 @@ class BlockingClient(NotPicklable):
         """Reset to the state of a new client; called by the constructor, and in a forked child."""
         self._lock = threading.Lock()
         self._client: AsyncClient | None = None
-        self._background: Background | None = None
+        self._background: BackgroundLoop | None = None
 
     def run(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Run `call` with the client and wait for it; raises its exceptions, and Closed."""
@@ -115,16 +115,16 @@ class BlockingClient(NotPicklable):
     def acquisition(
         self,
         call: Callable[[AsyncClient], Coroutine[Any, Any, T]],
-        give_back: GiveBack[T],
+        give_back: ReleaseCallback[T],
     ) -> Acquisition[T]:
         """A call that acquires something, and how to give it back after an interrupt."""
         client, loop = self._connected()
         return Acquisition(loop, call(client), give_back)
 
-    def surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> Surrender:
+    def surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
         """Prepare a call that will give up what this thread is about to acquire."""
         client, loop = self._connected()
-        return Surrender(loop, partial(call, client))
+        return PreparedRelease(loop, partial(call, client))
 
     def finish(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt only ends the wait: the call goes on."""
@@ -156,7 +156,7 @@ class BlockingClient(NotPicklable):
             with contextlib.suppress(Closed):
                 loop.run(client.close())
 
-    def _connected(self) -> tuple[AsyncClient, Background]:
+    def _connected(self) -> tuple[AsyncClient, BackgroundLoop]:
         client, loop = self._client, self._background
         if client is not None and loop is not None:
             return client, loop
@@ -173,15 +173,17 @@ async def _awaited(connect: Callable[[], Awaitable[AsyncClient]]) -> AsyncClient
     return await connect()
 
 
-@documented_like(AsyncTxn)
-class Txn(NotPicklable, Draft[V]):
+@inherit_docstrings(AsyncTxn)
+class Txn(NotPicklable, TxnBuilder[V]):
     """A transaction; see `Kv.txn`."""
 
     def __init__(self, client: BlockingClient, builder: OperationBuilder[V]) -> None:
         super().__init__(builder)
         self._client = client
 
-    def commit(self, *, holding: Held | None = None, timeout: float | None = None) -> Outcome[V]:
+    def commit(
+        self, *, holding: Holdable | None = None, timeout: float | None = None
+    ) -> Outcome[V]:
         operation = self._operation()
         return self._outcome(
             self._client.run(lambda client: write(client, operation, holding, timeout))
@@ -217,7 +219,7 @@ class Watch(NotPicklable, Generic[V]):
         return await self._watch.fetch()
 
 
-@documented_like(AsyncKv)
+@inherit_docstrings(AsyncKv)
 class Kv(Generic[V]):
     """A linearizable, durable map of keys to values; safe from many threads.
 
@@ -242,7 +244,7 @@ class Kv(Generic[V]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self._client.origin is None:
-            raise refusal(self, BY_NAME)
+            raise not_picklable_error(self, BY_NAME)
         return self._client.origin.remade_kv(self._codec, blocking=True)
 
     def _wait(self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T:
@@ -336,7 +338,7 @@ class Kv(Generic[V]):
             return Entries(entries, first.revision, len(entries), more, lag_s)
 
         def count_all() -> int:
-            others = partial(count_others, first=first, level=asked_level, timeout=timeout)
+            others = partial(count_beyond_limit, first=first, level=asked_level, timeout=timeout)
             return len(entries) + self._client.run(others)
 
         page = Entries.counted_later(entries, first.revision, lag_s, count_all)

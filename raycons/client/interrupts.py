@@ -5,7 +5,7 @@ example after the cluster has granted a lock, and before the program has it. CPy
 when a function starts, after a call has returned, and when a loop repeats. So nothing is lost if
 
 - a function undoes what it acquired, whatever exception it ends with (`Acquisition`);
-- the first call of a function that gives up something has done it all (`Surrender`), and the
+- the first call of a function that gives up something has done it all (`PreparedRelease`), and the
   function handles no signals before (`starts_uninterrupted`).
 """
 
@@ -18,13 +18,15 @@ from functools import partial
 from opcode import opmap
 from typing import Any, Generic, TypeVar
 
-from raycons.client.background import Background, Call, Waiter
+from raycons.client.background import BackgroundLoop, BlockingCall, ThreadWaiter
 from raycons.errors import NotHeld, RayconsError
 
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 
-GiveBack = Callable[[T], Coroutine[Any, Any, object] | None]  # None: there is nothing to give back
+ReleaseCallback = Callable[
+    [T], Coroutine[Any, Any, object] | None
+]  # None: there is nothing to give back
 
 # The argument of a function's RESUME instruction. With the second one, which stands for a return
 # from `yield from`, CPython handles no signals there.
@@ -44,15 +46,18 @@ class Acquisition(Generic[T]):
     """
 
     def __init__(
-        self, background: Background, coroutine: Coroutine[Any, Any, T], give_back: GiveBack[T]
+        self,
+        background: BackgroundLoop,
+        coroutine: Coroutine[Any, Any, T],
+        give_back: ReleaseCallback[T],
     ) -> None:
         self._background = background
-        self._call = Call(coroutine)
+        self._call = BlockingCall(coroutine)
         self._give_back = give_back
         self.undo = partial(background.loop.call_soon_threadsafe, self._undo)
 
     def run(self) -> T:
-        """Wait for the result; raises the same as `Background.run`."""
+        """Wait for the result; raises the same as `BackgroundLoop.run`."""
         self._background.start(self._call)
         self._call.wait()
         return self._call.outcome()
@@ -67,15 +72,15 @@ class Acquisition(Generic[T]):
         if not task.cancelled() and task.exception() is None:
             giving_back = self._give_back(task.result())
             if giving_back is not None:
-                self._background.spawn(_quiet(giving_back))
+                self._background.spawn(_ignore_errors(giving_back))
 
 
-async def _quiet(coroutine: Coroutine[Any, Any, object]) -> None:
+async def _ignore_errors(coroutine: Coroutine[Any, Any, object]) -> None:
     with contextlib.suppress(RayconsError):  # it was lost before
         await coroutine
 
 
-class Surrender:
+class PreparedRelease:
     """A call that gives up what a thread has, prepared while it has it.
 
     `begin` is a C function, which passes its arguments to the call. The call goes on if
@@ -83,13 +88,13 @@ class Surrender:
     """
 
     def __init__(
-        self, background: Background, call: Callable[..., Coroutine[Any, Any, object]]
+        self, background: BackgroundLoop, call: Callable[..., Coroutine[Any, Any, object]]
     ) -> None:
         self.background = background
-        self._waiter: Waiter[object] = Waiter()
+        self._waiter: ThreadWaiter[object] = ThreadWaiter()
         # Not a method: with that cycle, only the garbage collector would free what `call` holds.
         soon = background.loop.call_soon_threadsafe
-        self.begin = partial(soon, _begin_surrender, background, call, self._waiter)
+        self.begin = partial(soon, _begin_release, background, call, self._waiter)
 
     def wait(self) -> None:
         """Wait until the call has ended; raises its exceptions, and NotHeld in a forked process."""
@@ -100,10 +105,10 @@ class Surrender:
         self._waiter.outcome()
 
 
-def _begin_surrender(
-    background: Background,
+def _begin_release(
+    background: BackgroundLoop,
     call: Callable[..., Coroutine[Any, Any, object]],
-    waiter: Waiter[object],
+    waiter: ThreadWaiter[object],
     *arguments: Any,
 ) -> None:
     background.spawn(call(*arguments)).add_done_callback(waiter.finished)

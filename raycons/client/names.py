@@ -11,10 +11,18 @@ from urllib.parse import quote, unquote
 
 from raycons.errors import BadArgument
 from raycons.legible import brief
-from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.coordination import Aside, Claim, Lengths, Push, Settle, Take, Who
+from raycons.machines.kv.additions import PushDeduplicated
+from raycons.machines.kv.coordination import (
+    Claim,
+    GetQueueLengths,
+    ListClaims,
+    ListDeadLetters,
+    Push,
+    RetryOrDiscardAll,
+    Take,
+)
 from raycons.machines.kv.formats import AnyOperation, Question
-from raycons.machines.kv.queues.messages import Contents, Enqueue, SettleSome, Track
+from raycons.machines.kv.queues.messages import Enqueue, GetItemState, ListItems, RetryOrDiscard
 
 INTERNAL = b"raycons/"  # begins the keys of durable actors, steps and transactions
 
@@ -43,7 +51,7 @@ def name_bytes(kind: str, name: Any) -> bytes:
     return text_bytes(f"the name of {kind}", name)
 
 
-def name_of(data: bytes) -> str:
+def decode_name(data: bytes) -> str:
     """The name with these bytes."""
     return data.decode("utf-8", "surrogateescape")
 
@@ -86,20 +94,20 @@ def check_names(asked: AnyOperation | Question, most_bytes: int) -> None:
             Claim(_, _, name)
             | Take(_, _, name)
             | Push(name)
-            | PushOnce(name)
+            | PushDeduplicated(name)
             | Enqueue(name)
-            | Settle(name)
-            | SettleSome(name)
-            | Track(name)
-            | Contents(name)
-            | Aside(name)
-            | Who(name)
-            | Lengths(name)
+            | RetryOrDiscardAll(name)
+            | RetryOrDiscard(name)
+            | GetItemState(name)
+            | ListItems(name)
+            | ListDeadLetters(name)
+            | ListClaims(name)
+            | GetQueueLengths(name)
         ):
-            check_length(name_of(name), len(name), most_bytes)
+            check_length(decode_name(name), len(name), most_bytes)
     match asked:
-        case PushOnce(_, _, key):
-            check_length(name_of(key), len(key), most_bytes)
+        case PushDeduplicated(_, _, key):
+            check_length(decode_name(key), len(key), most_bytes)
         case Enqueue(_, _, keys) if keys:
             key = max(keys, key=len)
-            check_length(name_of(key), len(key), most_bytes)
+            check_length(decode_name(key), len(key), most_bytes)

@@ -14,7 +14,7 @@ from raycons.errors import BadArgument
 BY_NAME = "the cluster's name, and call raycons.connect(name) there"
 
 
-def refusal(handle: object, advice: str) -> BadArgument:
+def not_picklable_error(handle: object, advice: str) -> BadArgument:
     """The error of a handle that cannot be sent; `advice` says what to send instead."""
     return BadArgument(
         f"a {type(handle).__name__} belongs to the process that made it, and cannot be sent to "
@@ -22,7 +22,7 @@ def refusal(handle: object, advice: str) -> BadArgument:
     )
 
 
-class Origin(Protocol):
+class HandleOrigin(Protocol):
     """The cluster that made a handle."""
 
     def remade_kv(
@@ -41,7 +41,7 @@ class NotPicklable:
 
     def __reduce__(self) -> NoReturn:
         """Refuse, but not with a TypeError, which Ray would replace by pages of its own text."""
-        raise refusal(self, self._named())
+        raise not_picklable_error(self, self._named())
 
     def _named(self) -> str:
         return BY_NAME

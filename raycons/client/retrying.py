@@ -13,7 +13,7 @@ T = TypeVar("T")
 RETRY_S = 0.5
 
 
-async def served(call: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_served(call: Callable[[], Awaitable[T]]) -> T:
     """Repeat `call` until the cluster answers: a result must not be lost with the network.
 
     Raises Unreachable if no member can answer any more.

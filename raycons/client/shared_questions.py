@@ -17,7 +17,7 @@ from typing import Any, Generic, TypeVar
 Q = TypeVar("Q")
 
 
-class SharedQuestions(Generic[Q]):
+class SharedLongPolls(Generic[Q]):
     """Asks equal questions once while they are open."""
 
     def __init__(self, ask: Callable[[Q], Coroutine[Any, Any, Any]]) -> None:

@@ -18,43 +18,49 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.coordinator import Coordinator
+from raycons.client.claims.coordinator import LeaseManager
 from raycons.client.discovery import Discovery, Rediscover
 from raycons.client.names import check_names
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
-from raycons.client.requests.calls import Pending
-from raycons.client.requests.core import ClientCore, KeepConnected, Output, Search, Transmit
-from raycons.client.requests.follower_reads import Bound, Mark
+from raycons.client.requests.calls import PendingOperation
+from raycons.client.requests.core import (
+    ClientCore,
+    DiscoverMembers,
+    KeepConnected,
+    Output,
+    Transmit,
+)
+from raycons.client.requests.follower_reads import SessionPosition, StalenessBound
 from raycons.client.requests.pending import COORDINATION_TYPES
-from raycons.client.requests.recipients import Recipient, complete, range_result
+from raycons.client.requests.recipients import ResultReceiver, complete, range_result
 from raycons.client.settings import ClientSettings
-from raycons.client.shared_questions import SharedQuestions
-from raycons.client.timers import Alarm
-from raycons.limiters.loans import close_limits
+from raycons.client.shared_questions import SharedLongPolls
+from raycons.client.timers import ResettableTimer
+from raycons.limiters.loans import close_permit_pools
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.coordination import ChangesDone, ChangesPart, GetChanges
 from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.clock import boottime
 from raycons.member.protocol import (
-    HOLD_S,
+    LONG_POLL_S,
     Action,
     ArchiveNews,
     ArchiveRequest,
-    Inspect,
-    Inspected,
-    Managed,
+    GetStatus,
+    MembershipChanged,
     ReadLevel,
+    StatusReply,
 )
 from raycons.numeric import real_number
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
-from raycons.transport.late import LateClientTransport
+from raycons.transport.late import DeferredClientTransport
 
 MakeTransport = Callable[[ClientHandler], ClientTransport]
 
-_LONGEST_TIMEOUT_S = 1e9
+_MAX_TIMEOUT_S = 1e9
 _CLOSE_S = 5.0  # how long to wait until another loop has closed its client
-QUESTION_S = 2 * HOLD_S  # the timeout of a question, which is then asked again
+QUESTION_S = 2 * LONG_POLL_S  # the timeout of a question, which is then asked again
 
 
 async def _nothing() -> None:
@@ -99,13 +105,13 @@ class AsyncClient(NotPicklable):
         self.routing = self._core.routing  # for others to read
         self._turn_begun = False
         self._answered = False  # this turn began with answers, and has no new operation yet
-        self._alarm = Alarm(self._loop, self._ring)
+        self._alarm = ResettableTimer(self._loop, self._ring)
         self._closed = False
         self._process = os.getpid()
         self._closing: asyncio.Task[None] | None = None  # closes a client that was dropped
-        self._coordinator: Coordinator | None = None
+        self._coordinator: LeaseManager | None = None
         self.companions: dict[type, Any] = {}  # what higher layers keep as long as this client
-        self._changes: SharedQuestions[Changes] = SharedQuestions(
+        self._changes: SharedLongPolls[GetChanges] = SharedLongPolls(
             partial(self.ask, timeout_s=QUESTION_S)
         )
         self._lost: errors.ClusterLost | None = None  # the reason, if the cluster is gone for good
@@ -135,14 +141,17 @@ class AsyncClient(NotPicklable):
         """The leader's reply to `question`; one that waits for news needs QUESTION_S."""
         return await self._outcome(self.begin_question(question, timeout_s))
 
-    def changes(self, question: Changes) -> Future[ChangesDone | ChangesPart]:
+    def changes(self, question: GetChanges) -> Future[ChangesDone | ChangesPart]:
         """As `ask`, for watches: those that wait for the same changes share a question."""
         answer = self._own_future()
         self._changes.ask(question, answer)
         return answer
 
     async def read(
-        self, query: commands.Range, level: ReadLevel | Bound, timeout_s: float | None = None
+        self,
+        query: commands.Range,
+        level: ReadLevel | StalenessBound,
+        timeout_s: float | None = None,
     ) -> tuple[commands.RangeDone, float]:
         """Read; returns the result and its maximum age in seconds (0.0: it is current).
 
@@ -156,11 +165,14 @@ class AsyncClient(NotPicklable):
     # future directly, `begin(...).done`, and pass its exception to `ended`.
 
     def begin(
-        self, operation: AnyOperation, timeout_s: float | None = None, done: Recipient | None = None
-    ) -> Pending:
+        self,
+        operation: AnyOperation,
+        timeout_s: float | None = None,
+        done: ResultReceiver | None = None,
+    ) -> PendingOperation:
         """The first half of `submit`: `done` gets the result; None: a new future."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop()
+            raise outcome.wrong_loop_error()
         if type(operation) in COORDINATION_TYPES:
             check_names(operation, self.settings.max_key_bytes)
             self._join_turn()  # the time of a lease is short, and the turn may have been long
@@ -175,13 +187,13 @@ class AsyncClient(NotPicklable):
     def begin_read(
         self,
         query: commands.Range,
-        level: ReadLevel | Bound,
+        level: ReadLevel | StalenessBound,
         timeout_s: float | None = None,
-        done: Recipient | None = None,
-    ) -> Pending:
+        done: ResultReceiver | None = None,
+    ) -> PendingOperation:
         """The first half of `read`, which `range_result` completes; see `begin`."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop()
+            raise outcome.wrong_loop_error()
         if not self._turn_begun or self._answered:
             self._join_turn()
         deadline = self._due if timeout_s is None else self._deadline(timeout_s)
@@ -190,7 +202,9 @@ class AsyncClient(NotPicklable):
             self._send_frame(pending)
         return pending
 
-    def begin_question(self, question: Question, timeout_s: float | None = QUESTION_S) -> Pending:
+    def begin_question(
+        self, question: Question, timeout_s: float | None = QUESTION_S
+    ) -> PendingOperation:
         """Ask a question that the leader answers when there is news: `done` is the future of the
         reply.
         """
@@ -205,7 +219,7 @@ class AsyncClient(NotPicklable):
             self._begin_turn()
             self._core.holds(data)
 
-    def ended(self, pending: Pending, error: BaseException) -> None:
+    def ended(self, pending: PendingOperation, error: BaseException) -> None:
         """Handle the `error` that ended the wait for an operation; raises a more precise one if
         known.
         """
@@ -218,7 +232,7 @@ class AsyncClient(NotPicklable):
 
     async def manage(
         self, action: Action, based_on: int = 0, timeout_s: float | None = None
-    ) -> Managed:
+    ) -> MembershipChanged:
         """Change the members, unless the configuration has changed since index `based_on`.
 
         Raises:
@@ -228,7 +242,7 @@ class AsyncClient(NotPicklable):
         done = self._own_future()
         self._join_turn()
         pending = self._core.manage(action, based_on, self._deadline(timeout_s), done)
-        managed: Managed = await self._outcome(pending)
+        managed: MembershipChanged = await self._outcome(pending)
         return managed
 
     async def inspect(
@@ -256,28 +270,28 @@ class AsyncClient(NotPicklable):
         self._join_turn()
         pending = self._core.inspect(
             member,
-            Inspect(0, digest, behind, *copy, history, archive),
+            GetStatus(0, digest, behind, *copy, history, archive),
             self._deadline(timeout_s),
             done,
         )
-        inspected: Inspected = await self._outcome(pending)
+        inspected: StatusReply = await self._outcome(pending)
         return msgspec.msgpack.decode(inspected.status, type=dict[str, Any])
 
     @property
-    def coordinator(self) -> Coordinator:
+    def coordinator(self) -> LeaseManager:
         """The leases and claims of this client; raises WrongEventLoop, and Closed."""
         if asyncio.get_running_loop() is not self._loop:
-            raise outcome.wrong_loop()
+            raise outcome.wrong_loop_error()
         if self._coordinator is None:
-            self._coordinator = Coordinator(self)
+            self._coordinator = LeaseManager(self)
         return self._coordinator
 
     @property
-    def mark(self) -> Mark:
+    def mark(self) -> SessionPosition:
         """What this client has seen or written, for another one that continues its session."""
         return self._core.seen.mark
 
-    def follow(self, mark: Mark) -> None:
+    def follow(self, mark: SessionPosition) -> None:
         """Continue the session of another client; call it on this client's loop."""
         self._core.seen.follow(mark, boottime())
 
@@ -304,7 +318,7 @@ class AsyncClient(NotPicklable):
     def another(self) -> AsyncClient | None:
         """A new client of the known members, on the running loop; None if none were ever found."""
         late = self._transport
-        make = late.make if isinstance(late, LateClientTransport) else self._make_transport
+        make = late.make if isinstance(late, DeferredClientTransport) else self._make_transport
         return None if make is None else AsyncClient(make, self.members, settings=self.settings)
 
     async def close(self) -> None:
@@ -318,7 +332,7 @@ class AsyncClient(NotPicklable):
         if asyncio.get_running_loop() is not self._loop:
             await self._close_at_home()
             return
-        await close_limits(self, self._lost)
+        await close_permit_pools(self, self._lost)
         await self.end_claims()
         await self._close()
 
@@ -414,7 +428,7 @@ class AsyncClient(NotPicklable):
         """End the turn once the callers that were just answered have run: they may submit more."""
         self._loop.call_soon(self._end_turn)
 
-    def _send_frame(self, pending: Pending) -> None:
+    def _send_frame(self, pending: PendingOperation) -> None:
         """Send a full frame now, so that the leader works while this turn gathers the next."""
         self._carry_out(self._core.send_frame(pending, boottime()))
         self._transport.flush()
@@ -436,7 +450,7 @@ class AsyncClient(NotPicklable):
                 self._transport.send(output.member, output.message)
             elif type(output) is KeepConnected:
                 self._transport.update_addresses(output.addresses)
-            elif type(output) is Search:
+            elif type(output) is DiscoverMembers:
                 self._discovery.start()
 
     def _ring(self) -> None:
@@ -447,7 +461,7 @@ class AsyncClient(NotPicklable):
 
     def _deadline(self, timeout_s: float | None) -> float:
         seconds = self.settings.timeout_s if timeout_s is None else real_number(timeout_s)
-        if seconds is None or not (timeout_s is None or 0.0 < seconds < _LONGEST_TIMEOUT_S):
+        if seconds is None or not (timeout_s is None or 0.0 < seconds < _MAX_TIMEOUT_S):
             raise errors.BadArgument(
                 f"timeout is {timeout_s!r}; give a positive number of seconds, or None for the"
                 f" handle's default ({self.settings.timeout_s:g} s)"
@@ -457,15 +471,15 @@ class AsyncClient(NotPicklable):
     def _own_future(self) -> Future[Any]:
         """A future for an outcome; raises WrongEventLoop."""
         if get_ident() != self._thread or not self._is_running():
-            raise outcome.wrong_loop()
+            raise outcome.wrong_loop_error()
         return self._new_future()
 
-    async def _outcome(self, pending: Pending) -> Any:
+    async def _outcome(self, pending: PendingOperation) -> Any:
         try:
             result = await pending.done
         except BaseException as error:
             self.ended(pending, error)
             raise
         if type(result) is commands.Failed:
-            raise outcome.failed(result)
+            raise outcome.failure_to_exception(result)
         return result

@@ -30,7 +30,7 @@ def call_later(
     return loop.call_later(delay_s, ring)
 
 
-class Alarm:
+class ResettableTimer:
     """One timer of `call_later`, which can be moved."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:

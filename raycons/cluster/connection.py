@@ -11,10 +11,10 @@ import msgspec
 
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient, MakeTransport
-from raycons.cluster.member_actors import PAUSE_S, Charter, charter_of
+from raycons.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_spec_of
 from raycons.cluster.naming import running_members
-from raycons.cluster.runtime.addresses import is_head_away
-from raycons.cluster.runtime.private_ray import in_private_ray, refuse_ended_ray
+from raycons.cluster.runtime.addresses import is_head_down
+from raycons.cluster.runtime.private_ray import check_ray_alive, in_private_ray
 from raycons.cluster.settings import FRAME_MARGIN_BYTES
 from raycons.config import MemberSettings
 from raycons.endings import is_ending
@@ -23,17 +23,23 @@ from raycons.member.codec import MemberCodec
 from raycons.member.protocol import GROUP
 from raycons.member.runtime.lookup import (
     actor_named,
-    ask,
-    connection,
-    refusal,
-    resolver,
-    started_here,
+    call_in_thread,
+    member_resolver,
+    ray_connection_id,
+    started_ray_here,
+    translate_ray_error,
 )
 from raycons.member.runtime.naming import supervisor_name
-from raycons.member.runtime.rediscovery import ANSWER_S, REST_S, Found, addresses, find_members
+from raycons.member.runtime.rediscovery import (
+    REPLY_TIMEOUT_S,
+    REST_S,
+    FoundMember,
+    addresses,
+    find_members,
+)
 from raycons.transport.actor import ActorClientTransport
 from raycons.transport.contract import (
-    SPOKEN,
+    SUPPORTED_VERSIONS,
     Address,
     ClientHandler,
     ClientTransport,
@@ -41,28 +47,30 @@ from raycons.transport.contract import (
     PeerId,
 )
 from raycons.transport.fallback_client import FallbackClientTransport
-from raycons.transport.late import LateClientTransport
+from raycons.transport.late import DeferredClientTransport
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
-from raycons.transport.tls import contexts_of_ray
+from raycons.transport.tls import ray_tls_contexts
 
 RAY_S = 5.0  # Ray itself waits a minute for its head, and the process may join another Ray
-REACH_S = 2.0  # a port that has not accepted a connection by then is unreachable
+CONNECT_S = 2.0  # a port that has not accepted a connection by then is unreachable
 
 
-async def find(charter: Charter, rest_s: float = ANSWER_S) -> dict[PeerId, Found]:
+async def find_live_members(
+    charter: ClusterSpec, rest_s: float = REPLY_TIMEOUT_S
+) -> dict[PeerId, FoundMember]:
     """The members of the cluster that answer now; for `rest_s` see `find_members`.
 
     Raises ClusterLost if the name belongs to another cluster by now, or if a cluster in memory has
     no member left; Unreachable if it has ended with another program's Ray; Unavailable if no member
     answers.
     """
-    refuse_ended_ray()
-    silent = refusal(ConnectionError("its head does not answer"))
-    if await ask(is_head_away):
+    check_ray_alive()
+    silent = translate_ray_error(ConnectionError("its head does not answer"))
+    if await call_in_thread(is_head_down):
         raise silent
     try:
-        ids = await asyncio.wait_for(ask(running_members, charter.name), RAY_S)
+        ids = await asyncio.wait_for(call_in_thread(running_members, charter.name), RAY_S)
     except TimeoutError:
         raise silent from None
     found = await find_members(charter.name, "", ids, rest_s)
@@ -77,13 +85,17 @@ async def find(charter: Charter, rest_s: float = ANSWER_S) -> dict[PeerId, Found
             f"cluster {charter.name!r} was in memory and has no member left; its data is gone"
         )
     if not ours:
-        raise Unavailable(await _why_nobody_answers(charter.name, ids))
+        raise Unavailable(await _unreachable_reason(charter.name, ids))
     return ours
 
 
-async def wait_for_member(charter: Charter, id: PeerId) -> Found | None:
-    """The member, as soon as it answers; None if it has no actor. Raises the same as `find`."""
-    while not await ask(is_head_away) and id in await ask(running_members, charter.name):
+async def wait_for_member(charter: ClusterSpec, id: PeerId) -> FoundMember | None:
+    """The member, as soon as it answers; None if it has no actor. Raises the same as
+    `find_live_members`.
+    """
+    while not await call_in_thread(is_head_down) and id in await call_in_thread(
+        running_members, charter.name
+    ):
         found = (await find_members(charter.name, "", [id])).get(id)
         if found is None:
             await asyncio.sleep(PAUSE_S)
@@ -91,10 +103,10 @@ async def wait_for_member(charter: Charter, id: PeerId) -> Found | None:
             return found
         else:
             break
-    return (await find(charter)).get(id)
+    return (await find_live_members(charter)).get(id)
 
 
-async def _why_nobody_answers(name: str, ids: Sequence[PeerId]) -> str:
+async def _unreachable_reason(name: str, ids: Sequence[PeerId]) -> str:
     """Why no member answered; `ids` are the members that have an actor."""
     if ids:
         return (
@@ -106,10 +118,10 @@ async def _why_nobody_answers(name: str, ids: Sequence[PeerId]) -> str:
             f"cluster {name!r} has no member at the moment; its supervisor runs, and may be "
             "starting some: try again"
         )
-    return stopped(name)
+    return stopped_error(name)
 
 
-def stopped(name: str) -> str:
+def stopped_error(name: str) -> str:
     """The error for a cluster that has neither members nor a supervisor."""
     return (
         f"cluster {name!r} has no members: it was stopped or ended; raycons.start({name!r}) "
@@ -119,7 +131,7 @@ def stopped(name: str) -> str:
 
 async def has_supervisor(name: str) -> bool:
     """Whether a supervisor exists that can restore lost members. Raises Unavailable."""
-    return await ask(actor_named, supervisor_name(name)) is not None
+    return await call_in_thread(actor_named, supervisor_name(name)) is not None
 
 
 def client_settings(member: MemberSettings) -> ClientSettings:
@@ -142,9 +154,9 @@ def client_settings(member: MemberSettings) -> ClientSettings:
 
 
 async def open_client(
-    charter: Charter,
+    charter: ClusterSpec,
     settings: ClientSettings | None = None,
-    known: Mapping[PeerId, Found] | None = None,
+    known: Mapping[PeerId, FoundMember] | None = None,
 ) -> AsyncClient:
     """A client of the cluster, which connects as soon as a member is reachable.
 
@@ -156,23 +168,23 @@ async def open_client(
     stays unreachable for a while.
     """
     if known is None:
-        known = await find(charter)
-    reach = Reach(charter, await transport_to(charter, known))
+        known = await find_live_members(charter)
+    reach = ClusterLocator(charter, await transport_to(charter, known))
     if settings is None:
         settings = client_settings(charter.settings.member)
     client = AsyncClient(
         reach.transport,
-        addresses(serving(known)),
+        addresses(serving_members(known)),
         reach.search,
         settings,
         cluster=charter.uuid,
-        home=home(),
+        home=local_host(),
     )
-    client.companions[Reach] = reach
+    client.companions[ClusterLocator] = reach
     return client
 
 
-class Reach:
+class ClusterLocator:
     """How one client reaches its cluster, also after that was stopped and resumed.
 
     Its members usually have the same ports and the same secret, and then the transport connects by
@@ -180,7 +192,7 @@ class Reach:
     session is part of the data: a command that the stop interrupted still takes effect once.
     """
 
-    def __init__(self, charter: Charter, make: MakeTransport | None = None) -> None:
+    def __init__(self, charter: ClusterSpec, make: MakeTransport | None = None) -> None:
         """`make`: what creates the first transport; None: the first search chooses it."""
         self.charter = charter  # of the last start that this client has seen
         self._make = make
@@ -188,19 +200,19 @@ class Reach:
         self._note_ray()
 
     def _note_ray(self) -> None:
-        self._joined = connection()  # the Ray in which the members were
-        self._is_private = started_here() or in_private_ray()  # nobody starts that Ray again
+        self._joined = ray_connection_id()  # the Ray in which the members were
+        self._is_private = started_ray_here() or in_private_ray()  # nobody starts that Ray again
 
-    def transport(self, handler: ClientHandler) -> LateClientTransport:
+    def transport(self, handler: ClientHandler) -> DeferredClientTransport:
         """The client's transport."""
-        self._transport = LateClientTransport(handler, self._make)
+        self._transport = DeferredClientTransport(handler, self._make)
         return self._transport
 
     async def search(self) -> Mapping[PeerId, Address]:
-        """The members' addresses; raises the same as `find`."""
+        """The members' addresses; raises the same as `find_live_members`."""
         try:
             async with self.asking:
-                found = await find(self.charter, REST_S)
+                found = await find_live_members(self.charter, REST_S)
         except (Unavailable, RuntimeError) as error:
             if is_ending():  # Python starts no thread for the search, and Ray ends, too
                 await asyncio.Event().wait()
@@ -208,11 +220,11 @@ class Reach:
                 raise Unreachable(str(error)) from error
             raise
         self._note_ray()
-        now = charter_of(self.charter.name, next(iter(found.values())).introduction)
+        now = cluster_spec_of(self.charter.name, next(iter(found.values())).introduction)
         if now.secret != self.charter.secret:
             await self._transport.choose(await transport_to(now, found))
             self.charter = now
-        return addresses(serving(found))
+        return addresses(serving_members(found))
 
     async def _is_in_vain(self) -> bool:
         """Whether this process has left the private Ray of the members, and the next has none.
@@ -225,39 +237,39 @@ class Reach:
             return False
         if not ray.is_initialized():
             return True
-        return connection() != self._joined and not await is_there(self.charter.name)
+        return ray_connection_id() != self._joined and not await cluster_exists(self.charter.name)
 
 
-async def transport_to(charter: Charter, found: Mapping[PeerId, Found]) -> MakeTransport:
+async def transport_to(charter: ClusterSpec, found: Mapping[PeerId, FoundMember]) -> MakeTransport:
     """What creates the transport that reaches the members from here."""
     over_sockets = charter.settings.transport == "tcp" and await _any_port_open(found)
-    return partial(_tcp_or_actor if over_sockets else _actor, charter)
+    return partial(_fallback_transport if over_sockets else _actor_transport, charter)
 
 
-def home() -> str:
+def local_host() -> str:
     """This host, as in the addresses of its members."""
     import ray
 
     return str(ray.util.get_node_ip_address())  # type: ignore[no-untyped-call]
 
 
-async def is_there(name: str) -> bool:
+async def cluster_exists(name: str) -> bool:
     """Whether the cluster has a member, or a supervisor that can restore one."""
-    return bool(await ask(running_members, name)) or await has_supervisor(name)
+    return bool(await call_in_thread(running_members, name)) or await has_supervisor(name)
 
 
-def serving(found: Mapping[PeerId, Found]) -> dict[PeerId, Found]:
+def serving_members(found: Mapping[PeerId, FoundMember]) -> dict[PeerId, FoundMember]:
     """The members that accept clients: with separate roles, the replicas."""
     return {id: each for id, each in found.items() if each.introduction.duty.applies}
 
 
-async def _any_port_open(known: Mapping[PeerId, Found]) -> bool:
+async def _any_port_open(known: Mapping[PeerId, FoundMember]) -> bool:
     """Whether any member's port accepts connections from here.
 
     Members that are just starting have no port yet. If this is true of all, returns True.
     """
     listening = [at for at in addresses(known).values() if at.port]
-    attempts = [asyncio.ensure_future(_takes_connections(at)) for at in listening]
+    attempts = [asyncio.ensure_future(_accepts_connections(at)) for at in listening]
     try:
         for attempt in asyncio.as_completed(attempts):
             if await attempt:
@@ -268,9 +280,9 @@ async def _any_port_open(known: Mapping[PeerId, Found]) -> bool:
     return not listening
 
 
-async def _takes_connections(at: Address) -> bool:
+async def _accepts_connections(at: Address) -> bool:
     try:
-        _, writer = await asyncio.wait_for(asyncio.open_connection(at.host, at.port), REACH_S)
+        _, writer = await asyncio.wait_for(asyncio.open_connection(at.host, at.port), CONNECT_S)
     except (OSError, TimeoutError):
         return False
     writer.close()
@@ -278,38 +290,42 @@ async def _takes_connections(at: Address) -> bool:
 
 
 async def reopen_client(
-    charter: Charter, members: Mapping[PeerId, Address], settings: ClientSettings
+    charter: ClusterSpec, members: Mapping[PeerId, Address], settings: ClientSettings
 ) -> AsyncClient:
     """A client for a process without Ray, such as a forked child: it uses the known addresses."""
     return AsyncClient(
-        lambda handler: _tcp(charter, handler), members, None, settings, cluster=charter.uuid
+        lambda handler: _tcp_transport(charter, handler),
+        members,
+        None,
+        settings,
+        cluster=charter.uuid,
     )
 
 
-def _tcp_or_actor(charter: Charter, handler: ClientHandler) -> ClientTransport:
+def _fallback_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return FallbackClientTransport(
         handler,
-        sockets=lambda way: _tcp(charter, way),
-        calls=lambda way: _actor(charter, way),
-        takes_connections=_takes_connections,
+        sockets=lambda way: _tcp_transport(charter, way),
+        calls=lambda way: _actor_transport(charter, way),
+        takes_connections=_accepts_connections,
     )
 
 
-def _actor(charter: Charter, handler: ClientHandler) -> ClientTransport:
+def _actor_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return ActorClientTransport(
         _greeting(charter),
         handler,
         MemberCodec(),
-        resolve=resolver(charter.name),
+        resolve=member_resolver(charter.name),
         random=random.Random(),
         group=GROUP,
         settings=TransportSettings(max_frame_bytes=charter.settings.member.max_frame_bytes),
     )
 
 
-def _greeting(charter: Charter) -> Greeting:
+def _greeting(charter: ClusterSpec) -> Greeting:
     return Greeting(
-        versions=SPOKEN,
+        versions=SUPPORTED_VERSIONS,
         cluster=charter.uuid,
         id=0,
         nonce=0,
@@ -319,7 +335,7 @@ def _greeting(charter: Charter) -> Greeting:
     )
 
 
-def _tcp(charter: Charter, handler: ClientHandler) -> ClientTransport:
+def _tcp_transport(charter: ClusterSpec, handler: ClientHandler) -> ClientTransport:
     return TcpClientTransport(
         _greeting(charter),
         charter.secret,
@@ -328,5 +344,5 @@ def _tcp(charter: Charter, handler: ClientHandler) -> ClientTransport:
         random=random.Random(),
         group=GROUP,
         settings=TransportSettings(max_frame_bytes=charter.settings.member.max_frame_bytes),
-        client_context=contexts_of_ray().client,
+        client_context=ray_tls_contexts().client,
     )

@@ -13,7 +13,7 @@ MARGIN_S = 5.0  # for the answer of a supervisor that applies the timeout itself
 
 
 @contextlib.asynccontextmanager
-async def within(
+async def with_deadline(
     timeout_s: float,
     what: str,
     error: type[RayconsError] = Unavailable,

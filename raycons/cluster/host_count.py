@@ -15,19 +15,19 @@ import warnings
 from typing import Any
 
 from raycons.client.shell import AsyncClient
-from raycons.cluster.hosts import HostReport, look_everywhere, ray_nodes
+from raycons.cluster.hosts import HostReport, inspect_hosts, ray_nodes
 from raycons.cluster.naming import running_members
-from raycons.cluster.runtime.ray_record import recorded
+from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import configuration_of, shared_machines
+from raycons.cluster.status import configuration_of, shared_host_warning
 from raycons.errors import BadArgument, MembersMissing, RayconsError
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.numeric import whole_number
 
-LOOK_S = 1.0  # between two checks
+POLL_S = 1.0  # between two checks
 INSPECT_S = 1.0  # a start does not wait longer for a warning
 
-FORGETFUL = (
+NO_PERSISTENCE_WARNING = (
     "Ray's head keeps its state in memory: when it restarts, Ray and all members end on every "
     "host. Start it with RAY_gcs_storage=rocksdb and RAY_gcs_storage_path, as in deploy/ray.env"
 )
@@ -50,49 +50,49 @@ async def wait_for_machines(
     """
     clock = asyncio.get_running_loop().time
     deadline = clock() + timeout_s
-    while not await ask(running_members, name):
-        hosts = await look_everywhere(name, settings)
+    while not await call_in_thread(running_members, name):
+        hosts = await inspect_hosts(name, settings)
         there = {host.host for host in hosts if host.host}
-        if len(there) >= machines or any(map(_knows_it, hosts)):
+        if len(there) >= machines or any(map(_has_cluster, hosts)):
             return
-        if clock() + LOOK_S >= deadline:
+        if clock() + POLL_S >= deadline:
             raise MembersMissing.timed_out(
                 f"cluster {name!r} waits for machines={machines}, and Ray has {len(there)} that "
-                f"can hold a member{_unfit(hosts)}: add hosts, or give them more time with "
-                "timeout=; nothing was created"
+                f"can hold a member{_unusable_hosts_note(hosts)}: add hosts, or give them more "
+                "time with timeout=; nothing was created"
             )
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
 
 
-def _knows_it(host: HostReport) -> bool:
+def _has_cluster(host: HostReport) -> bool:
     return bool(host.stores or host.marker or host.elsewhere)
 
 
-def _unfit(hosts: list[HostReport]) -> str:
+def _unusable_hosts_note(hosts: list[HostReport]) -> str:
     problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts if not host.host)
     return f" ({problems})" if problems else ""
 
 
-async def warn_of_costly_hosts(name: str, client: AsyncClient) -> None:
+async def warn_of_shared_hosts(name: str, client: AsyncClient) -> None:
     """Warn if the loss of one host would cost more than one member."""
-    if _keeps_to_itself():
+    if _is_single_host_ray():
         return
     with contextlib.suppress(RayconsError):
         said = await client.inspect(timeout_s=INSPECT_S)
-        warning = shared_machines(name, configuration_of(said))
+        warning = shared_host_warning(name, configuration_of(said))
         if warning:
             warnings.warn(warning, stacklevel=3)
 
 
-async def notes_on_head() -> tuple[str, ...]:
+async def head_warnings() -> tuple[str, ...]:
     """What to tell the user if Ray's head would not know the other hosts after a restart."""
     with contextlib.suppress(RayconsError, TimeoutError):
-        if await asyncio.wait_for(ask(_is_head_forgetful), INSPECT_S):
-            return (FORGETFUL,)
+        if await asyncio.wait_for(call_in_thread(_head_lacks_persistence), INSPECT_S):
+            return (NO_PERSISTENCE_WARNING,)
     return ()
 
 
-def _is_head_forgetful() -> bool:
+def _head_lacks_persistence() -> bool:
     """Whether Ray has several hosts, and its head keeps their names in memory."""
     import ray
 
@@ -108,7 +108,7 @@ def _is_head_forgetful() -> bool:
     return tags.get("gcs_storage") == "memory"
 
 
-def _keeps_to_itself() -> bool:
+def _is_single_host_ray() -> bool:
     """Whether a program started this Ray for itself, or `raycons up` did for this host."""
     import ray
     from ray._private.services import find_bootstrap_address
@@ -116,7 +116,7 @@ def _keeps_to_itself() -> bool:
     node: Any = ray._private.worker._global_node
     if node is None:
         return False  # this process uses Ray Client
-    record = recorded()
+    record = read_ray_record()
     if record is not None and record.address == node.gcs_address:
         return True
     return bool(node.head) or node.gcs_address != find_bootstrap_address(None)  # of `ray start`

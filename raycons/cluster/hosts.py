@@ -19,15 +19,26 @@ from typing import Any
 
 import msgspec
 
-from raycons.cluster.markers import Marker, can_mark, read_marker, remove_marker, write_marker
+from raycons.cluster.markers import (
+    ClusterMarker,
+    can_write_marker,
+    read_marker,
+    remove_marker,
+    write_marker,
+)
 from raycons.cluster.runtime import shipping
-from raycons.cluster.runtime.connecting import in_worker, unwrap
+from raycons.cluster.runtime.connecting import in_worker, unwrap_ray_error
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.store_holders import Holder, end_orphan, holder_of, remove_hold
+from raycons.cluster.store_holders import (
+    LockHolder,
+    kill_orphan,
+    lock_holder_of,
+    remove_cluster_lock,
+)
 from raycons.errors import ClusterError, StoreError, StoreFormatMismatch, StoreLocked
-from raycons.member.runtime.lookup import actor_names, ask, connection
+from raycons.member.runtime.lookup import actor_names, call_in_thread, ray_connection_id
 from raycons.store import directory
-from raycons.store.clones import is_occupied, place_of, renew_host_id
+from raycons.store.clones import has_stores, host_id_location, renew_host_id
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +61,7 @@ class StoreReport(msgspec.Struct, frozen=True, kw_only=True):
     other_format: bool = False  # because another release wrote it
     settings: ClusterSettings | None = None  # the settings that it was created with
     secret: bytes = b""  # of the last start; an earlier release did not keep it
-    holder: Holder | None = None  # the process that serves it in another Ray on that host
+    holder: LockHolder | None = None  # the process that serves it in another Ray on that host
 
 
 class HostReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,7 +74,9 @@ class HostReport(msgspec.Struct, frozen=True, kw_only=True):
     stores: tuple[StoreReport, ...] = ()
     problem: str = ""  # why it cannot hold a store
     elsewhere: str = ""  # its default data root, if it has stores of the name but is not `root`
-    marker: Marker | None = None  # its record of the cluster, which may have its data elsewhere
+    marker: ClusterMarker | None = (
+        None  # its record of the cluster, which may have its data elsewhere
+    )
     remembers: bool = False  # whether it can record clusters
     silent: bool = False  # it did not report its stores, and may have some
     place: str = ""  # identifies its data root: clones of a host share the host id, but not this
@@ -75,8 +88,8 @@ def look_here(cluster: str, path: str | None, node: str) -> HostReport:
     root = Path(path) if path else directory.default_root()
     try:
         host = directory.host_id(root)
-        directory.refuse_network_file_system(root)
-        place = place_of(root)
+        directory.check_local_file_system(root)
+        place = host_id_location(root)
     except StoreError as error:
         return HostReport(
             host="",
@@ -92,26 +105,26 @@ def look_here(cluster: str, path: str | None, node: str) -> HostReport:
         hostname=platform.node(),
         root=str(root),
         stores=tuple(_report(found) for found in directory.find(root, cluster)),
-        elsewhere=_elsewhere(cluster, root),
+        elsewhere=_other_root(cluster, root),
         marker=read_marker(cluster),
-        remembers=can_mark(),
+        remembers=can_write_marker(),
         place=place,
-        occupied=is_occupied(root),
+        occupied=has_stores(root),
     )
 
 
-def _elsewhere(cluster: str, root: Path) -> str:
+def _other_root(cluster: str, root: Path) -> str:
     usual = directory.default_root()
     return str(usual) if usual != root and directory.find(usual, cluster) else ""
 
 
-def _report(found: directory.Found) -> StoreReport:
+def _report(found: directory.FoundStore) -> StoreReport:
     if found.identity is None:
         return StoreReport(
             path=str(found.path),
             problem=str(found.problem),
             other_format=isinstance(found.problem, StoreFormatMismatch),
-            holder=holder_of(found.path),
+            holder=lock_holder_of(found.path),
         )
     settings, secret = None, b""
     with contextlib.suppress(OSError, msgspec.MsgspecError):
@@ -126,7 +139,7 @@ def _report(found: directory.Found) -> StoreReport:
         retired=found.identity.retired or "",
         settings=settings,
         secret=secret,
-        holder=holder_of(found.path),
+        holder=lock_holder_of(found.path),
     )
 
 
@@ -152,7 +165,7 @@ def destroy_here(cluster: str, path: str | None, uuid: str) -> list[str]:
             continue  # another Ray node on this host was faster
         removed.append(str(found.path))
     if not uuid:
-        remove_hold(cluster)
+        remove_cluster_lock(cluster)
     marker = remove_marker(cluster, path, uuid)
     if marker:
         removed.append(marker)
@@ -167,7 +180,7 @@ def _open_for_removal(root: Path, cluster: str, id: int) -> directory.MemberDire
         try:
             return directory.open(root, cluster, id, allow_network_file_system=True)
         except StoreLocked:
-            if end_orphan(directory.replica_path(root, cluster, id)):
+            if kill_orphan(directory.replica_path(root, cluster, id)):
                 continue
             if time.monotonic() >= deadline:
                 raise
@@ -195,19 +208,19 @@ async def on_every_node(function: Callable[..., Any], arguments: Sequence[Any]) 
     except RuntimeError as error:
         if not shipping.lacks_raycons(error):
             raise
-    await bring_raycons()
+    await install_raycons()
     return await _on_every_node(function, arguments)
 
 
-async def bring_raycons() -> None:
+async def install_raycons() -> None:
     """Install this process's raycons, with its dependencies, for the workers of every node.
 
     Raises ClusterError if that fails.
     """
-    bare = await _on_every_node(shipping.packages_missing(), ())
+    bare = await _on_every_node(shipping.missing_packages_task(), ())
     log.info("event=raycons-sent nodes=%d bare=%d", len(bare), sum(map(bool, bare.values())))
-    await asyncio.to_thread(shipping.send, with_packages=any(bare.values()))
-    await _on_every_node(shipping.nothing(), (), timeout_s=INSTALL_S)
+    await asyncio.to_thread(shipping.upload_raycons, with_packages=any(bare.values()))
+    await _on_every_node(shipping.noop_task(), (), timeout_s=INSTALL_S)
 
 
 async def _on_every_node(
@@ -216,12 +229,12 @@ async def _on_every_node(
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    alive = [node for node in await ask(ray_nodes) if node["Alive"]]
+    alive = [node for node in await call_in_thread(ray_nodes) if node["Alive"]]
     nodes = [node["NodeID"] for node in alive]
     # A driver may see another disk, or another RAYCONS_HOME, than the workers of its node.
     here = ray.get_runtime_context().get_node_id() if in_worker() else None
     # The tasks that a worker starts inherit its environment.
-    environment = shipping.environment() if here is None else None
+    environment = shipping.worker_runtime_env() if here is None else None
     task = ray.remote(num_cpus=0, max_retries=0, runtime_env=environment or {})(function)
 
     async def run(raylet: Mapping[str, Any]) -> Any:
@@ -232,8 +245,8 @@ async def _on_every_node(
         else:
             pinned = NodeAffinitySchedulingStrategy(node, soft=False)
             asked = task.options(scheduling_strategy=pinned).remote(*arguments, node)
-            answer = asyncio.ensure_future(_answer(asked))
-        silence = asyncio.ensure_future(_accepts_none(raylet))
+            answer = asyncio.ensure_future(_await_result(asked))
+        silence = asyncio.ensure_future(_wait_until_raylet_down(raylet))
         try:
             first = asyncio.FIRST_COMPLETED
             await asyncio.wait((answer, silence), timeout=timeout_s or TASK_S, return_when=first)
@@ -245,7 +258,7 @@ async def _on_every_node(
         try:
             return answer.result()
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None  # the function's own error
+            raise unwrap_ray_error(error) from None  # the function's own error
         except ray.exceptions.RuntimeEnvSetupError as error:
             raise ClusterError(f"Ray's node {node} cannot run raycons: {error}") from None
         except ray.exceptions.RayError:
@@ -254,9 +267,9 @@ async def _on_every_node(
     return dict(zip(nodes, await asyncio.gather(*map(run, alive)), strict=True))
 
 
-async def _accepts_none(node: Mapping[str, Any]) -> None:
+async def _wait_until_raylet_down(node: Mapping[str, Any]) -> None:
     """Return as soon as the node's raylet accepts no connection."""
-    if not connection():
+    if not ray_connection_id():
         await asyncio.Future()  # with Ray Client, this process reaches only the head
     while True:
         try:
@@ -278,18 +291,18 @@ def ray_nodes() -> list[dict[str, Any]]:
     return nodes
 
 
-async def _answer(reference: Any) -> Any:
+async def _await_result(reference: Any) -> Any:
     return await reference
 
 
-async def look_everywhere(cluster: str, settings: ClusterSettings) -> list[HostReport]:
+async def inspect_hosts(cluster: str, settings: ClusterSettings) -> list[HostReport]:
     """All living hosts, with one report for each host id, in a stable order.
 
     A cluster in memory has no data root: each node counts as a host, with Ray's id. Data on disk
     under its name is reported nonetheless, because the cluster must not start beside that.
     """
     answers = await on_every_node(look_here, (cluster, settings.path))
-    reports = [answer or _silent(node) for node, answer in answers.items()]
+    reports = [answer or _unresponsive_report(node) for node, answer in answers.items()]
     if settings.storage == "memory":
         return [
             each if each.silent else msgspec.structs.replace(each, host=each.node, problem="")
@@ -297,15 +310,15 @@ async def look_everywhere(cluster: str, settings: ClusterSettings) -> list[HostR
         ]
     by_host: dict[str, HostReport] = {}
     for report in sorted(
-        await _told_apart(reports, settings.path), key=lambda each: not each.stores
+        await _with_unique_ids(reports, settings.path), key=lambda each: not each.stores
     ):
         by_host.setdefault(report.host or report.node, report)
     return list(by_host.values())
 
 
-async def _told_apart(reports: Sequence[HostReport], path: str | None) -> list[HostReport]:
+async def _with_unique_ids(reports: Sequence[HostReport], path: str | None) -> list[HostReport]:
     """The same reports, after each clone got an id of its own."""
-    shared = clones(reports)
+    shared = cloned_hosts(reports)
     if not shared:
         return [*reports]
     log.warning("event=host-id-shared nodes=%s", shared)
@@ -316,7 +329,7 @@ async def _told_apart(reports: Sequence[HostReport], path: str | None) -> list[H
     ]
 
 
-def clones(reports: Sequence[HostReport]) -> dict[str, str]:
+def cloned_hosts(reports: Sequence[HostReport]) -> dict[str, str]:
     """The hosts that need a new host id: one Ray node of each -> the id that it shares.
 
     Hosts with stores keep the shared id; if none has a store, the first host keeps it.
@@ -342,7 +355,7 @@ def _renew_task(path: str | None, shared: Mapping[str, str], node: str) -> str:
         return ""
 
 
-def _silent(node: str) -> HostReport:
+def _unresponsive_report(node: str) -> HostReport:
     problem = "it did not report its stores"
     return HostReport(host="", node=node, hostname=node, root="", problem=problem, silent=True)
 
@@ -355,7 +368,7 @@ async def destroy_everywhere(cluster: str, path: str | None, uuid: str = "") -> 
     """
     removed = await on_every_node(_destroy_task, (cluster, path, uuid))
     if silent := [node for node, paths in removed.items() if paths is None]:
-        alive = {node["NodeID"] for node in await ask(ray_nodes) if node["Alive"]}
+        alive = {node["NodeID"] for node in await call_in_thread(ray_nodes) if node["Alive"]}
         if still := alive.intersection(silent):
             raise ClusterError(
                 f"Ray's nodes {', '.join(sorted(still))} did not confirm that they deleted the "
@@ -368,7 +381,7 @@ def _destroy_task(cluster: str, path: str | None, uuid: str, node: str) -> list[
     return destroy_here(cluster, path, uuid)
 
 
-async def end_orphans_everywhere(cluster: str, path: str | None) -> None:
+async def kill_orphans_everywhere(cluster: str, path: str | None) -> None:
     """End the members of dead Rays that still hold stores of the cluster, on every living host."""
     await on_every_node(_end_orphans_task, (cluster, path))
 
@@ -376,11 +389,11 @@ async def end_orphans_everywhere(cluster: str, path: str | None) -> None:
 def _end_orphans_task(cluster: str, path: str | None, node: str) -> None:
     root = Path(path) if path else directory.default_root()
     for found in directory.find(root, cluster):
-        if end_orphan(found.path):
+        if kill_orphan(found.path):
             log.warning("event=orphan-ended store=%s", found.path)
 
 
-async def mark_everywhere(marker: Marker) -> dict[str, str]:
+async def write_markers(marker: ClusterMarker) -> dict[str, str]:
     """Let every living host record the cluster, as `write_marker`.
 
     Returns the nodes that did not, with the reasons.
@@ -392,5 +405,5 @@ async def mark_everywhere(marker: Marker) -> dict[str, str]:
     return untold
 
 
-def _mark_task(marker: Marker, node: str) -> str:
+def _mark_task(marker: ClusterMarker, node: str) -> str:
     return write_marker(marker)

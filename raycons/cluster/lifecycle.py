@@ -16,26 +16,33 @@ from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
 from raycons.api.handle import AsyncCluster, open_handles
-from raycons.autostart import end_programs
+from raycons.autostart import kill_programs
 from raycons.client.settings import ClientSettings
 from raycons.cluster import store_holders
-from raycons.cluster.deadline import MARGIN_S, within
-from raycons.cluster.host_count import wait_for_machines, warn_of_costly_hosts
+from raycons.cluster.deadline import MARGIN_S, with_deadline
+from raycons.cluster.host_count import wait_for_machines, warn_of_shared_hosts
 from raycons.cluster.hosts import (
-    bring_raycons,
     destroy_everywhere,
     destroy_here,
-    look_everywhere,
+    inspect_hosts,
+    install_raycons,
 )
-from raycons.cluster.joining import not_found
-from raycons.cluster.listing import stored
-from raycons.cluster.member_actors import CALLS, PAUSE_S, Charter, Fleet, adopt, end_members
+from raycons.cluster.joining import not_found_error
+from raycons.cluster.listing import local_cluster
+from raycons.cluster.member_actors import (
+    CALLS,
+    PAUSE_S,
+    ClusterSpec,
+    MemberActors,
+    find_member_actors,
+    kill_members,
+)
 from raycons.cluster.naming import check_name, running_clusters
-from raycons.cluster.runtime.connecting import end_unused_ray, join_ray, unwrap
-from raycons.cluster.runtime.shipping import environment, lacks_raycons
+from raycons.cluster.runtime.connecting import join_ray, shutdown_unused_ray, unwrap_ray_error
+from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.supervision.actor import Supervisor
-from raycons.cluster.supervision.initial_state import Seed
+from raycons.cluster.supervision.initial_state import InitialState
 from raycons.cluster.supervision.opening import free_stores
 from raycons.errors import (
     ClusterError,
@@ -45,12 +52,12 @@ from raycons.errors import (
     RayconsError,
     Unsupported,
 )
-from raycons.etcd.hosting.actor import end_gateways
-from raycons.etcd.hosting.service import Wish, too_old
-from raycons.member.runtime.lookup import actor_named, ask, refusal
+from raycons.etcd.hosting.actor import stop_gateways
+from raycons.etcd.hosting.service import GatewayRequest, old_release_error
+from raycons.member.runtime.lookup import actor_named, call_in_thread, translate_ray_error
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from raycons.member.runtime.portable import portable
-from raycons.member.runtime.rediscovery import ANSWER_S
+from raycons.member.runtime.rediscovery import REPLY_TIMEOUT_S
 from raycons.store.host import expanded
 
 log = logging.getLogger(__name__)
@@ -70,7 +77,7 @@ async def start_cluster(
     asked: Collection[str] = COMPARED,
     client: ClientSettings | None = None,
     machines: int = 1,
-    etcd: Wish = None,
+    etcd: GatewayRequest = None,
 ) -> AsyncCluster:
     """Create the cluster `name`, resume it from its stores, or find it running.
 
@@ -82,7 +89,7 @@ async def start_cluster(
 
     try:
         starting = _start_here(name, settings, timeout_s, asked, client, machines, etcd)
-        return await or_end_ray(starting)
+        return await shutdown_ray_on_failure(starting)
     except ClusterHeld as held:
         if ray.is_initialized():
             raise
@@ -94,12 +101,12 @@ async def start_cluster(
     return await _start_here(name, settings, timeout_s, asked, client, machines, etcd)
 
 
-async def or_end_ray(starting: Coroutine[Any, Any, T]) -> T:
+async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
     """The result of `starting`; if it fails, no Ray goes on that was started for it."""
     try:
         return await starting
     except RayconsError:
-        await asyncio.to_thread(end_unused_ray)
+        await asyncio.to_thread(shutdown_unused_ray)
         raise
 
 
@@ -110,7 +117,7 @@ async def _start_here(
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
-    etcd: Wish,
+    etcd: GatewayRequest,
 ) -> AsyncCluster:
     """Start the cluster in the Ray of this process, whose workers may lack raycons."""
     try:
@@ -118,7 +125,7 @@ async def _start_here(
     except ClusterError as error:
         if not lacks_raycons(error):
             raise
-    await bring_raycons()
+    await install_raycons()
     return await _start_and_open(name, settings, timeout_s, asked, client, machines, etcd)
 
 
@@ -129,27 +136,27 @@ async def _start_and_open(
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
-    etcd: Wish,
+    etcd: GatewayRequest,
 ) -> AsyncCluster:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
     silent = f"cluster {name!r} did not start: Ray, or the cluster's supervisor, does not answer"
-    async with within(timeout_s, silent, ClusterError, MARGIN_S):
+    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await ask(_supervisor, check_name(name))
+        supervisor = await call_in_thread(_supervisor, check_name(name))
         charter = await _start(supervisor, settings, deadline - loop.time(), asked)
         await _serve_etcd(name, supervisor, etcd, deadline - loop.time())
-        await _pass_on_cautions(supervisor)
+        await _emit_warnings(supervisor)
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
-            await _warn_of_another_home(name, supervisor)
+            await _warn_of_other_root(name, supervisor)
         cluster = await AsyncCluster.open(charter, client)
-        await warn_of_costly_hosts(name, cluster.client)
+        await warn_of_shared_hosts(name, cluster.client)
         return cluster
 
 
 async def restore_cluster(
-    name: str, settings: ClusterSettings, seed: Seed, *, timeout_s: float, machines: int
+    name: str, settings: ClusterSettings, seed: InitialState, *, timeout_s: float, machines: int
 ) -> AsyncCluster:
     """Create the cluster `name` with the state of a backup.
 
@@ -159,14 +166,14 @@ async def restore_cluster(
     import ray
 
     silent = f"cluster {name!r} was not restored: Ray does not answer"
-    async with within(timeout_s, silent, ClusterError, MARGIN_S):
+    async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await ask(_supervisor, check_name(name))
+        supervisor = await call_in_thread(_supervisor, check_name(name))
     try:
         charter = await _await(supervisor.restore.remote(settings, timeout_s, seed))
     except ray.exceptions.RayTaskError as error:
-        raise unwrap(error) from None
+        raise unwrap_ray_error(error) from None
     except ray.exceptions.RayError as error:
         what = "the supervisor ended while it restored the cluster; restore it again"
         raise ClusterError(f"{what}: {error}") from error
@@ -186,17 +193,17 @@ def _supervisor(name: str) -> Any:
         namespace=NAMESPACE,
         lifetime="detached",
         get_if_exists=True,
-        runtime_env=environment() or {},
+        runtime_env=worker_runtime_env() or {},
     )
     try:
         return made.remote(name)
     except (ray.exceptions.RayError, ConnectionError) as error:
-        raise refusal(error) from error
+        raise translate_ray_error(error) from error
 
 
 async def _start(
     supervisor: Any, settings: ClusterSettings, timeout_s: float, asked: Collection[str]
-) -> Charter:
+) -> ClusterSpec:
     import ray
 
     clock = asyncio.get_running_loop().time
@@ -204,14 +211,16 @@ async def _start(
     more: tuple[Collection[str], ...] = (asked,)
     for left in reversed(range(CALLS)):
         try:
-            charter: Charter = await supervisor.start.remote(settings, deadline - clock(), *more)
+            charter: ClusterSpec = await supervisor.start.remote(
+                settings, deadline - clock(), *more
+            )
         except TypeError:
             if not more:
                 raise
             more = ()  # an older release, which treats all settings as chosen
             continue
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None
+            raise unwrap_ray_error(error) from None
         except ray.exceptions.RayError as error:
             # Ask again: if the lost call did start the cluster, this one finds it running.
             if left and isinstance(error, ray.exceptions.ActorUnavailableError):
@@ -223,24 +232,24 @@ async def _start(
     return charter
 
 
-async def _serve_etcd(name: str, supervisor: Any, wish: Wish, timeout_s: float) -> None:
-    """Wait until the gateways for etcd's protocol are as wished; see `Gateways.serve`."""
+async def _serve_etcd(name: str, supervisor: Any, wish: GatewayRequest, timeout_s: float) -> None:
+    """Wait until the gateways for etcd's protocol are as wished; see `GatewayService.serve`."""
     import ray
 
     try:
-        if await _can(supervisor, "serve_etcd"):
+        if await _has_method(supervisor, "serve_etcd"):
             await supervisor.serve_etcd.remote(wish, timeout_s)
         elif wish:
-            raise Unsupported(too_old(name, "its supervisor runs"))
+            raise Unsupported(old_release_error(name, "its supervisor runs"))
     except ray.exceptions.RayTaskError as error:
-        raise unwrap(error) from None
+        raise unwrap_ray_error(error) from None
     except ray.exceptions.RayError as error:
         if wish is not None:
             what = "the supervisor ended while it changed the gateways; start the cluster again"
             raise ClusterError(f"{what}: {error}") from error
 
 
-async def _can(supervisor: Any, method: str) -> bool:
+async def _has_method(supervisor: Any, method: str) -> bool:
     """Whether the supervisor's release has a method: calling one that it lacks ends its process.
 
     The handle does not tell, because it has the methods of this process's release, too.
@@ -252,7 +261,7 @@ async def _can(supervisor: Any, method: str) -> bool:
     return bool(await supervisor.__ray_call__.remote(has))
 
 
-async def _pass_on_cautions(supervisor: Any) -> None:
+async def _emit_warnings(supervisor: Any) -> None:
     """Issue the warnings that the supervisor collected at the start, such as slow disks."""
     import ray
 
@@ -261,7 +270,7 @@ async def _pass_on_cautions(supervisor: Any) -> None:
             warnings.warn(note, stacklevel=3)
 
 
-async def _warn_of_another_home(name: str, supervisor: Any) -> None:
+async def _warn_of_other_root(name: str, supervisor: Any) -> None:
     """Warn if the data is not in this process's RAYCONS_HOME, because Ray's nodes have another
     one.
     """
@@ -269,7 +278,7 @@ async def _warn_of_another_home(name: str, supervisor: Any) -> None:
 
     ours = os.environ["RAYCONS_HOME"]
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        if not await asyncio.wait_for(_can(supervisor, "default_root"), NOTES_S):
+        if not await asyncio.wait_for(_has_method(supervisor, "default_root"), NOTES_S):
             return
         theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
         if theirs != str(expanded(ours).absolute()):
@@ -289,7 +298,7 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
     try:
         join_ray(name, path)
     except ClusterNotFound:
-        found = stored(name, path)
+        found = local_cluster(name, path)
         if found is None:
             raise ClusterNotFound(
                 f"this host holds no cluster {name!r}, and no Ray runs here; set RAY_ADDRESS to "
@@ -298,7 +307,7 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
     else:
         return False
     if found.holder is not None and not found.holder.orphaned:
-        raise store_holders.refusal(name, "this host", found.holder)
+        raise store_holders.cluster_held_error(name, "this host", found.holder)
     if destroy and found.others:
         raise ClusterError(
             f"cluster {name!r} is stopped, and {found.others} other host(s) hold data of it, too: "
@@ -320,58 +329,58 @@ async def stop_cluster(
     """
     check_name(name)
     late = f"cluster {name!r} was not stopped completely; Ray's head may be down: stop it again"
-    async with within(timeout_s, late, ClusterError):
+    async with with_deadline(timeout_s, late, ClusterError):
         await _stop(name, destroy=destroy, path=path)
 
 
 async def _stop(name: str, *, destroy: bool, path: str | None) -> None:
-    await ask(running_clusters)  # raises if Ray does not answer; then end nothing
+    await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
     for handle in open_handles(name):
         await handle.close()
-    ran = await _end_supervisor(name)
-    await ask(end_programs, name)
-    await end_gateways(name)
-    fleet = await _answering(name)
+    ran = await _stop_supervisor(name)
+    await call_in_thread(kill_programs, name)
+    await stop_gateways(name)
+    fleet = await _responsive_members(name)
     if fleet is not None:
         ran = True
         path = path if path is not None else fleet.charter.settings.path
         await fleet.refresh()
         await fleet.close(fleet.ids)
-    ran = await end_members(name) or ran
+    ran = await kill_members(name) or ran
     if destroy or fleet is None:
-        for place in {path} if path is not None else await _places(name):
-            found = fleet is None and await _freed(name, place)
+        for place in {path} if path is not None else await _data_roots(name):
+            found = fleet is None and await _has_data_left(name, place)
             if destroy:
                 removed = await destroy_everywhere(name, place)
                 log.info("event=cluster-destroyed name=%s removed=%d", name, len(removed))
                 found = bool(removed)
             ran = ran or found
     if not ran:
-        raise await not_found(name, "No host holds data of it, either")
+        raise await not_found_error(name, "No host holds data of it, either")
 
 
-async def _answering(name: str) -> Fleet | None:
+async def _responsive_members(name: str) -> MemberActors | None:
     """The fleet that serves under `name`; None if there are actors, but no member answers in
     time.
     """
     clock = asyncio.get_running_loop().time
-    deadline = clock() + ANSWER_S
+    deadline = clock() + REPLY_TIMEOUT_S
     while True:
         try:
-            return await adopt(name)
+            return await find_member_actors(name)
         except MembersMissing:
             if clock() >= deadline:
                 return None
         await asyncio.sleep(PAUSE_S)
 
 
-async def _end_supervisor(name: str) -> bool:
+async def _stop_supervisor(name: str) -> bool:
     """Prevent the supervisor from restoring members that are about to end; return whether it
     existed.
     """
     import ray
 
-    supervisor = await ask(actor_named, supervisor_name(name))
+    supervisor = await call_in_thread(actor_named, supervisor_name(name))
     if supervisor is None:
         return False
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
@@ -384,18 +393,18 @@ async def _await(reference: Any) -> Any:
     return await reference
 
 
-async def _places(name: str) -> set[str | None]:
+async def _data_roots(name: str) -> set[str | None]:
     """The data roots that the hosts remember for `name`, or the default one."""
-    hosts = await look_everywhere(name, ClusterSettings())
+    hosts = await inspect_hosts(name, ClusterSettings())
     return {host.marker.path for host in hosts if host.marker is not None} or {None}
 
 
-async def _freed(name: str, path: str | None) -> bool:
+async def _has_data_left(name: str, path: str | None) -> bool:
     """Whether hosts have data or markers of the cluster, once orphans have released it.
 
     Raises ClusterHeld if another Ray runs it.
     """
     settings = ClusterSettings(path=path)
-    hosts = await look_everywhere(name, settings)
+    hosts = await inspect_hosts(name, settings)
     await free_stores(name, settings, hosts)
     return any(host.stores or host.marker for host in hosts)

@@ -10,14 +10,14 @@ from pathlib import Path
 
 import msgspec
 
-from raycons.cluster.deadline import within
+from raycons.cluster.deadline import with_deadline
 from raycons.cluster.hosts import on_every_node
 from raycons.cluster.markers import read_marker
-from raycons.cluster.naming import is_name, running_clusters, running_members
+from raycons.cluster.naming import is_valid_name, running_clusters, running_members
 from raycons.cluster.runtime.connecting import join_ray
-from raycons.cluster.store_holders import Holder, holder_of, moment
+from raycons.cluster.store_holders import LockHolder, format_time, lock_holder_of
 from raycons.errors import ClusterNotFound
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.store import directory
 from raycons.store.failures import store_error
 
@@ -34,14 +34,14 @@ class ClusterSummary(msgspec.Struct, frozen=True, kw_only=True):
     holder: str = ""  # the program that runs it, if that is in another Ray
 
     def __str__(self) -> str:
-        since = f" since {moment(self.since)}" if self.since is not None else ""
+        since = f" since {format_time(self.since)}" if self.since is not None else ""
         where = f"its data lies in {', '.join(self.places)}" if self.places else "it has no data"
         if self.state == "elsewhere":
             return f"cluster {self.name!r} runs in another Ray: {self.holder}; {where}"
         return f"cluster {self.name!r} is {self.state}{since}; {where}"
 
 
-class Stored(msgspec.Struct, frozen=True, kw_only=True):
+class StoredCluster(msgspec.Struct, frozen=True, kw_only=True):
     """The data of a cluster on one host."""
 
     name: str
@@ -52,11 +52,11 @@ class Stored(msgspec.Struct, frozen=True, kw_only=True):
     size_bytes: int
     opened: float  # Unix time at which a member last opened a store here
     written: float  # and of the last write
-    holder: Holder | None  # the process that serves it in another Ray
+    holder: LockHolder | None  # the process that serves it in another Ray
     others: int  # how many other hosts have a part of it, as far as this one has recorded
 
 
-def is_joined() -> bool:
+def try_join_ray() -> bool:
     """Join the running Ray; return whether there is one. Raises ClusterError if it refuses."""
     try:
         join_ray("")
@@ -65,9 +65,9 @@ def is_joined() -> bool:
     return True
 
 
-async def list_in_time(timeout_s: float, *, with_ray: bool) -> tuple[ClusterSummary, ...]:
+async def list_with_timeout(timeout_s: float, *, with_ray: bool) -> tuple[ClusterSummary, ...]:
     """Like `list_clusters`; also raises Unavailable if it takes longer than `timeout_s`."""
-    async with within(timeout_s, "not every host reported its clusters; try again"):
+    async with with_deadline(timeout_s, "not every host reported its clusters; try again"):
         return await list_clusters(with_ray=with_ray)
 
 
@@ -77,16 +77,18 @@ async def list_clusters(*, with_ray: bool) -> tuple[ClusterSummary, ...]:
     Raises Unavailable if Ray does not say which of them run.
     """
     if not with_ray:
-        return summaries(await asyncio.to_thread(stored_here), {})
-    names = await ask(running_clusters)
-    running = {name: len(await ask(running_members, name)) for name in names}
+        return summaries(await asyncio.to_thread(local_clusters), {})
+    names = await call_in_thread(running_clusters)
+    running = {name: len(await call_in_thread(running_members, name)) for name in names}
     answers = await on_every_node(_stored_task, ())
     return summaries((each for found in answers.values() for each in found or ()), running)
 
 
-def summaries(stored: Iterable[Stored], running: dict[str, int]) -> tuple[ClusterSummary, ...]:
+def summaries(
+    stored: Iterable[StoredCluster], running: dict[str, int]
+) -> tuple[ClusterSummary, ...]:
     """One summary for each name, from the data on hosts and the number of running members."""
-    by_name: dict[str, dict[tuple[str, str], Stored]] = {name: {} for name in running}
+    by_name: dict[str, dict[tuple[str, str], StoredCluster]] = {name: {} for name in running}
     for each in stored:
         by_name.setdefault(each.name, {})[each.host, each.root] = each
     return tuple(
@@ -94,7 +96,7 @@ def summaries(stored: Iterable[Stored], running: dict[str, int]) -> tuple[Cluste
     )
 
 
-def _summary(name: str, parts: list[Stored], members: int | None) -> ClusterSummary:
+def _summary(name: str, parts: list[StoredCluster], members: int | None) -> ClusterSummary:
     held = [part.holder for part in parts if part.holder is not None and not part.holder.orphaned]
     holding = [part for part in parts if part.replicas]
     if members is not None:
@@ -114,19 +116,21 @@ def _summary(name: str, parts: list[Stored], members: int | None) -> ClusterSumm
     )
 
 
-def stored_here() -> list[Stored]:
+def local_clusters() -> list[StoredCluster]:
     """The clusters on this host: in its default data root, and where its markers point."""
     root = directory.default_root()
     if not root.is_dir():
         return []
     try:
-        names = sorted(path.name for path in root.iterdir() if path.is_dir() and is_name(path.name))
+        names = sorted(
+            path.name for path in root.iterdir() if path.is_dir() and is_valid_name(path.name)
+        )
     except PermissionError as error:  # it is another user's
         raise store_error(error, root) from error
-    return [found for name in names if (found := stored(name)) is not None]
+    return [found for name in names if (found := local_cluster(name)) is not None]
 
 
-def stored(name: str, path: str | None = None) -> Stored | None:
+def local_cluster(name: str, path: str | None = None) -> StoredCluster | None:
     """The data of one cluster on this host, in `path` or where its marker points; None: nothing."""
     marker = read_marker(name)
     place = path or (marker.path if marker is not None else None)
@@ -143,8 +147,8 @@ def stored(name: str, path: str | None = None) -> Stored | None:
     host = directory.host_id(root) if paths else ""
     files = [file for path in paths for file in _files(path)]
     locks = [file.st_mtime for path in paths for file in _files(path, directory.LOCK)]
-    holders = (holder_of(path) for path in paths)
-    return Stored(
+    holders = (lock_holder_of(path) for path in paths)
+    return StoredCluster(
         name=name,
         host=host,
         root=str(root),
@@ -168,5 +172,5 @@ def _files(path: Path, pattern: str = "**/*") -> list[os.stat_result]:
     return found
 
 
-def _stored_task(node: str) -> list[Stored]:
-    return stored_here()
+def _stored_task(node: str) -> list[StoredCluster]:
+    return local_clusters()

@@ -26,12 +26,12 @@ from raycons.errors import StoreError
 from raycons.store import directory
 from raycons.store.failures import store_error
 from raycons.store.host import make_directory, replace_file, sync_directory
-from raycons.store.privacy import close_to_others
+from raycons.store.privacy import restrict_directory
 
 MARKER = "cluster.json"
 
 
-class Marker(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterMarker(msgspec.Struct, frozen=True, kw_only=True):
     """A cluster on disk, as a host recorded it."""
 
     name: str
@@ -40,33 +40,33 @@ class Marker(msgspec.Struct, frozen=True, kw_only=True):
     hosts: tuple[str, ...] = ()  # the ids of all hosts that ever had a member
     problem: str = ""  # why it is unreadable
 
-    def with_hosts(self, hosts: Iterable[str]) -> Marker:
+    def with_hosts(self, hosts: Iterable[str]) -> ClusterMarker:
         """The same marker with these hosts added."""
         return msgspec.structs.replace(self, hosts=tuple(sorted({*self.hosts, *hosts})))
 
 
-def read_marker(name: str) -> Marker | None:
+def read_marker(name: str) -> ClusterMarker | None:
     """This host's marker of the cluster `name`; None: there is none."""
     file = _file(name)
     try:
-        return msgspec.json.decode(file.read_bytes(), type=Marker)
+        return msgspec.json.decode(file.read_bytes(), type=ClusterMarker)
     except PermissionError as error:
         if os.path.isdir(file.parent):  # in a root that several users share
-            return Marker(name=name, problem=f"it is another user's cluster ({error})")
+            return ClusterMarker(name=name, problem=f"it is another user's cluster ({error})")
         return None  # where reading is forbidden, nothing was written either
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, msgspec.MsgspecError) as error:
-        return Marker(name=name, problem=f"{file}: {error}")
+        return ClusterMarker(name=name, problem=f"{file}: {error}")
 
 
-def can_mark() -> bool:
+def can_write_marker() -> bool:
     """Whether this host can record a cluster, that is, write into its default root."""
     root = directory.default_root()
     return os.access(next(path for path in (root, *root.parents) if path.exists()), os.W_OK)
 
 
-def write_marker(marker: Marker) -> str:
+def write_marker(marker: ClusterMarker) -> str:
     """Record the cluster on this host, durably; return why that failed, or "".
 
     Hosts in an existing marker of the same cluster stay listed. A host whose default root is not
@@ -75,7 +75,7 @@ def write_marker(marker: Marker) -> str:
     before = read_marker(marker.name)
     if before is not None and before.uuid != marker.uuid:
         return f"{_file(marker.name)} is of another cluster: {before.problem or before.uuid}"
-    close_to_others(directory.default_root(), marker.name)
+    restrict_directory(directory.default_root(), marker.name)
     whole = marker.with_hosts(before.hosts if before is not None else ())
     if whole == before:
         return ""

@@ -11,17 +11,17 @@ from typing import Any
 
 import msgspec
 
-from raycons.cluster.hosts import encode_settings, mark_everywhere
-from raycons.cluster.markers import Marker
+from raycons.cluster.hosts import encode_settings, write_markers
+from raycons.cluster.markers import ClusterMarker
 from raycons.cluster.naming import running_members
 from raycons.cluster.settings import ClusterSettings
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.errors import ClusterError, MembersMissing
 from raycons.member.process.actor import member_class
-from raycons.member.runtime.lookup import actor_named, ask, connection
+from raycons.member.runtime.lookup import actor_named, call_in_thread, ray_connection_id
 from raycons.member.runtime.naming import member_name
-from raycons.member.runtime.rediscovery import ANSWER_S, Found, find_members
-from raycons.member.spec import Introduction, MemberSpec, MemberState
+from raycons.member.runtime.rediscovery import REPLY_TIMEOUT_S, FoundMember, find_members
+from raycons.member.spec import MemberInfo, MemberSpec, MemberState
 from raycons.member.storage.layout import LogBase
 from raycons.transport.contract import Address, PeerId
 
@@ -35,7 +35,7 @@ PAUSE_S = 0.1  # after a lost call
 GONE_S = 15.0  # for Ray to release the names of killed actors
 
 
-class Charter(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterSpec(msgspec.Struct, frozen=True, kw_only=True):
     """What all members of a cluster share."""
 
     name: str
@@ -71,13 +71,13 @@ def new_uuid() -> str:
     return str(uuids.uuid4())
 
 
-class Fleet:
+class MemberActors:
     """The actors of one cluster, by member id.
 
     `cautions` are warnings for the user who started it.
     """
 
-    def __init__(self, charter: Charter, cautions: tuple[str, ...] = ()) -> None:
+    def __init__(self, charter: ClusterSpec, cautions: tuple[str, ...] = ()) -> None:
         self.charter = charter
         self.cautions = cautions
         self._handles: dict[PeerId, Any] = {}
@@ -91,11 +91,11 @@ class Fleet:
     async def refresh(self) -> None:
         """Look up all of the cluster's actors by name."""
         self.forget_old_ray()
-        await self.meet(await ask(running_members, self.charter.name))
+        await self.meet(await call_in_thread(running_members, self.charter.name))
 
     def forget_old_ray(self) -> None:
         """Forget the actors if they belong to a Ray that this process has left."""
-        if self._joined and self._joined != connection():
+        if self._joined and self._joined != ray_connection_id():
             self._handles.clear()
 
     async def meet(self, ids: Iterable[PeerId]) -> None:
@@ -103,12 +103,12 @@ class Fleet:
         unknown = [id for id in ids if id not in self._handles]
         self.take(await find_members(self.charter.name, self.charter.uuid, unknown))
 
-    def take(self, found: Mapping[PeerId, Found]) -> None:
+    def take(self, found: Mapping[PeerId, FoundMember]) -> None:
         """Add these actors."""
-        self._joined = connection()
+        self._joined = ray_connection_id()
         self._handles.update((id, each.handle) for id, each in found.items())
 
-    async def spawn(self, id: PeerId, node: str | None, duty: Duty = Duty.ALL) -> Introduction:
+    async def spawn(self, id: PeerId, node: str | None, duty: Duty = Duty.ALL) -> MemberInfo:
         """Create a member's actor on `node`; it opens its store, if there is one.
 
         `duty` is for a member that will create its store.
@@ -123,7 +123,7 @@ class Fleet:
         self._handles[id] = handle
         return await self._introduced(handle, f"replica {id} did not start")
 
-    async def make(self, id: PeerId) -> Introduction:
+    async def make(self, id: PeerId) -> MemberInfo:
         """Let a vacant member create its store."""
         return await self._once(
             id,
@@ -144,7 +144,7 @@ class Fleet:
         configuration: Configuration,
         addresses: dict[PeerId, Address],
         *base: LogBase,
-    ) -> Introduction:
+    ) -> MemberInfo:
         """Give a member with a new store its first configuration.
 
         `base` is the last log entry that the state of a backup includes, if one was loaded.
@@ -158,7 +158,7 @@ class Fleet:
 
     async def _once(
         self, id: PeerId, ask: Callable[[Any], Any], reached: MemberState, failure: str
-    ) -> Introduction:
+    ) -> MemberInfo:
         """Call something that a member does only once.
 
         If Ray lost the call or its answer, the member's own state shows the result. If the call is
@@ -169,7 +169,7 @@ class Fleet:
         lost = False
         for _ in range(CALLS):
             try:
-                done: Introduction = await self._call(ask(member), MAKE_S, failure)
+                done: MemberInfo = await self._call(ask(member), MAKE_S, failure)
                 return done
             except ClusterError as error:
                 if not (lost or _is_lost(error)):
@@ -182,11 +182,11 @@ class Fleet:
                     raise
         raise ClusterError(f"{failure}: Ray lost {CALLS} calls")
 
-    async def _introduced(self, member: Any, failure: str) -> Introduction:
+    async def _introduced(self, member: Any, failure: str) -> MemberInfo:
         """A member's introduction; the question is repeated if Ray loses it."""
         for left in reversed(range(CALLS)):
             try:
-                said: Introduction = await self._call(member.introduce.remote(), MAKE_S, failure)
+                said: MemberInfo = await self._call(member.introduce.remote(), MAKE_S, failure)
                 return said
             except ClusterError as error:
                 if not (left and _is_lost(error)):
@@ -202,8 +202,8 @@ class Fleet:
         settings = self.charter.settings
         if settings.storage == "memory":
             return {}  # the cluster ends with its processes, and its name is free again
-        marker = Marker(name=self.charter.name, uuid=self.charter.uuid, path=settings.path)
-        return await mark_everywhere(marker.with_hosts(hosts))
+        marker = ClusterMarker(name=self.charter.name, uuid=self.charter.uuid, path=settings.path)
+        return await write_markers(marker.with_hosts(hosts))
 
     async def locate(self, addresses: dict[PeerId, Address]) -> None:
         """Send every member the addresses of the others; a member that misses this finds them
@@ -277,7 +277,7 @@ class Fleet:
         """Wait until Ray has released the names of ended actors. Raises ClusterError at a
         deadline.
         """
-        await names_freed(self.charter.name)
+        await wait_for_names_released(self.charter.name)
 
     async def _call(self, reference: Any, seconds: float, failure: str) -> Any:
         import ray
@@ -292,7 +292,7 @@ class Fleet:
             raise ClusterError(f"{failure}: {error}") from error
 
 
-def is_doubtful(error: ClusterError) -> bool:
+def may_have_executed(error: ClusterError) -> bool:
     """Whether a failed call may have been executed: the member itself did not refuse it."""
     import ray
 
@@ -310,7 +310,7 @@ async def _await(reference: Any) -> Any:
     return await reference
 
 
-async def end_members(name: str) -> bool:
+async def kill_members(name: str) -> bool:
     """End every member actor of the cluster for good; returns whether there was any.
 
     Everything that a member acknowledged is on its disk. Raises ClusterError if Ray does not
@@ -318,26 +318,26 @@ async def end_members(name: str) -> bool:
     """
     import ray
 
-    ids = await ask(running_members, name)
+    ids = await call_in_thread(running_members, name)
     for id in ids:
-        handle = await ask(actor_named, member_name(name, id))
+        handle = await call_in_thread(actor_named, member_name(name, id))
         if handle is not None:
             ray.kill(handle, no_restart=True)
-    await names_freed(name)
+    await wait_for_names_released(name)
     return bool(ids)
 
 
-async def names_freed(name: str) -> None:
+async def wait_for_names_released(name: str) -> None:
     """Wait until Ray has released the names of ended actors. Raises ClusterError at a deadline."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + GONE_S
-    while ids := await ask(running_members, name):
+    while ids := await call_in_thread(running_members, name):
         if loop.time() >= deadline:
             raise ClusterError.timed_out(f"Ray has not ended the actors of replicas {ids}")
         await asyncio.sleep(0.05)
 
 
-async def adopt(name: str) -> Fleet | None:
+async def find_member_actors(name: str) -> MemberActors | None:
     """The fleet that serves under `name`, found through its actors; None if there are none.
 
     Raises MembersMissing; see `find_cluster`.
@@ -345,18 +345,18 @@ async def adopt(name: str) -> Fleet | None:
     found = await find_cluster(name)
     if not found:
         return None
-    fleet = Fleet(charter_of(name, next(iter(found.values())).introduction))
+    fleet = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
     fleet.take(found)
     return fleet
 
 
-async def find_cluster(name: str, rest_s: float = ANSWER_S) -> dict[PeerId, Found]:
+async def find_cluster(name: str, rest_s: float = REPLY_TIMEOUT_S) -> dict[PeerId, FoundMember]:
     """The members that answer under `name`, all of one cluster; for `rest_s` see `find_members`.
 
     Raises MembersMissing if there are actors, but none identifies itself, because it is restarting
     or paused. Treating that as no cluster would create a second one, or leave this one running.
     """
-    ids = await ask(running_members, name)
+    ids = await call_in_thread(running_members, name)
     found = await find_members(name, "", ids, rest_s)
     if not found and ids:
         raise MembersMissing(
@@ -371,9 +371,9 @@ async def find_cluster(name: str, rest_s: float = ANSWER_S) -> dict[PeerId, Foun
     }
 
 
-def charter_of(name: str, introduction: Introduction) -> Charter:
+def cluster_spec_of(name: str, introduction: MemberInfo) -> ClusterSpec:
     """What all members share, from one member's answer."""
-    return Charter(
+    return ClusterSpec(
         name=name,
         uuid=introduction.uuid,
         secret=introduction.secret,

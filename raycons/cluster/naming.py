@@ -20,7 +20,7 @@ def check_name(name: str) -> str:
     """
     if not isinstance(name, str):
         raise BadArgument(f"a cluster's name is a string, not {type(name).__name__}")
-    if not is_name(name):
+    if not is_valid_name(name):
         raise BadArgument(
             f"cluster name {brief(name)}: use 1 to {MAX_NAME} letters, digits, '.', '_' or '-', "
             "beginning with a letter or digit"
@@ -28,7 +28,7 @@ def check_name(name: str) -> str:
     return name
 
 
-def is_name(name: str) -> bool:
+def is_valid_name(name: str) -> bool:
     """Whether this is a valid cluster name."""
     return _NAME.fullmatch(name) is not None and len(name) <= MAX_NAME
 

@@ -95,7 +95,7 @@ _FROM_ZERO = frozenset(
 )
 
 
-def _one_of(name: str, value: object, allowed: tuple[str, ...]) -> None:
+def _check_choice(name: str, value: object, allowed: tuple[str, ...]) -> None:
     if value not in allowed:
         choices = " or ".join(repr(choice) for choice in allowed)
         raise BadArgument(f"{name}={value!r}: expected {choices}")
@@ -122,16 +122,16 @@ def check_settings(settings: ClusterSettings) -> ClusterSettings:
             stacklevel=4,
         )
     roles = _check_roles(settings)
-    _one_of("storage", settings.storage, ("disk", "memory"))
-    _one_of("protocol", settings.protocol, PROTOCOLS)
+    _check_choice("storage", settings.storage, ("disk", "memory"))
+    _check_choice("protocol", settings.protocol, PROTOCOLS)
     if settings.protocol == "raft" and settings.quorums != Majorities():
         raise BadArgument(
             f"quorums={settings.quorums}: Raft decides by majorities alone: several candidates can "
             "share a term, so any two quorums that elect must intersect, or the term could have "
             'two leaders; use protocol="multipaxos" or protocol="caspaxos"'
         )
-    _one_of("transport", settings.transport, ("tcp", "actor"))
-    _one_of("reads", settings.reads, ("read-index", "lease"))
+    _check_choice("transport", settings.transport, ("tcp", "actor"))
+    _check_choice("reads", settings.reads, ("read-index", "lease"))
     if settings.protocol == "caspaxos" and settings.reads == "lease":
         raise BadArgument(
             'reads="lease" is for a protocol with a leader; leave it out with protocol="caspaxos"'
@@ -271,13 +271,13 @@ def _check_messages(raft: RaftSettings, member: MemberSettings) -> None:
             )
 
 
-def resumed(
+def settings_for_resume(
     before: ClusterSettings, asked: ClusterSettings, names: Collection[str]
 ) -> ClusterSettings:
     """The settings of a cluster that is started again: as before, except for those in `names`.
 
     >>> before = ClusterSettings(replicas=5, transport="actor")
-    >>> now = resumed(before, ClusterSettings(transport="tcp"), {"transport"})
+    >>> now = settings_for_resume(before, ClusterSettings(transport="tcp"), {"transport"})
     >>> now.replicas, now.transport
     (5, 'tcp')
     """
@@ -289,7 +289,7 @@ def resumed(
     return settings
 
 
-def restored(before: ClusterSettings, chosen: Mapping[str, Any]) -> ClusterSettings:
+def settings_for_restore(before: ClusterSettings, chosen: Mapping[str, Any]) -> ClusterSettings:
     """The settings of a cluster that is made of a backup: as before, except for those `chosen`.
 
     Other quorums than majorities, and separate roles, fit only the number of replicas for which
@@ -297,8 +297,8 @@ def restored(before: ClusterSettings, chosen: Mapping[str, Any]) -> ClusterSetti
 
     >>> from raycons.consensus.shapes import Sizes
     >>> before = ClusterSettings(protocol="multipaxos", quorums=Sizes(2, 2))
-    >>> str(restored(before, {}).quorums), str(restored(before, {"replicas": 5}).quorums)
-    ('prepare=2,accept=2', 'majority')
+    >>> [str(settings_for_restore(before, chosen).quorums) for chosen in ({}, {"replicas": 5})]
+    ['prepare=2,accept=2', 'majority']
 
     Raises BadArgument.
     """

@@ -15,9 +15,9 @@ from raycons.member.monitoring.report import ElectionWon, RoleChange
 from raycons.transport.contract import PeerId
 
 if TYPE_CHECKING:
-    from raycons.cluster.member_actors import Charter
+    from raycons.cluster.member_actors import ClusterSpec
 
-NOBODY = Configuration(peers=(), next_id=1)
+NO_MEMBER = Configuration(peers=(), next_id=1)
 NEEDED = (Duty.PROPOSER, Duty.REPLICA)  # besides acceptors; a leader can work without proxies
 
 
@@ -112,17 +112,17 @@ class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def summarize(
-    charter: Charter,
+    charter: ClusterSpec,
     answers: Mapping[PeerId, Mapping[str, Any]],
     notes: tuple[str, ...],
     asked: PeerId = 0,
-    known: Configuration = NOBODY,
+    known: Configuration = NO_MEMBER,
 ) -> ClusterStatus:
     """The cluster's status, from its members' answers; `asked` is the member that the client uses.
 
     `known` is the last known configuration, for moments in which no member answers.
     """
-    leader = view_of_leader(answers)
+    leader = leader_status(answers)
     newest = leader if leader is not None else _newest(answers)
     configuration = configuration_of(newest) if newest is not None else known
     commit = int(newest.get("commit", 0)) if newest is not None else 0  # a proxy leader has none
@@ -140,7 +140,7 @@ def summarize(
         configuration_index=int(newest["configuration_index"]) if newest is not None else 0,
         voters=tuple(sorted(configuration.voters)),
         tolerates=tolerated_in(configuration, serving),
-        machines=machines(configuration),
+        machines=machine_count(configuration),
         tolerates_machines=tolerated_machines(configuration, serving),
         storage=charter.settings.storage,
         protocol=charter.settings.protocol,
@@ -200,7 +200,7 @@ def _replica(
     )
 
 
-def goes_on(configuration: Configuration, healthy: Collection[PeerId]) -> bool:
+def has_quorum(configuration: Configuration, healthy: Collection[PeerId]) -> bool:
     """Whether these voters contain quorums of both phases, so that the group survives a lost
     leader.
 
@@ -229,7 +229,7 @@ def _tolerated(configuration: Configuration, groups: Sequence[Set[PeerId]]) -> i
     """The number of these sets of voters that the group can lose in the worst case."""
     losses = 0
     while losses <= len(groups) and all(
-        goes_on(configuration, frozenset().union(*rest))
+        has_quorum(configuration, frozenset().union(*rest))
         for rest in combinations(groups, len(groups) - losses)
     ):
         losses += 1
@@ -274,42 +274,42 @@ def _by_machine(configuration: Configuration, ids: Set[PeerId]) -> list[set[Peer
     return list(held.values())
 
 
-def machines(configuration: Configuration) -> int:
+def machine_count(configuration: Configuration) -> int:
     """The number of hosts that the members are on."""
-    return len(_by_machine(configuration, _counted(configuration)))
+    return len(_by_machine(configuration, _voting_members(configuration)))
 
 
-def _counted(configuration: Configuration) -> frozenset[PeerId]:
+def _voting_members(configuration: Configuration) -> frozenset[PeerId]:
     """The voters; with separate roles, all members that play one."""
     if configuration.has_separate_roles:
         return configuration.ids - configuration.joining
     return configuration.voters
 
 
-def counted_machines(count: int) -> str:
+def format_machines(count: int) -> str:
     """A number of hosts in words.
 
-    >>> [counted_machines(count) for count in (0, 1, 2)]
+    >>> [format_machines(count) for count in (0, 1, 2)]
     ['no host', '1 host', '2 hosts']
     """
     return f"{count or 'no'} host{'s' * (count > 1)}"
 
 
-def shared_machines(name: str, configuration: Configuration) -> str:
+def shared_host_warning(name: str, configuration: Configuration) -> str:
     """The warning if a lost host costs more than one member; otherwise ""."""
-    members = _counted(configuration)
+    members = _voting_members(configuration)
     count = len(members)
     survived = tolerated_machines(configuration, members)
     if survived >= tolerated_in(configuration, members):
         return ""
     return (
-        f"cluster {name!r} survives the loss of {counted_machines(survived)}: its {count} "
-        f"members are on {machines(configuration)}. They move by themselves when other hosts "
+        f"cluster {name!r} survives the loss of {format_machines(survived)}: its {count} "
+        f"members are on {machine_count(configuration)}. They move by themselves when other hosts "
         f"join Ray; with machines={count} a new cluster waits for them"
     )
 
 
-def view_of_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
+def leader_status(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
     """The status that the leader reports; None if there is no leader.
 
     A disconnected leader continues to report itself as the leader for a while, so the highest term
@@ -318,16 +318,16 @@ def view_of_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any
     """
     leaders = [said for said in members.values() if said.get("role") == "leader"]
     if not leaders:
-        return _view_without_leader(members)
+        return _status_without_leader(members)
     return max(leaders, key=lambda said: int(said.get("term", 0)))
 
 
-def _view_without_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
+def _status_without_leader(members: Mapping[int, Mapping[str, Any]]) -> Mapping[str, Any] | None:
     serving = {id: said for id, said in members.items() if said.get("protocol") == "caspaxos"}
     newest = max(serving.values(), key=lambda said: int(said["configuration_index"]), default=None)
     if newest is None:
         return None
-    return newest if goes_on(configuration_of(newest), serving.keys()) else None
+    return newest if has_quorum(configuration_of(newest), serving.keys()) else None
 
 
 def configuration_of(status: Mapping[str, Any]) -> Configuration:
@@ -342,7 +342,7 @@ def newest_configuration(members: Mapping[int, Mapping[str, Any]]) -> Configurat
     return configuration_of(newest) if newest is not None else None
 
 
-def lost_with_memory(members: Mapping[int, Mapping[str, Any]]) -> bool:
+def is_lost_in_memory(members: Mapping[int, Mapping[str, Any]]) -> bool:
     """Whether a cluster in memory can never have a quorum again.
 
     A member that is vacant, or has no actor, has lost its data; a silent one may still have it.
@@ -359,10 +359,10 @@ def lost_with_memory(members: Mapping[int, Mapping[str, Any]]) -> bool:
     return bool(configuration.voters) and not configuration.quorums.chooses(remembering)
 
 
-def without_head(address: str) -> str:
+def head_down_note(address: str) -> str:
     """The note while Ray's head does not answer.
 
-    >>> without_head("10.0.0.1:6379")
+    >>> head_down_note("10.0.0.1:6379")
     "Ray's head, 10.0.0.1:6379, does not answer; lost replicas are not replaced meanwhile"
     """
     named = f", {address}," if address else ""

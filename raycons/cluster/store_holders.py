@@ -38,7 +38,7 @@ END_S = 5.0  # for an orphan to end after it was killed
 WRITE_S = 0.05  # for a process that has just taken a lock to write its number
 
 
-class Holder(msgspec.Struct, frozen=True, kw_only=True):
+class LockHolder(msgspec.Struct, frozen=True, kw_only=True):
     """A process that serves a store or a cluster, and belongs to another Ray than the caller."""
 
     pid: int
@@ -50,16 +50,16 @@ class Holder(msgspec.Struct, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         if self.program:
-            return f"process {self.program_pid} ({self.program}), since {moment(self.since)}"
-        return f"the Ray at {self.ray} (process {self.pid}), since {moment(self.since)}"
+            return f"process {self.program_pid} ({self.program}), since {format_time(self.since)}"
+        return f"the Ray at {self.ray} (process {self.pid}), since {format_time(self.since)}"
 
 
-def moment(at: float) -> str:
+def format_time(at: float) -> str:
     """A Unix time in readable form."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
 
 
-def refusal(cluster: str, host: str, holder: Holder) -> ClusterHeld:
+def cluster_held_error(cluster: str, host: str, holder: LockHolder) -> ClusterHeld:
     """The error for a cluster that already runs in another Ray."""
     return ClusterHeld(
         f"cluster {cluster!r} runs in another Ray on {host}: {holder}. To use it, leave the Ray of "
@@ -68,14 +68,14 @@ def refusal(cluster: str, host: str, holder: Holder) -> ClusterHeld:
     )
 
 
-def hold(cluster: str) -> int | None:
+def lock_cluster(cluster: str) -> int | None:
     """Keep other Rays on this host from running the cluster, until this process ends or closes the
     returned file.
 
     It goes on without the lock if this Ray has it already, as in a supervisor that is ending, or if
     the disk has no place for it. Raises ClusterHeld if another living Ray has it.
     """
-    place = _place(cluster)
+    place = _lock_path(cluster)
     with contextlib.suppress(OSError, StoreError):
         make_directory(place)
         lock = os.open(place / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE)
@@ -88,24 +88,24 @@ def hold(cluster: str) -> int | None:
             os.ftruncate(lock, 0)
             os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
             return lock
-    refuse_held(cluster)
+    check_not_held(cluster)
     return None
 
 
-def refuse_held(cluster: str) -> None:
+def check_not_held(cluster: str) -> None:
     """Raise ClusterHeld if another living Ray on this host runs the cluster."""
-    holder = holder_of(_place(cluster))
+    holder = lock_holder_of(_lock_path(cluster))
     if holder is not None and not holder.orphaned:
-        raise refusal(cluster, "this host", holder)
+        raise cluster_held_error(cluster, "this host", holder)
 
 
-def remove_hold(cluster: str) -> None:
+def remove_cluster_lock(cluster: str) -> None:
     """Remove the lock's file, once the cluster and its supervisor have ended."""
     with contextlib.suppress(OSError):
-        (_place(cluster) / LOCK).unlink(missing_ok=True)
+        (_lock_path(cluster) / LOCK).unlink(missing_ok=True)
 
 
-def ray_of(cluster: str, path: str | None = None) -> str:
+def holding_ray_address(cluster: str, path: str | None = None) -> str:
     """The address of the living Ray on this host that runs the cluster; "" if none does.
 
     `path`: the data root of the cluster; None: where this host has recorded it.
@@ -114,21 +114,21 @@ def ray_of(cluster: str, path: str | None = None) -> str:
         marker = read_marker(cluster)
         place = path or (marker.path if marker is not None else None)
         stores = find(Path(place) if place else default_root(), cluster)
-        for locked in (_place(cluster), *(store.path for store in stores)):
+        for locked in (_lock_path(cluster), *(store.path for store in stores)):
             with contextlib.suppress(OSError, ValueError, KeyError):
                 pid, raylet, _ = _locked_by(locked)
                 if not _is_gone(raylet, pid):
-                    return _options(raylet)["gcs-address"]
+                    return _raylet_options(raylet)["gcs-address"]
     except (OSError, BadArgument):  # it cannot have run here
         pass
     return ""
 
 
-def _place(cluster: str) -> Path:
+def _lock_path(cluster: str) -> Path:
     return replica_path(default_root(), cluster, 0).parent
 
 
-def holder_of(store: Path) -> Holder | None:
+def lock_holder_of(store: Path) -> LockHolder | None:
     """The holder of the store; None: none, a member of this Ray, or one that is invisible from
     here.
     """
@@ -137,17 +137,19 @@ def holder_of(store: Path) -> Holder | None:
     except (OSError, ValueError):
         return None
     if _is_gone(raylet, pid):
-        return Holder(pid=pid, since=since, orphaned=True)
-    its = _options(raylet)
+        return LockHolder(pid=pid, since=since, orphaned=True)
+    its = _raylet_options(raylet)
     if its.get("cluster-id") == _own_cluster():
         return None
     starter = next(iter(processes.ancestors(raylet)), 0)
-    return Holder(
+    return LockHolder(
         pid=pid,
         since=since,
         ray=its.get("gcs-address", ""),
         # A session is named after the process that created it; any other parent took over later.
-        program=_command(starter) if its.get("session-name", "").endswith(f"_{starter}") else "",
+        program=_command_line(starter)
+        if its.get("session-name", "").endswith(f"_{starter}")
+        else "",
         program_pid=starter,
     )
 
@@ -165,22 +167,24 @@ def _locked_by(store: Path) -> tuple[int, int, float]:
     return pid, raylet, since
 
 
-def end_orphan(store: Path) -> bool:
+def kill_orphan(store: Path) -> bool:
     """End the orphan that holds the store, if there is one; return whether the store is free
     now.
     """
-    found = holder_of(store)
+    found = lock_holder_of(store)
     if found is None or not found.orphaned:
         return False
     with contextlib.suppress(OSError):
         watched = processes.watch(found.pid)
         try:
-            if holder_of(store) == found:  # otherwise another process may have the number by now
+            if (
+                lock_holder_of(store) == found
+            ):  # otherwise another process may have the number by now
                 os.kill(found.pid, signal.SIGKILL)
             return bool(select.select([watched], [], [], END_S)[0])
         finally:
             os.close(watched)
-    return holder_of(store) is None
+    return lock_holder_of(store) is None
 
 
 def _is_gone(raylet: int, worker: int) -> bool:
@@ -192,16 +196,16 @@ def _is_gone(raylet: int, worker: int) -> bool:
 
 def _own_cluster() -> str | None:
     with contextlib.suppress(OSError, ValueError, KeyError):
-        return _options(int(os.environ[RAYLET_PID])).get("cluster-id")
+        return _raylet_options(int(os.environ[RAYLET_PID])).get("cluster-id")
     return None
 
 
-def _options(pid: int) -> dict[str, str]:
+def _raylet_options(pid: int) -> dict[str, str]:
     """The command-line options of a raylet."""
     pairs = (argument.split("=", 1) for argument in processes.arguments(pid) if "=" in argument)
     return {name.lstrip("-"): value for name, value in pairs}
 
 
-def _command(pid: int) -> str:
+def _command_line(pid: int) -> str:
     words = os.fsencode(" ".join(processes.arguments(pid))).decode(errors="replace")
     return shorten(words, 160, placeholder=" ...")

@@ -20,17 +20,17 @@ from raycons.transport.contract import Address, PeerId
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
-    from raycons.cluster.member_actors import Fleet
+    from raycons.cluster.member_actors import MemberActors
 
 # Once one member has answered:
 SOON_S = 0.2  # for the others, before their hosts are tried
-DOOR_S = 0.4  # for a host to accept or refuse a connection
+PROBE_S = 0.4  # for a host to accept or refuse a connection
 REST_S = 0.9  # for a member whose host does
 
 Status = Mapping[str, Any]
 
 
-class Door(enum.Enum):
+class PortState(enum.Enum):
     """What a connection to a member's last address meets."""
 
     OPEN = "a process listens there"
@@ -39,15 +39,15 @@ class Door(enum.Enum):
     UNKNOWN = "there is no address, or this program cannot reach any"
 
 
-async def survey(
-    client: AsyncClient, fleet: Fleet | None, named: Collection[PeerId], longest_s: float
+async def collect_statuses(
+    client: AsyncClient, fleet: MemberActors | None, named: Collection[PeerId], longest_s: float
 ) -> dict[PeerId, Status]:
     """The status of every member that `client`, `fleet` or Ray knows, also of silent ones.
 
     `named` are the members that have an actor. Takes `longest_s` if no member answers.
     """
     asked = {
-        id: asyncio.ensure_future(_ask(client, fleet, id, id in named, longest_s))
+        id: asyncio.ensure_future(_fetch_status(client, fleet, id, id in named, longest_s))
         for id in {*client.members, *named, *(fleet.ids if fleet is not None else ())}
     }
     try:
@@ -55,22 +55,22 @@ async def survey(
             if has_answered(await answer):
                 await asyncio.wait(asked.values(), timeout=SOON_S)
                 break
-        quiet = [id for id, each in asked.items() if not has_answered(_so_far(each, id))]
-        doors = await _doors(client.members, quiet, asked.keys() - quiet)
-        if any(door is not Door.SILENT for door in doors):
+        quiet = [id for id, each in asked.items() if not has_answered(_status_so_far(each, id))]
+        doors = await _probe_ports(client.members, quiet, asked.keys() - quiet)
+        if any(door is not PortState.SILENT for door in doors):
             await asyncio.wait(asked.values(), timeout=REST_S)
     finally:
         for each in asked.values():
             each.cancel()
-    said = {id: _so_far(each, id) for id, each in asked.items()}
+    said = {id: _status_so_far(each, id) for id, each in asked.items()}
     for id, door in zip(quiet, doors, strict=True):
         if not has_answered(said[id]):
-            said[id] = explained(said[id], door, client.members.get(id))
+            said[id] = with_port_state(said[id], door, client.members.get(id))
     return said
 
 
-def _so_far(answer: asyncio.Future[Status], id: PeerId) -> Status:
-    return answer.result() if answer.done() and not answer.cancelled() else silent(id)
+def _status_so_far(answer: asyncio.Future[Status], id: PeerId) -> Status:
+    return answer.result() if answer.done() and not answer.cancelled() else unresponsive_status(id)
 
 
 def has_answered(said: Status) -> bool:
@@ -78,39 +78,39 @@ def has_answered(said: Status) -> bool:
     return said["state"] not in ("unreachable", "gone")
 
 
-def silent(id: PeerId) -> Status:
+def unresponsive_status(id: PeerId) -> Status:
     """The status of a member that does not answer."""
     return {"id": id, "state": "unreachable", "reason": "it does not answer"}
 
 
-def explained(said: Status, door: Door, at: Address | None) -> Status:
+def with_port_state(said: Status, door: PortState, at: Address | None) -> Status:
     """The status of a silent member, after a connection to its last address met `door`.
 
     >>> at = Address("10.0.0.3", 7000)
     >>> ended = {"id": 3, "state": "gone", "reason": "its actor is dead"}
-    >>> explained(ended, Door.CLOSED, at)["reason"]
+    >>> with_port_state(ended, PortState.CLOSED, at)["reason"]
     'its actor is dead'
-    >>> explained(ended, Door.SILENT, at)["reason"]
+    >>> with_port_state(ended, PortState.SILENT, at)["reason"]
     'its host, 10.0.0.3, does not answer'
     """
-    if at is None or door is Door.UNKNOWN:
+    if at is None or door is PortState.UNKNOWN:
         return said
     said = {**said, "address": str(at)}
-    if door is Door.SILENT:
+    if door is PortState.SILENT:
         reason = f"its host, {at.host}, does not answer"
         return {**said, "state": "unreachable", "reason": reason}
-    if door is Door.OPEN and said["state"] == "gone":  # Ray may take a living host for dead
+    if door is PortState.OPEN and said["state"] == "gone":  # Ray may take a living host for dead
         return {**said, "state": "unreachable", "reason": "its process does not answer"}
     return said
 
 
-async def _ask(
-    client: AsyncClient, fleet: Fleet | None, id: PeerId, named: bool, longest_s: float
+async def _fetch_status(
+    client: AsyncClient, fleet: MemberActors | None, id: PeerId, named: bool, longest_s: float
 ) -> Status:
     """The first full answer of one member; without any, what Ray reports."""
     ways: list[Awaitable[Status]] = [_inspect(client, id, longest_s)]
     if fleet is not None:
-        ways.append(_through_ray(fleet, id, named, longest_s))
+        ways.append(_status_via_ray(fleet, id, named, longest_s))
     asked = [asyncio.ensure_future(way) for way in ways]
     try:
         for answer in asyncio.as_completed(asked):
@@ -124,7 +124,7 @@ async def _ask(
     return next(filter(has_answered, answers), answers[-1])
 
 
-async def _through_ray(fleet: Fleet, id: PeerId, named: bool, longest_s: float) -> Status:
+async def _status_via_ray(fleet: MemberActors, id: PeerId, named: bool, longest_s: float) -> Status:
     if named:
         await fleet.meet([id])
     return await fleet.status(id, longest_s)
@@ -133,12 +133,12 @@ async def _through_ray(fleet: Fleet, id: PeerId, named: bool, longest_s: float) 
 async def _inspect(client: AsyncClient, id: PeerId, longest_s: float) -> Status:
     with contextlib.suppress(RayconsError):
         return {"state": "serving", **await client.inspect(id, timeout_s=longest_s)}
-    return silent(id)
+    return unresponsive_status(id)
 
 
-async def _doors(
+async def _probe_ports(
     members: Mapping[PeerId, Address], quiet: Sequence[PeerId], heard: Collection[PeerId]
-) -> list[Door]:
+) -> list[PortState]:
     """What connections to the members in `quiet` meet; those in `heard` have answered.
 
     If even the latter seem silent, their ports are closed to this program, as with Ray Client or
@@ -146,22 +146,22 @@ async def _doors(
     """
     if not quiet:
         return []
-    doors = await asyncio.gather(*(_door(members.get(id)) for id in (*quiet, *heard)))
+    doors = await asyncio.gather(*(_probe_port(members.get(id)) for id in (*quiet, *heard)))
     found, control = doors[: len(quiet)], doors[len(quiet) :]
-    if control and all(door is Door.SILENT for door in control):
-        return [Door.UNKNOWN if door is Door.SILENT else door for door in found]
+    if control and all(door is PortState.SILENT for door in control):
+        return [PortState.UNKNOWN if door is PortState.SILENT else door for door in found]
     return found
 
 
-async def _door(at: Address | None) -> Door:
+async def _probe_port(at: Address | None) -> PortState:
     if at is None or not at.port:
-        return Door.UNKNOWN
+        return PortState.UNKNOWN
     try:
-        async with asyncio.timeout(DOOR_S):
+        async with asyncio.timeout(PROBE_S):
             _, writer = await asyncio.open_connection(at.host, at.port)
     except ConnectionRefusedError:
-        return Door.CLOSED
+        return PortState.CLOSED
     except OSError:  # also a TimeoutError
-        return Door.SILENT
+        return PortState.SILENT
     writer.close()
-    return Door.OPEN
+    return PortState.OPEN

@@ -19,85 +19,87 @@ from raycons.client.background import background
 from raycons.cluster.connection import client_settings, reopen_client
 from raycons.cluster.hosts import decode_settings
 from raycons.cluster.markers import read_marker
-from raycons.cluster.member_actors import Charter
-from raycons.cluster.naming import is_name
-from raycons.cluster.runtime.heads import is_alive, silent_head, takes_connections
-from raycons.cluster.status import ClusterStatus, summarize, without_head
-from raycons.cluster.store_holders import ray_of
-from raycons.cluster.survey import survey
-from raycons.member.runtime.notices import Notice, notices
+from raycons.cluster.member_actors import ClusterSpec
+from raycons.cluster.naming import is_valid_name
+from raycons.cluster.runtime.heads import accepts_connections, is_alive, unreachable_head
+from raycons.cluster.status import ClusterStatus, head_down_note, summarize
+from raycons.cluster.store_holders import holding_ray_address
+from raycons.cluster.survey import collect_statuses
+from raycons.member.runtime.notices import LocalEndpoint, local_endpoints
 from raycons.store import directory
 from raycons.transport.contract import Address, PeerId
 
-LONGEST_S = 1.0  # for a member on this host to answer
+MAX_S = 1.0  # for a member on this host to answer
 
 
-class Neighbour(NamedTuple):
+class LocalCluster(NamedTuple):
     """A cluster with a living member on this host."""
 
-    charter: Charter
+    charter: ClusterSpec
     members: dict[PeerId, Address]  # those on this host
     head: str  # of Ray; it does not answer
 
     def status(self, *, timeout: float = 10.0) -> ClusterStatus:
         """The cluster's status. Raises Unavailable if no member on this host answers."""
-        return background().run(self._status(min(LONGEST_S, timeout)))
+        return background().run(self._status(min(MAX_S, timeout)))
 
     async def _status(self, longest_s: float) -> ClusterStatus:
         settings = client_settings(self.charter.settings.member)
         client = await reopen_client(self.charter, self.members, settings)
         try:
             await client.inspect(0, timeout_s=longest_s)  # any member, which names the others
-            answers = await survey(client, None, (), longest_s)
+            answers = await collect_statuses(client, None, (), longest_s)
         finally:
             await client.close()
-        return summarize(self.charter, answers, (without_head(self.head),))
+        return summarize(self.charter, answers, (head_down_note(self.head),))
 
 
-def neighbours() -> dict[str, Neighbour]:
+def running_local_clusters() -> dict[str, LocalCluster]:
     """The clusters with a living member on this host, by name, but for those whose Ray's head
     answers.
     """
-    head = silent_head()
+    head = unreachable_head()
     if head is None:
         return {}
     try:
-        names = sorted(filter(is_name, os.listdir(directory.default_root())))
+        names = sorted(filter(is_valid_name, os.listdir(directory.default_root())))
     except OSError:  # there is none, or it is another user's
         names = []
-    found = {name: _neighbour(name, head) for name in names if not _has_another(name, head)}
+    found = {
+        name: _local_cluster(name, head) for name in names if not _runs_in_other_ray(name, head)
+    }
     on_disk = {name: each for name, each in found.items() if each is not None}
-    return _in_memory(notices()) | on_disk
+    return _in_memory(local_endpoints()) | on_disk
 
 
-def _in_memory(posted: Sequence[Notice]) -> dict[str, Neighbour]:
+def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, LocalCluster]:
     away = {head for head in {notice.head for notice in posted} if not is_alive(head)}
-    found: dict[str, Neighbour] = {}
+    found: dict[str, LocalCluster] = {}
     for each in posted:
-        if each.head in away and takes_connections(*each.address):
+        if each.head in away and accepts_connections(*each.address):
             with contextlib.suppress(msgspec.MsgspecError):  # another release
-                charter = Charter(
+                charter = ClusterSpec(
                     name=each.cluster,
                     uuid=each.uuid,
                     secret=each.secret,
                     settings=decode_settings(each.settings),
                 )
-                first = found.setdefault(each.cluster, Neighbour(charter, {}, each.head))
+                first = found.setdefault(each.cluster, LocalCluster(charter, {}, each.head))
                 if first.charter.uuid == each.uuid:  # each Ray may have a cluster of the name
                     first.members[each.id] = each.address
     return found
 
 
-def _has_another(name: str, silent: str) -> bool:
+def _runs_in_other_ray(name: str, silent: str) -> bool:
     """Whether the cluster runs in a Ray on this host with another head, which answers.
 
     Such as the Ray that a notebook has started, beside the address of one that was killed.
     """
-    head = ray_of(name)
+    head = holding_ray_address(name)
     return head not in ("", silent) and is_alive(head)
 
 
-def _neighbour(name: str, head: str) -> Neighbour | None:
+def _local_cluster(name: str, head: str) -> LocalCluster | None:
     marker = read_marker(name)
     root = Path(marker.path) if marker is not None and marker.path else directory.default_root()
     members: dict[PeerId, Address] = {}
@@ -106,12 +108,12 @@ def _neighbour(name: str, head: str) -> Neighbour | None:
         # Another release, or a cluster with transport="actor", may have left no address.
         with contextlib.suppress(OSError, msgspec.MsgspecError):
             address = msgspec.json.decode((path / directory.ADDRESS).read_bytes(), type=Address)
-            if identity is not None and takes_connections(*address):
+            if identity is not None and accepts_connections(*address):
                 members[identity.replica] = address
-                charter = Charter(
+                charter = ClusterSpec(
                     name=name,
                     uuid=identity.cluster_id,
                     secret=(path / directory.SECRET).read_bytes(),
                     settings=decode_settings((path / directory.SETTINGS).read_bytes()),
                 )
-    return Neighbour(charter, members, head) if charter is not None else None
+    return LocalCluster(charter, members, head) if charter is not None else None

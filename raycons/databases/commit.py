@@ -29,10 +29,10 @@ from raycons.databases.participants import (
     Away,
     EndedOtherwise,
     Participant,
-    until_answered,
+    retry_until_answered,
 )
-from raycons.databases.registration import Registration
-from raycons.databases.together import together
+from raycons.databases.registration import CoordinatorRegistration
+from raycons.databases.together import gather
 from raycons.kv.transactions import Condition, Step
 
 log = logging.getLogger(__name__)
@@ -40,12 +40,12 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class Commit:
+class TwoPhaseCommit:
     """The end of one transaction: all of it is committed, or nothing."""
 
     def __init__(
         self,
-        registration: Registration,
+        registration: CoordinatorRegistration,
         participants: Mapping[str, Participant],
         conditions: Sequence[Condition],
         steps: Sequence[Step],
@@ -104,7 +104,7 @@ class Commit:
             except Exception as error:  # noqa: BLE001 - a participant may raise anything
                 self._errors[name] = error
 
-        await together(ask(*each) for each in self._participants.items())
+        await gather(ask(*each) for each in self._participants.items())
         return wrote
 
     async def _begin(self) -> None:
@@ -126,7 +126,7 @@ class Commit:
             except Exception as error:  # noqa: BLE001 - its database ends what is not prepared
                 log.warning("event=not-ended participant=%s error=%s", name, error)
 
-        await together(map(end, names))
+        await gather(map(end, names))
 
     def _ending(self, name: str, outcome: Outcome | None) -> Callable[[], Awaitable[object]]:
         """Ends a participant that has nothing prepared."""
@@ -139,7 +139,7 @@ class Commit:
 
     async def _carry_out(self, requests: Sequence[Request]) -> None:
         while requests:
-            requests = [*chain(*await together(map(self._do, requests)))]
+            requests = [*chain(*await gather(map(self._do, requests)))]
 
     async def _do(self, request: Request) -> Sequence[Request]:
         """Carry out a request and report its result; returns what follows."""
@@ -202,7 +202,7 @@ class Commit:
             self._errors[name] = away
 
         async with asyncio.timeout(self._timeout_s):
-            answer = await until_answered(call, unanswered)
+            answer = await retry_until_answered(call, unanswered)
         self._errors.pop(name, None)
         return answer
 

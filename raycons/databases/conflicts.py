@@ -30,7 +30,7 @@ def conflict_of(error: BaseException) -> errors.Conflict | None:
     """The error as a Conflict that is also of its own class; None if it means something else."""
     if isinstance(error, errors.RayconsError) or not sqlstate_of(error).startswith(CONFLICTS):
         return None
-    kind = _both(type(error))
+    kind = _conflict_subclass(type(error))
     conflict = kind.__new__(kind, *error.args)  # the constructors of clients need other arguments
     in_c = hasattr(error, "pgcode")  # psycopg2 has no dictionary of it, and must not get one
     state: Any = error.__reduce__()[2] if in_c else error.__dict__
@@ -39,7 +39,7 @@ def conflict_of(error: BaseException) -> errors.Conflict | None:
     return conflict
 
 
-def _both(kind: type[BaseException]) -> type[errors.Conflict]:
+def _conflict_subclass(kind: type[BaseException]) -> type[errors.Conflict]:
     def reduce(self: errors.Conflict) -> tuple[Any, ...]:
         return conflict_of, (self.__cause__,)
 

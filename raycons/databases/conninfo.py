@@ -161,10 +161,10 @@ def _files(used: Mapping[str, str]) -> dict[str, str]:
     return found | ({"passfile": passwords} if os.path.exists(passwords) else {})
 
 
-def understood(conninfo: str) -> str:
+def without_new_options(conninfo: str) -> str:
     """The string without an option that libpq 16 adds by itself, and earlier ones do not know.
 
-    >>> understood("host=db1 sslcertmode=allow dbname=orders")
+    >>> without_new_options("host=db1 sslcertmode=allow dbname=orders")
     'host=db1 dbname=orders'
     """
     return re.sub(r"(^| )sslcertmode=allow(?= |$)", "", conninfo)
@@ -183,10 +183,10 @@ def with_password(conninfo: str, password: str | None) -> str:
 
 
 @functools.lru_cache(1000)
-def address_of(conninfo: str) -> str:
+def database_address(conninfo: str) -> str:
     """Names a database, without secrets.
 
-    >>> address_of("host=db1 dbname=orders user=app password=secret")
+    >>> database_address("host=db1 dbname=orders user=app password=secret")
     'app@db1:5432/orders'
     """
     given = conninfo_to_dict(conninfo)

@@ -16,10 +16,10 @@ from typing import Any, NamedTuple
 import psycopg
 from psycopg import pq
 
-from raycons.databases.libpq import execute, lost
+from raycons.databases.libpq import as_connection_lost, execute
 
 
-class Answer(NamedTuple):
+class CommandResult(NamedTuple):
     """What a database answered to a command."""
 
     tag: str  # such as "SELECT 1"
@@ -28,19 +28,21 @@ class Answer(NamedTuple):
 
 def is_blocking(connection: Any) -> bool:
     """Whether this is a blocking connection of a driver that can take part."""
-    return isinstance(connection, psycopg.Connection) or _is_of_psycopg2(connection)
+    return isinstance(connection, psycopg.Connection) or _is_psycopg2(connection)
 
 
-async def run(connection: Any, *commands: str) -> list[Answer]:
+async def run(connection: Any, *commands: str) -> list[CommandResult]:
     """Run commands without parameters.
 
     If the caller is cancelled meanwhile, the connection is closed. Raises ConnectionLost, and the
     error of psycopg 3 if the server refuses.
     """
-    if _is_of_psycopg2(connection):
+    if _is_psycopg2(connection):
         return await _run_in_thread(connection, commands)
     results = await execute(connection.pgconn, "; ".join(commands).encode())
-    return [Answer((each.command_status or b"").decode(), _first_row(each)) for each in results]
+    return [
+        CommandResult((each.command_status or b"").decode(), _first_row(each)) for each in results
+    ]
 
 
 def _first_row(result: pq.abc.PGresult) -> tuple[str | None, ...]:
@@ -50,12 +52,12 @@ def _first_row(result: pq.abc.PGresult) -> tuple[str | None, ...]:
     )
 
 
-def _is_of_psycopg2(connection: Any) -> bool:
+def _is_psycopg2(connection: Any) -> bool:
     driver = sys.modules.get("psycopg2.extensions")
     return driver is not None and isinstance(connection, driver.connection)
 
 
-async def _run_in_thread(connection: Any, commands: Sequence[str]) -> list[Answer]:
+async def _run_in_thread(connection: Any, commands: Sequence[str]) -> list[CommandResult]:
     thread = ThreadPoolExecutor(1, "raycons-psycopg2")  # one each: a silent server delays no other
     waiting = asyncio.get_running_loop().run_in_executor(thread, _run, connection, commands)
     try:
@@ -68,7 +70,7 @@ async def _run_in_thread(connection: Any, commands: Sequence[str]) -> list[Answe
         thread.shutdown(wait=False)
 
 
-def _run(connection: Any, commands: Sequence[str]) -> list[Answer]:
+def _run(connection: Any, commands: Sequence[str]) -> list[CommandResult]:
     import psycopg2
     import psycopg2.extensions
 
@@ -80,17 +82,17 @@ def _run(connection: Any, commands: Sequence[str]) -> list[Answer]:
                 cursor.execute(command)
                 row = cursor.fetchone() if cursor.description else None
                 text = (None if value is None else str(value) for value in row or ())
-                answers.append(Answer(cursor.statusmessage, tuple(text)))
+                answers.append(CommandResult(cursor.statusmessage, tuple(text)))
     except psycopg2.Error as error:
-        refused = _as_of_psycopg3(error)
-        raise lost(refused) or refused from error
+        refused = _to_psycopg3_error(error)
+        raise as_connection_lost(refused) or refused from error
     finally:
         if begins and not connection.closed:
             connection.rollback()
     return answers
 
 
-def _as_of_psycopg3(error: Any) -> psycopg.Error:
+def _to_psycopg3_error(error: Any) -> psycopg.Error:
     try:
         return psycopg.errors.lookup(error.pgcode or "")(str(error).strip())
     except KeyError:  # none, or one of the user's own

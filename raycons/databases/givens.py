@@ -19,20 +19,20 @@ from raycons.databases.conninfo import note_source
 from raycons.databases.drivers import is_blocking
 from raycons.errors import BadArgument, Refused
 
-FITTING = (
+SUPPORTED = (
     "give a connection of psycopg 3, psycopg2, SQLAlchemy or Django, an engine or a session of "
     "SQLAlchemy, a pool, a connection string, another cluster, or a "
     "raycons.databases.participants.Participant"
 )
 
-FITTING_ASYNC = (
+SUPPORTED_ASYNC = (
     "give an async connection or pool of psycopg 3, an AsyncConnection of SQLAlchemy with "
     "postgresql+psycopg://, a connection string, another cluster, or a "
     "raycons.databases.participants.Participant; raycons.transaction takes blocking clients"
 )
 
 
-class Given:
+class ConnectionAdapter:
     """A connection that needs nothing else."""
 
     def __init__(self, shown: Any, connection: Any) -> None:
@@ -53,7 +53,7 @@ class Given:
         """Undo `begin`."""
 
 
-class SessionGiven(Given):
+class SqlAlchemyAdapter(ConnectionAdapter):
     """A session of SQLAlchemy."""
 
     def __init__(self, shown: Any) -> None:
@@ -92,7 +92,7 @@ class SessionGiven(Given):
             self.shown.rollback()
 
 
-class DjangoGiven(Given):
+class DjangoAdapter(ConnectionAdapter):
     """A connection of Django, which works as inside of `atomic()`."""
 
     def begin(self) -> None:
@@ -124,7 +124,7 @@ class DjangoGiven(Given):
             self.shown.set_autocommit(self._autocommit)
 
 
-def open_given(name: str, given: Any, opened: ExitStack) -> Given:
+def open_adapter(name: str, given: Any, opened: ExitStack) -> ConnectionAdapter:
     """What the user has given, connected; `opened` gives back what this has borrowed or opened.
 
     Raises BadArgument if it cannot take part.
@@ -136,26 +136,28 @@ def open_given(name: str, given: Any, opened: ExitStack) -> Given:
     elif hasattr(given, "getconn") and not iscoroutinefunction(given.getconn):
         pool, given = given, given.getconn()
         opened.callback(pool.putconn, given)
-    elif _is("sqlalchemy", "Engine", given):
+    elif _is_instance("sqlalchemy", "Engine", given):
         given = opened.enter_context(given.connect())
-    found = _found(name, given)
+    found = _adapter_for(name, given)
     if not is_blocking(found.connection):
-        raise BadArgument(unfit(name, found.connection, "raycons.aio.transaction"))
+        raise BadArgument(
+            unsupported_connection_error(name, found.connection, "raycons.aio.transaction")
+        )
     note_source(found.connection, _with_hosts(source))
     return found
 
 
-def _found(name: str, given: Any) -> Given:
+def _adapter_for(name: str, given: Any) -> ConnectionAdapter:
     if _is_session(given):
-        return SessionGiven(given)
+        return SqlAlchemyAdapter(given)
     if hasattr(given, "ensure_connection"):
         if given.in_atomic_block:
             raise BadArgument(
                 f"the connection {name!r} is already in a transaction: leave atomic()"
             )
         given.ensure_connection()
-        return DjangoGiven(given, given.connection)
-    return Given(given, driver_connection(given))
+        return DjangoAdapter(given, given.connection)
+    return ConnectionAdapter(given, driver_connection(given))
 
 
 def _with_hosts(given: Any) -> Any:
@@ -167,10 +169,12 @@ def _with_hosts(given: Any) -> Any:
 
 
 def _is_session(given: Any) -> bool:
-    return _is("sqlalchemy.orm", "Session", given) or _is("sqlalchemy.orm", "scoped_session", given)
+    return _is_instance("sqlalchemy.orm", "Session", given) or _is_instance(
+        "sqlalchemy.orm", "scoped_session", given
+    )
 
 
-def refuse_url_of_sqlalchemy(name: str, given: Any) -> None:
+def reject_sqlalchemy_url(name: str, given: Any) -> None:
     """Raise BadArgument for such a URL; the error of psycopg would show its password."""
     if isinstance(given, str) and re.match(r"\w+\+\w+://", given):
         raise BadArgument(f"{name!r} is a URL of SQLAlchemy: give an engine, or postgresql://...")
@@ -188,7 +192,7 @@ def first_error(error: BaseException) -> BaseException:
     return first if first and "rollback" in said and "two-phase" in said else error
 
 
-def _is(module: str, name: str, given: Any) -> bool:
+def _is_instance(module: str, name: str, given: Any) -> bool:
     """Whether this is an object of a class in a library that may not be installed."""
     kind = getattr(sys.modules.get(module), name, None)
     return kind is not None and isinstance(given, kind)
@@ -203,7 +207,9 @@ def driver_connection(given: Any) -> Any:
     return getattr(proxy, "driver_connection", given)
 
 
-def unfit(name: str, given: Any, other: str, fitting: str = FITTING) -> str:
+def unsupported_connection_error(
+    name: str, given: Any, other: str, fitting: str = SUPPORTED
+) -> str:
     """The error for what cannot take part, or only in the `other` kind of transaction."""
     kind = type(given)
     driver = kind.__module__.partition(".")[0]

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from raycons.databases.transaction import Transaction
 
 TIMEOUT_S = 10.0
-LONGEST_PAUSE_S = 1.0  # before a transaction runs again
+MAX_BACKOFF_S = 1.0  # before a transaction runs again
 
 T = TypeVar("T")
 
@@ -80,7 +80,7 @@ def transact(
     databases may happen several times. All other exceptions end the loop. The arguments are those
     of `transaction`.
     """
-    pause_s = pauses()
+    pause_s = backoff_delays()
     while True:
         t = transaction(cluster, timeout=timeout, **databases)
         try:
@@ -92,10 +92,10 @@ def transact(
             time.sleep(next(pause_s))
 
 
-def pauses() -> Iterator[float]:
+def backoff_delays() -> Iterator[float]:
     """How long to wait before each new attempt: at random, so that two programs part."""
     for attempt in count():
-        yield random.uniform(0, min(LONGEST_PAUSE_S, 0.01 * 2 ** min(attempt, 10)))
+        yield random.uniform(0, min(MAX_BACKOFF_S, 0.01 * 2 ** min(attempt, 10)))
 
 
 def check_psycopg() -> None:

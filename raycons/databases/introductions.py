@@ -16,20 +16,20 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, NamedTuple
 
-from raycons.databases.lockouts import Lockouts, warning
+from raycons.databases.lockouts import UnreachableDatabases, unreachable_warning
 from raycons.databases.participants import Participant
-from raycons.databases.records import Records, Stored, participant_of
+from raycons.databases.records import StoredDatabase, TransactionRecords, participant_of
 from raycons.errors import Unavailable
 from raycons.serialization.pickles import dumps
 
-AGAIN_S = 10.0  # between two offers to a resolver that is locked out
+RECHECK_S = 10.0  # between two offers to a resolver that is locked out
 
 # Asks the resolver why it does not reach the database of a pickled participant. "": it does.
 # None: this process cannot ask it.
-Reaches = Callable[[bytes], Awaitable[str | None]]
+ReachabilityCheck = Callable[[bytes], Awaitable[str | None]]
 
 
-class Offer(NamedTuple):
+class RegisteredRoute(NamedTuple):
     """The last way to a database that this process has offered to the cluster."""
 
     state: Any  # see `_state`
@@ -39,12 +39,12 @@ class Offer(NamedTuple):
     failure: str  # why the resolver remained locked out, or ""
 
 
-class Introductions:
+class DatabaseRegistry:
     """The databases that one process has introduced to one cluster."""
 
-    def __init__(self, records: Records) -> None:
-        self.offers: dict[str, Offer] = {}  # by address
-        self.lockouts = Lockouts(records.kv)
+    def __init__(self, records: TransactionRecords) -> None:
+        self.offers: dict[str, RegisteredRoute] = {}  # by address
+        self.lockouts = UnreachableDatabases(records.kv)
         self._records = records
 
     def is_due(self, participant: Participant) -> bool:
@@ -56,7 +56,9 @@ class Introductions:
             return True
         return participant.precedence >= last.precedence and _state(participant) != last.state
 
-    async def introduce(self, participant: Participant, reaches: Reaches, timeout_s: float) -> None:
+    async def introduce(
+        self, participant: Participant, reaches: ReachabilityCheck, timeout_s: float
+    ) -> None:
         """Store how to reach a database, unless the cluster has a better way.
 
         Raises Unavailable if the database is new, and the resolver does not reach it.
@@ -75,11 +77,11 @@ class Introductions:
             async with asyncio.timeout(timeout_s):
                 if not better or await self._records.replace_database(stored, participant):
                     break
-        self.offers[participant.address] = Offer(
+        self.offers[participant.address] = RegisteredRoute(
             _state(participant),
             participant.identity,
             participant.precedence,
-            time.monotonic() + AGAIN_S * locked_out,
+            time.monotonic() + RECHECK_S * locked_out,
             failure,
         )
 
@@ -88,24 +90,36 @@ class Introductions:
         for each in filter(self._is_locked_out, participants):
             offer = self.offers.get(each.address)
             if offer is not None and offer.failure:
-                warnings.warn(warning(each.address, offer.failure), RuntimeWarning, stacklevel=1)
+                warnings.warn(
+                    unreachable_warning(each.address, offer.failure), RuntimeWarning, stacklevel=1
+                )
 
     def _is_locked_out(self, participant: Participant) -> bool:
         return participant.identity is not None and participant.address in self.lockouts.reasons
 
     async def _compare(
-        self, participant: Participant, stored: Stored, reaches: Reaches, timeout_s: float
+        self,
+        participant: Participant,
+        stored: StoredDatabase,
+        reaches: ReachabilityCheck,
+        timeout_s: float,
     ) -> tuple[bool, str]:
         """Whether the participant should replace the stored one; and why neither works, or ""."""
         pickled = dumps(participant)
         lockout = self.lockouts.reasons.get(participant.address, "")
         if pickled != stored.pickled and participant.precedence >= stored.precedence:
-            reason = await _ask(reaches(pickled), timeout_s)
+            reason = await _ask_resolver(reaches(pickled), timeout_s)
             return not reason, (reason or "") if lockout else ""
         if not lockout:
             return False, ""
-        reason = await _ask(reaches(stored.pickled), timeout_s)  # the database may have been down
-        if reason and pickled != stored.pickled and await _ask(reaches(pickled), timeout_s) == "":
+        reason = await _ask_resolver(
+            reaches(stored.pickled), timeout_s
+        )  # the database may have been down
+        if (
+            reason
+            and pickled != stored.pickled
+            and await _ask_resolver(reaches(pickled), timeout_s) == ""
+        ):
             return True, ""
         return False, lockout if reason is None else reason
 
@@ -119,7 +133,7 @@ async def _check(address: str, answer: Awaitable[str | None]) -> None:
         )
 
 
-async def _ask(answer: Awaitable[str | None], timeout_s: float) -> str | None:
+async def _ask_resolver(answer: Awaitable[str | None], timeout_s: float) -> str | None:
     """The resolver's answer; None if there is none in time."""
     try:
         async with asyncio.timeout(timeout_s) as limit:
@@ -132,7 +146,7 @@ async def _ask(answer: Awaitable[str | None], timeout_s: float) -> str | None:
         return None
 
 
-def _identity(stored: Stored) -> str | None:
+def _identity(stored: StoredDatabase) -> str | None:
     """The identity of the stored database; None if there is none that this process can read."""
     try:
         return participant_of(stored.pickled).identity

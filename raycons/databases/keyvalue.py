@@ -14,7 +14,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Condition, Step
 
 
-class Writes:
+class WriteBuffer:
     """What a transaction reads and writes in the cluster. Nothing is written before its end."""
 
     def __init__(self, kv: Kv[bytes] | AsyncKv[bytes]) -> None:
@@ -48,7 +48,7 @@ class Writes:
         return None if entry is None else entry.value
 
 
-class KeyValue(Writes):
+class KeyValue(WriteBuffer):
     """`t.kv` of `raycons.transaction`."""
 
     def __init__(self, kv: Kv[bytes]) -> None:
@@ -62,7 +62,7 @@ class KeyValue(Writes):
         return self._noted(key, self._kv.get_entry(key))
 
 
-class AsyncKeyValue(Writes):
+class AsyncKeyValue(WriteBuffer):
     """`t.kv` of `raycons.aio.transaction`."""
 
     def __init__(self, kv: AsyncKv[bytes]) -> None:

@@ -25,7 +25,7 @@ async def execute(pgconn: pq.abc.PGconn, commands: bytes) -> list[pq.abc.PGresul
     try:
         pgconn.send_query(commands)
         while pgconn.flush():
-            await _ready(pgconn.socket, writing=True)
+            await _wait_for_socket(pgconn.socket, writing=True)
         results = []
         while (result := await _next_result(pgconn)) is not None:
             results.append(result)
@@ -38,10 +38,10 @@ async def execute(pgconn: pq.abc.PGconn, commands: bytes) -> list[pq.abc.PGresul
     if results[-1].status in OK:
         return results
     refused = psycopg.errors.error_from_result(results[-1])  # the server ignores what follows
-    raise lost(refused) or refused
+    raise as_connection_lost(refused) or refused
 
 
-def lost(error: psycopg.Error) -> ConnectionLost | None:
+def as_connection_lost(error: psycopg.Error) -> ConnectionLost | None:
     """The loss of the connection, if that is what the error says."""
     if error.sqlstate is None or error.sqlstate.startswith(LOST):
         return ConnectionLost(str(error).strip())
@@ -50,12 +50,12 @@ def lost(error: psycopg.Error) -> ConnectionLost | None:
 
 async def _next_result(pgconn: pq.abc.PGconn) -> pq.abc.PGresult | None:
     while pgconn.is_busy():
-        await _ready(pgconn.socket)
+        await _wait_for_socket(pgconn.socket)
         pgconn.consume_input()
     return pgconn.get_result()
 
 
-async def _ready(socket: int, *, writing: bool = False) -> None:
+async def _wait_for_socket(socket: int, *, writing: bool = False) -> None:
     """Wait until the socket has something to read, or room to write."""
     loop = asyncio.get_running_loop()
     ready = loop.create_future()

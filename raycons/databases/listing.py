@@ -11,13 +11,13 @@ import msgspec
 
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
-from raycons.client.claims.coordinator import Owner
+from raycons.client.claims.coordinator import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import began_at, coordinator_of
 from raycons.consensus.commitment.recovery import OpenTransaction
 from raycons.databases.records import ABORTED, OPEN
-from raycons.databases.resolver import PROGRAM, Rounds, resolver_reaches
+from raycons.databases.resolver import PROGRAM, RecoveryRounds, check_resolver_access
 from raycons.errors import Unavailable
 
 RESOLVER_S = 3.0  # for its answer
@@ -40,20 +40,20 @@ class DatabaseInfo(NamedTuple):
     resolver: str  # why the resolver does not reach it, or ""
 
 
-class Listing(NamedTuple):
+class TransactionListing(NamedTuple):
     """The open transactions, and all known databases."""
 
     transactions: tuple[TransactionInfo, ...]
     databases: tuple[DatabaseInfo, ...]
 
 
-def transactions(cluster: Cluster, *, resolve: bool = False) -> Listing:
+def transactions(cluster: Cluster, *, resolve: bool = False) -> TransactionListing:
     """What is open now. With `resolve`, finish what can be finished first."""
     unreached = _unreached_by_resolver(cluster.name)
     no_resolver = unreached.get("", "")
 
-    async def look(client: AsyncClient) -> Listing:
-        rounds = Rounds(client)
+    async def look(client: AsyncClient) -> TransactionListing:
+        rounds = RecoveryRounds(client)
         try:
             if resolve:
                 await rounds.resolve(patience_s=0.0)
@@ -64,9 +64,11 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> Listing:
             await rounds.close()
         if not no_resolver:  # its last look at an idle database may be a minute old
             doubted = [*(silent.keys() & stored.keys()) - unreached.keys()]
-            reasons = await asyncio.gather(*(_ask(cluster.name, stored[at]) for at in doubted))
+            reasons = await asyncio.gather(
+                *(_ask_resolver(cluster.name, stored[at]) for at in doubted)
+            )
             unreached.update(zip(doubted, reasons, strict=True))
-        return Listing(
+        return TransactionListing(
             tuple(_info(each, owners) for each in survey.transactions()),
             tuple(
                 DatabaseInfo(at, silent.get(at, ""), unreached.get(at) or no_resolver)
@@ -77,15 +79,15 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> Listing:
     return cluster._client.run(look)
 
 
-async def _ask(cluster: str, pickled: bytes) -> str:
+async def _ask_resolver(cluster: str, pickled: bytes) -> str:
     """Why the resolver does not reach a database now; "" if it does, or does not say in time."""
     with contextlib.suppress(TimeoutError, Unavailable):
         async with asyncio.timeout(RESOLVER_S):
-            return await resolver_reaches(cluster, pickled) or ""
+            return await check_resolver_access(cluster, pickled) or ""
     return ""
 
 
-def last_known(cluster: Cluster) -> tuple[TransactionInfo, ...]:
+def last_known_transactions(cluster: Cluster) -> tuple[TransactionInfo, ...]:
     """The decided transactions that are open by the records of any one member, without a quorum."""
     kv = cluster.kv()
     return tuple(
@@ -96,7 +98,7 @@ def last_known(cluster: Cluster) -> tuple[TransactionInfo, ...]:
     )
 
 
-def _info(each: OpenTransaction, owners: Mapping[str, Owner]) -> TransactionInfo:
+def _info(each: OpenTransaction, owners: Mapping[str, LeaseOwner]) -> TransactionInfo:
     decision, waits_for = each.outcome or "none yet", each.waits_for
     if each.forgotten:
         decision, waits_for = "forgotten", ("a person",)
@@ -120,6 +122,8 @@ def _unreached_by_resolver(cluster: str) -> dict[str, str]:
         return {"": f"it does not answer: {type(error).__name__}"}
 
 
-def forget(cluster: Cluster, address: str) -> bool:
+def forget_database(cluster: Cluster, address: str) -> bool:
     """Stop waiting for a database that will not return; returns whether it was known."""
-    return cluster._client.run(lambda client: Rounds(client).records.remove_database(address))
+    return cluster._client.run(
+        lambda client: RecoveryRounds(client).records.remove_database(address)
+    )

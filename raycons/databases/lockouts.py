@@ -18,11 +18,11 @@ from raycons.kv.handle import AsyncKv
 
 log = logging.getLogger(__name__)
 
-LASTS_S = 1.0  # a shorter failure is not noted: the database has only ended a connection
+TTL_S = 1.0  # a shorter failure is not noted: the database has only ended a connection
 EVENT = "event=resolver-cannot-reach address=%s error=%s"
 
 
-class Lockouts:
+class UnreachableDatabases:
     """One process's copy of the notes."""
 
     def __init__(self, kv: AsyncKv[bytes]) -> None:
@@ -41,7 +41,7 @@ class Lockouts:
         """Store that the resolver reaches all databases but these. Only the resolver calls it."""
         self._since = {address: self._since.get(address, now) for address in reasons}
         for address, reason in reasons.items():
-            if address not in self.reasons and now - self._since[address] >= LASTS_S:
+            if address not in self.reasons and now - self._since[address] >= TTL_S:
                 log.warning(EVENT, address, reason)
                 await self._kv.put(_key(address), reason.encode(errors="backslashreplace"))
                 self.reasons[address] = reason
@@ -85,7 +85,7 @@ class Lockouts:
                     log.warning(EVENT, address, reason)
 
 
-def warning(address: str, reason: str) -> str:
+def unreachable_warning(address: str, reason: str) -> str:
     """What a user has to know about a database that the resolver does not reach."""
     return (
         f"the resolver does not reach {address}, so a program that dies in a commit leaves its "

@@ -25,12 +25,12 @@ from raycons.databases.participants import Away, Participant
 from raycons.errors import NotApplied, OutcomeUnknown, RayconsError
 from raycons.kv.entries import Key
 from raycons.kv.handle import AsyncKv
-from raycons.kv.transactions import Step, mark_freeing
+from raycons.kv.transactions import Step, allow_on_full_disk
 
 ROOT = b"raycons/transactions/prepared/"
 
 
-class Part(msgspec.Struct, array_like=True):
+class PreparedWrites(msgspec.Struct, array_like=True):
     """What is stored of a prepared transaction."""
 
     at: float  # when it was prepared, in seconds since 1970
@@ -68,16 +68,16 @@ class OtherCluster(Participant):
         """See Participant."""
         self._may_be_prepared = True
         kv = await self._kv()
-        part = msgspec.msgpack.encode(Part(time.time(), self._writes))
+        part = msgspec.msgpack.encode(PreparedWrites(time.time(), self._writes))
         # The condition never holds. But if the cluster could not carry out what `commit` will
         # request, it already refuses here.
         txn = (
             kv.txn()
             .when(kv.key(ROOT + name.encode()).version < 0)
-            .then(*_steps(kv, name, self._writes))
+            .then(*_commit_steps(kv, name, self._writes))
         )
         if all(value is None for value in self._writes.values()):
-            mark_freeing(txn)
+            allow_on_full_disk(txn)
         try:
             await txn.otherwise(kv.op.put(ROOT + name.encode(), part)).commit()
         except OutcomeUnknown as error:
@@ -90,9 +90,9 @@ class OtherCluster(Participant):
             stored = await kv.get(ROOT + name.encode())
             if stored is None:
                 return
-            writes = msgspec.msgpack.decode(stored, type=Part).writes
+            writes = msgspec.msgpack.decode(stored, type=PreparedWrites).writes
             txn = kv.txn().when(kv.key(ROOT + name.encode()).version > 0)
-            await txn.then(*_steps(kv, name, writes)).commit()
+            await txn.then(*_commit_steps(kv, name, writes)).commit()
         except (NotApplied, OutcomeUnknown) as error:
             raise Away(str(error)) from error
 
@@ -112,7 +112,7 @@ class OtherCluster(Participant):
         return [
             Prepared(
                 each.key.removeprefix(ROOT).decode(),
-                time.time() - msgspec.msgpack.decode(each.value or b"", type=Part).at,
+                time.time() - msgspec.msgpack.decode(each.value or b"", type=PreparedWrites).at,
             )
             for each in found
         ]
@@ -133,7 +133,9 @@ class OtherCluster(Participant):
         return AsyncKv(self._client, "bytes")
 
 
-def _steps(kv: AsyncKv[bytes], name: str, writes: Mapping[bytes, bytes | None]) -> list[Step]:
+def _commit_steps(
+    kv: AsyncKv[bytes], name: str, writes: Mapping[bytes, bytes | None]
+) -> list[Step]:
     """Carry out the writes, and delete what was prepared."""
     steps = [
         kv.op.delete(key) if value is None else kv.op.put(key, value)

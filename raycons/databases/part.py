@@ -22,7 +22,7 @@ from psycopg import pq
 from raycons import errors
 from raycons.databases.conflicts import CONFLICTS
 from raycons.databases.conninfo import Connection, with_password
-from raycons.databases.drivers import Answer, run
+from raycons.databases.drivers import CommandResult, run
 from raycons.databases.libpq import ConnectionLost
 from raycons.databases.participants import Away, EndedOtherwise
 from raycons.databases.postgres import Postgres
@@ -49,7 +49,7 @@ WRITTEN = """
             1000 * extract(epoch FROM current_setting('lock_timeout')::interval), 0
         ))::bigint::text, true)
 """
-LONGEST_MS = 2**31 - 1  # of a setting
+MAX_MS = 2**31 - 1  # of a setting
 
 # About a transaction without a number: whether it is serializable, and a number after all if it has
 # changed foreign tables.
@@ -79,7 +79,7 @@ CONNECTED_AT = """
 """
 
 
-class Place(NamedTuple):
+class DatabaseIdentity(NamedTuple):
     """Where a connection leads to; "" for what its server does not reveal."""
 
     conninfo: str  # reaches the database without the connection
@@ -91,11 +91,15 @@ class Place(NamedTuple):
     connected_at: str = ""  # to CONNECTED_AT
 
 
-class Part(Postgres):
+class PostgresBranch(Postgres):
     """A PostgreSQL database, and the user's transaction in it."""
 
     def __init__(
-        self, session: Connection, place: Place, password: bytes = b"", phase_s: float = math.inf
+        self,
+        session: Connection,
+        place: DatabaseIdentity,
+        password: bytes = b"",
+        phase_s: float = math.inf,
     ) -> None:
         """`session` is the user's connection; `password` is `WithPassword.pickled`, if any.
 
@@ -124,7 +128,7 @@ class Part(Postgres):
 
     async def has_written(self) -> bool:
         """See Participant; raises Refused if a statement has failed or has ended it."""
-        limit_ms = round(min(1 + 1000 * random.uniform(0.6, 0.8) * self._phase_s, LONGEST_MS))
+        limit_ms = round(min(1 + 1000 * random.uniform(0.6, 0.8) * self._phase_s, MAX_MS))
         xid, mark, _ = await self._vote(WRITTEN.format(limit_ms=limit_ms), "SELECT 1")
         if mark != "open":
             raise errors.Refused(ENDED)
@@ -222,12 +226,12 @@ class Part(Postgres):
         try:
             answer = await self._in_session(command)
         except psycopg.Error as error:
-            raise refusal(error) from error
+            raise rollback_error(error) from error
         if answer.tag != tag:
             raise errors.Refused("an earlier statement had failed, and its error was ignored")
         return answer.row
 
-    async def _in_session(self, *commands: str) -> Answer:
+    async def _in_session(self, *commands: str) -> CommandResult:
         """Run commands over the user's connection; returns the answer to the last one."""
         if self._session is None:
             raise Away("its connection was lost")
@@ -239,7 +243,7 @@ class Part(Postgres):
             raise Away(str(error)) from error
 
 
-def refusal(error: psycopg.Error) -> errors.RayconsError:
+def rollback_error(error: psycopg.Error) -> errors.RayconsError:
     """The error for a transaction that PostgreSQL has rolled back."""
     said = str(error).strip()
     if (error.sqlstate or "").startswith(CONFLICTS):

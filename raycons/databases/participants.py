@@ -36,7 +36,7 @@ class EndedOtherwise(Exception):
     """The database no longer holds the work, and did not end it as the transaction was decided."""
 
 
-async def until_answered(
+async def retry_until_answered(
     call: Callable[[], Awaitable[T]], unanswered: Callable[[Away], None] = lambda away: None
 ) -> T:
     """Repeat a participant's method until it answers; reports each attempt without an answer."""

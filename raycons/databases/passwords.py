@@ -77,7 +77,7 @@ def _call(function: Callable[[], object]) -> str:
     return password.rstrip("\r\n")
 
 
-async def fetch(pickled: bytes) -> str:
+async def fetch_password(pickled: bytes) -> str:
     """The current password from `WithPassword.pickled`; raises Away if there is none.
 
     A function that hangs occupies one thread of its own, so it delays no other database.

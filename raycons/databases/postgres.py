@@ -14,9 +14,9 @@ from typing import Any
 import psycopg
 
 from raycons.consensus.commitment.recovery import Prepared
-from raycons.databases.conninfo import address_of, understood
+from raycons.databases.conninfo import database_address, without_new_options
 from raycons.databases.participants import Away, Participant
-from raycons.databases.reaching import Reach, Row
+from raycons.databases.reaching import RecoveryConnection, Row
 
 # Only the role that prepared a transaction may finish it; "" is the role of this connection.
 LIST = """
@@ -37,8 +37,8 @@ class Postgres(Participant):
 
         `password` is `WithPassword.pickled`, if the user has given one.
         """
-        conninfo = understood(conninfo)
-        self.address = address_of(conninfo)
+        conninfo = without_new_options(conninfo)
+        self.address = database_address(conninfo)
         self.identity = identity
         self._conninfo = conninfo
         self._password = password
@@ -51,8 +51,8 @@ class Postgres(Participant):
         return Postgres, (self._conninfo,), {"identity": self.identity, **password}
 
     @cached_property
-    def _reach(self) -> Reach:
-        return Reach(self._conninfo, self.identity or "", self._password)
+    def _reach(self) -> RecoveryConnection:
+        return RecoveryConnection(self._conninfo, self.identity or "", self._password)
 
     async def prepare(self, name: str) -> None:
         """Only a `Part` has work to prepare."""

@@ -18,9 +18,9 @@ import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 
-from raycons.databases.libpq import execute, lost
+from raycons.databases.libpq import as_connection_lost, execute
 from raycons.databases.participants import Away
-from raycons.databases.passwords import fetch
+from raycons.databases.passwords import fetch_password
 
 CONNECT_S = 3  # for each host
 STAGGER_S = 0.25  # before the next host is tried, too (RFC 8305)
@@ -40,7 +40,7 @@ DATABASE_ID = """
 Row = tuple[str | None, ...]
 
 
-class Reach:
+class RecoveryConnection:
     """Runs commands in a database, over a connection that it opens when it needs one."""
 
     def __init__(self, conninfo: str, identity: str = "", password: bytes = b"") -> None:
@@ -64,7 +64,7 @@ class Reach:
             return await _rows(self._connection, command)
         except BaseException as error:
             self.close()
-            gone = lost(error) if isinstance(error, psycopg.Error) else None
+            gone = as_connection_lost(error) if isinstance(error, psycopg.Error) else None
             if gone is not None:
                 raise Away(str(gone)) from error
             raise
@@ -80,7 +80,7 @@ class Reach:
         if not os.path.exists(str(options.get("passfile", ""))):  # noqa: ASYNC240 - libpq reads it
             options.pop("passfile", None)  # then libpq looks for the one of this user
         if self._password:
-            options["password"] = await fetch(self._password)
+            options["password"] = await fetch_password(self._password)
         return await self._first(await conninfo_attempts_async(options))
 
     async def _first(self, places: Iterable[Mapping[str, Any]]) -> psycopg.AsyncConnection[Any]:

@@ -25,7 +25,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from raycons.client.claims.coordinator import Owner
+from raycons.client.claims.coordinator import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId
@@ -33,9 +33,9 @@ from raycons.consensus.commitment.recovery import Mark, forgettable
 from raycons.databases.participants import Participant
 from raycons.errors import Conflict
 from raycons.kv.entries import Entry
-from raycons.kv.fencing import Leased
+from raycons.kv.fencing import LeaseLike
 from raycons.kv.handle import AsyncKv
-from raycons.kv.transactions import Condition, Step, mark_freeing
+from raycons.kv.transactions import Condition, Step, allow_on_full_disk
 from raycons.machines.kv.commands import Delete
 from raycons.serialization.pickles import dumps, loads
 
@@ -51,10 +51,10 @@ MARKS = ROOT + b"marks"
 FORGOTTEN = ROOT + b"forgotten"
 
 MARK_EVERY_S = 3600.0  # how often `forget` should run
-TOGETHER = 500  # the most keys that one transaction deletes
+BATCH_SIZE = 500  # the most keys that one transaction deletes
 
 
-class Stored(NamedTuple):
+class StoredDatabase(NamedTuple):
     """How the cluster reaches a database."""
 
     pickled: bytes  # empty if the cluster does not know the database
@@ -62,7 +62,7 @@ class Stored(NamedTuple):
     revision: int
 
 
-class Records:
+class TransactionRecords:
     """Reads and writes the records of one cluster."""
 
     def __init__(self, client: AsyncClient) -> None:
@@ -100,7 +100,7 @@ class Records:
             held = (OPEN if commits else ABORTED) + id.encode()
             txn.then(kv.op.put(held, msgspec.msgpack.encode(sorted(databases))))
         if not commits or {type(step.operation) for step in steps} == {Delete}:
-            mark_freeing(txn)
+            allow_on_full_disk(txn)
         if not self._forgetting_began:
             await self.forgotten()
         done = await txn.commit(timeout=timeout_s)
@@ -123,7 +123,7 @@ class Records:
         """
         kv, key = self.kv, DECIDED + id.encode()
         txn = kv.txn().when(kv.key(key).version == 0).then(kv.op.put(key, Outcome.ABORT.encode()))
-        mark_freeing(txn)
+        allow_on_full_disk(txn)
         done = await txn.otherwise(kv.op.get(key)).commit()
         (found,) = done.results
         return _outcome(found) if isinstance(found, Entry) else Outcome.ABORT
@@ -176,7 +176,7 @@ class Records:
         forgotten = kv.key(FORGOTTEN)
         for earlier in (forgotten.version == 0, forgotten.value < last):
             txn = kv.txn().when(earlier)
-            mark_freeing(txn)
+            allow_on_full_disk(txn)
             await txn.then(kv.op.put(FORGOTTEN, last), kv.op.delete(decided)).commit()
 
     async def forgotten(self) -> TransactionId:
@@ -195,33 +195,34 @@ class Records:
         return msgspec.msgpack.decode(await self.kv.get(MARKS, default=b"\x90"), type=list[Mark])
 
     async def _delete(self, keys: Sequence[bytes]) -> None:
-        for first in range(0, len(keys), TOGETHER):
-            steps = map(self.kv.op.delete, keys[first : first + TOGETHER])
+        for first in range(0, len(keys), BATCH_SIZE):
+            steps = map(self.kv.op.delete, keys[first : first + BATCH_SIZE])
             await self.kv.txn().then(*steps).commit()
 
     # --- who takes part ---------------------------------------------------------------------------
 
-    async def enter(self, id: CoordinatorId, lease: Leased) -> None:
+    async def enter(self, id: CoordinatorId, lease: LeaseLike) -> None:
         """List this process as a coordinator, for as long as the lease lasts."""
         key = COORDINATORS + id.encode()
-        await self.kv.put(key, msgspec.msgpack.encode(Owner.here()), lease=lease)
+        await self.kv.put(key, msgspec.msgpack.encode(LeaseOwner.here()), lease=lease)
 
-    async def coordinators(self) -> dict[CoordinatorId, Owner]:
+    async def coordinators(self) -> dict[CoordinatorId, LeaseOwner]:
         """The living coordinators."""
         found = await self.kv.range(prefix=COORDINATORS)
         return {
-            _last(each): msgspec.msgpack.decode(each.value or b"", type=Owner) for each in found
+            _last(each): msgspec.msgpack.decode(each.value or b"", type=LeaseOwner)
+            for each in found
         }
 
-    async def database(self, address: str) -> Stored:
+    async def database(self, address: str) -> StoredDatabase:
         """What the cluster has stored about a database."""
         entry = await self.kv.get_entry(_database_key(address))
         if entry is None:
-            return Stored(b"", "", 0)
+            return StoredDatabase(b"", "", 0)
         precedence = await self.kv.get(_database_key(address, PRECEDENCE), default=b"")
-        return Stored(entry.value or b"", precedence.decode(), entry.mod_revision)
+        return StoredDatabase(entry.value or b"", precedence.decode(), entry.mod_revision)
 
-    async def replace_database(self, stored: Stored, participant: Participant) -> bool:
+    async def replace_database(self, stored: StoredDatabase, participant: Participant) -> bool:
         """Store how to reach a database; returns False if `stored` is no longer current."""
         kv, key = self.kv, _database_key(participant.address)
         txn = kv.txn().when(kv.key(key).mod_revision == stored.revision)

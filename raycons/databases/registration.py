@@ -14,29 +14,31 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId, new_transaction
-from raycons.databases.introductions import Introductions, Reaches
+from raycons.databases.introductions import DatabaseRegistry, ReachabilityCheck
 from raycons.databases.participants import Participant
-from raycons.databases.records import Records
+from raycons.databases.records import TransactionRecords
 from raycons.errors import RayconsError
 from raycons.kv.fencing import AsyncLease
 
 TTL_S = 3.0  # how long a coordinator counts as alive after its whole host has become silent
 
-StartResolver = Callable[[], Awaitable[Reaches]]
+StartResolver = Callable[[], Awaitable[ReachabilityCheck]]
 
 
-class Registration:
+class CoordinatorRegistration:
     """Announces this process to one cluster, and creates the ids of its transactions."""
 
     def __init__(self, client: AsyncClient, start_resolver: StartResolver) -> None:
-        self.records = Records(client)
+        self.records = TransactionRecords(client)
         self._client = client
         self._start_resolver = start_resolver
-        self._resolver_reaches: Reaches | None = None  # None: it was not started from here
+        self._resolver_reaches: ReachabilityCheck | None = (
+            None  # None: it was not started from here
+        )
         self._id: CoordinatorId = ""
         self._lease: AsyncLease | None = None
         self._last: TransactionId = ""
-        self._databases = Introductions(self.records)
+        self._databases = DatabaseRegistry(self.records)
         self._changing = asyncio.Lock()
 
     async def begin(self, participants: Sequence[Participant], timeout_s: float) -> TransactionId:
@@ -104,9 +106,9 @@ class Registration:
 
     def _end_later(self, lease: AsyncLease) -> None:
         """End a lease without waiting: the cluster may not answer."""
-        self._leaving = asyncio.ensure_future(_end(lease))
+        self._leaving = asyncio.ensure_future(_revoke(lease))
 
 
-async def _end(lease: AsyncLease) -> None:
+async def _revoke(lease: AsyncLease) -> None:
     with contextlib.suppress(RayconsError):  # nobody renews it, so it ends by itself
         await lease.end()

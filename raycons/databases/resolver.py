@@ -30,10 +30,10 @@ from raycons.consensus.commitment.recovery import (
     Step,
     Survey,
 )
-from raycons.databases.introductions import Reaches
-from raycons.databases.lockouts import Lockouts
-from raycons.databases.participants import Participant, until_answered
-from raycons.databases.records import COORDINATORS, MARK_EVERY_S, Records, participant_of
+from raycons.databases.introductions import ReachabilityCheck
+from raycons.databases.lockouts import UnreachableDatabases
+from raycons.databases.participants import Participant, retry_until_answered
+from raycons.databases.records import COORDINATORS, MARK_EVERY_S, TransactionRecords, participant_of
 from raycons.errors import ClusterError, RayconsError, Unavailable
 from raycons.forks import without_ray
 
@@ -45,10 +45,10 @@ PROMPT_S = 0.5  # a round of the resolver does not wait longer for a database
 NO_ROOM = "too many connections for"  # a role or a database, of which the program has the last one
 START_S = 30.0  # for Ray to start the resolver
 RETRIES = 10  # of a question while Ray restarts the resolver
-ANSWER_S = 5.0  # a database that has not listed its transactions by then is away
+REPLY_TIMEOUT_S = 5.0  # a database that has not listed its transactions by then is away
 
 
-class Rounds:
+class RecoveryRounds:
     """Looks at what is open, and finishes it.
 
     Each survey is finished by itself: a database that answers after the others is added to the
@@ -57,7 +57,7 @@ class Rounds:
 
     def __init__(self, client: AsyncClient, prompt_s: float | None = None) -> None:
         """A round goes on without the databases that do not answer within `prompt_s`."""
-        self.records = Records(client)
+        self.records = TransactionRecords(client)
         self.silent: dict[str, str] = {}  # the databases that do not answer, with the reason
         self.attention = Attention(time.monotonic())
         self._prompt_s = prompt_s
@@ -135,11 +135,11 @@ class Rounds:
         try:
             if address not in self._reached:  # its driver may be missing here
                 self._reached[address] = pickled, participant_of(pickled)
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(REPLY_TIMEOUT_S):
                 prepared = await self._reached[address][1].prepared()
             survey.listed(address, prepared)
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
-            reason = reason_of(error)
+            reason = failure_reason(error)
             if address not in self.silent:
                 log.info("event=database-away address=%s error=%s", address, reason)
             self.silent[address] = reason
@@ -172,8 +172,8 @@ class Rounds:
                 _, participant = self._reached[database]
                 finish = participant.commit if outcome is Outcome.COMMIT else participant.roll_back
                 try:
-                    async with asyncio.timeout(ANSWER_S):
-                        await until_answered(partial(finish, name))
+                    async with asyncio.timeout(REPLY_TIMEOUT_S):
+                        await retry_until_answered(partial(finish, name))
                     log.info("event=finished name=%s outcome=%s", name, outcome)
                 except Exception as error:  # noqa: BLE001 - the next round tries again
                     log.warning("event=not-finished name=%s error=%s", name, error)
@@ -181,7 +181,7 @@ class Rounds:
                 await self.records.close(ids)
 
 
-class Resolving:
+class ResolverLoop:
     """What the resolver's actor runs on its event loop."""
 
     def __init__(self, cluster: str) -> None:
@@ -201,9 +201,9 @@ class Resolving:
             await asyncio.sleep(ROUND_S)
 
     async def _go_round(self, client: AsyncClient) -> None:
-        rounds, forget_at = Rounds(client, PROMPT_S), 0.0
+        rounds, forget_at = RecoveryRounds(client, PROMPT_S), 0.0
         watching = asyncio.create_task(_watch_coordinators(rounds))
-        lockouts = Lockouts(rounds.records.kv)
+        lockouts = UnreachableDatabases(rounds.records.kv)
         try:
             await lockouts.read()
             while True:
@@ -225,10 +225,10 @@ class Resolving:
         participant: Participant | None = None
         try:
             participant = participant_of(pickled)
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(REPLY_TIMEOUT_S):
                 await participant.prepared()
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
-            reason = reason_of(error)
+            reason = failure_reason(error)
             return "" if NO_ROOM in reason else reason
         finally:
             if participant is not None:
@@ -236,7 +236,7 @@ class Resolving:
         return ""
 
 
-async def _watch_coordinators(rounds: Rounds) -> None:
+async def _watch_coordinators(rounds: RecoveryRounds) -> None:
     while True:
         with contextlib.suppress(RayconsError):  # if the cluster is away, the rounds end, too
             async for _ in rounds.records.kv.watch(COORDINATORS):
@@ -245,7 +245,7 @@ async def _watch_coordinators(rounds: Rounds) -> None:
         rounds.attention.event(time.monotonic())  # it may have missed one
 
 
-def reason_of(error: Exception) -> str:
+def failure_reason(error: Exception) -> str:
     """What a database has answered instead of its list, in a line."""
     return str(error).strip().partition("\n")[0] or "it did not answer in time"
 
@@ -254,13 +254,13 @@ class Resolver:
     """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
 
     def __init__(self, cluster: str) -> None:
-        from raycons.databases.resolver import Resolving
+        from raycons.databases.resolver import ResolverLoop
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.member.runtime.raylet import end_with_raylet
+        from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(f"{cluster}-transactions")
-        end_with_raylet()
-        self._resolving = Resolving(cluster)
+        exit_with_raylet()
+        self._resolving = ResolverLoop(cluster)
 
     async def pid(self) -> int:
         """The actor's process."""
@@ -275,12 +275,12 @@ class Resolver:
         return self._resolving.silent
 
 
-async def start_resolver(client: AsyncClient, cluster: str) -> Reaches:
+async def start_resolver(client: AsyncClient, cluster: str) -> ReachabilityCheck:
     """Start the cluster's resolver unless it runs, and have the supervisor revive it."""
     await _join_living_ray(cluster)
     program = partial(run_resolver, cluster)
     await start_program(client, PROGRAM, program, "the first transaction of a cluster")
-    return partial(resolver_reaches, cluster)
+    return partial(check_resolver_access, cluster)
 
 
 def run_resolver(cluster: str) -> None:
@@ -288,7 +288,7 @@ def run_resolver(cluster: str) -> None:
     run_actor(PROGRAM, Resolver, cluster)
 
 
-async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
+async def check_resolver_access(cluster: str, pickled: bytes) -> str | None:
     """Why the resolver does not reach the database of a participant; "" if it does.
 
     None if it cannot be asked: it is of an earlier release, or this process has no Ray.
@@ -305,7 +305,7 @@ async def resolver_reaches(cluster: str, pickled: bytes) -> str | None:
             return None
         async with asyncio.timeout(START_S):
             reach = resolver.reach.options(max_task_retries=RETRIES)
-            return str(await _answer(reach.remote(pickled)))
+            return str(await _await_result(reach.remote(pickled)))
     except (ValueError, TimeoutError, ray.exceptions.RayError) as error:
         make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
         raise make(f"the resolver of cluster {cluster!r} does not answer: {error!r}") from error
@@ -325,5 +325,5 @@ async def _join_living_ray(cluster: str) -> bool:
     return not is_node_gone()  # only the user can leave a Ray that the user has joined
 
 
-async def _answer(reference: Any) -> Any:
+async def _await_result(reference: Any) -> Any:
     return await reference

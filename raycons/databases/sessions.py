@@ -16,10 +16,10 @@ from psycopg import pq
 from raycons.databases.conninfo import Connection, conninfo_of
 from raycons.databases.drivers import run
 from raycons.databases.libpq import ConnectionLost
-from raycons.databases.part import CONNECTED_AT, LIFE, TIMELINE, Part, Place
+from raycons.databases.part import CONNECTED_AT, LIFE, TIMELINE, DatabaseIdentity, PostgresBranch
 from raycons.databases.participants import Away
 from raycons.databases.reaching import DATABASE_ID
-from raycons.databases.together import together
+from raycons.databases.together import gather
 from raycons.errors import BadArgument, Unavailable
 
 XID = "raycons"  # for tpc_begin(), after which psycopg refuses the user's commit() and rollback()
@@ -37,34 +37,36 @@ class NotBegun(Unavailable, psycopg.OperationalError):
     """A connection was lost before the block; programs may expect either kind of error."""
 
 
-_places: WeakKeyDictionary[Connection, Place] = WeakKeyDictionary()
-_taken: WeakSet[Connection] = WeakSet()
-_taking = threading.Lock()
+_identities: WeakKeyDictionary[Connection, DatabaseIdentity] = WeakKeyDictionary()
+_reserved: WeakSet[Connection] = WeakSet()
+_reserved_lock = threading.Lock()
 
 
 def _renew_lock() -> None:
-    global _taking
-    _taking = threading.Lock()  # another thread of the parent may have held it
+    global _reserved_lock
+    _reserved_lock = threading.Lock()  # another thread of the parent may have held it
 
 
 os.register_at_fork(after_in_child=_renew_lock)
 
 
-def take(name: str, connection: Connection, until: ExitStack | AsyncExitStack) -> None:
+def reserve_connection(
+    name: str, connection: Connection, until: ExitStack | AsyncExitStack
+) -> None:
     """Keep other transactions away from the connection until the exit stack is closed.
 
     Raises BadArgument if the connection cannot begin a transaction. Its own status is not enough:
     a transaction of another thread or task may be about to begin.
     """
-    with _taking:
-        if connection in _taken:
+    with _reserved_lock:
+        if connection in _reserved:
             raise BadArgument(
                 f"the connection {name!r} already takes part in a transaction: "
                 "use another connection for each"
             )
         _check_idle(name, connection)
-        _taken.add(connection)
-    until.callback(_taken.discard, connection)
+        _reserved.add(connection)
+    until.callback(_reserved.discard, connection)
 
 
 def _check_idle(name: str, connection: Connection) -> None:
@@ -82,21 +84,21 @@ def _check_idle(name: str, connection: Connection) -> None:
         raise BadArgument(f"the connection {name!r} {reason}")
 
 
-def unknown(connections: Iterable[Connection]) -> list[Connection]:
+def unidentified(connections: Iterable[Connection]) -> list[Connection]:
     """The connections that have to be explored."""
-    return [connection for connection in connections if connection not in _places]
+    return [connection for connection in connections if connection not in _identities]
 
 
-async def explore(connections: Iterable[Connection]) -> None:
+async def identify_databases(connections: Iterable[Connection]) -> None:
     """Ask the servers where these connections lead to."""
     for connection in connections:
         try:
-            _places[connection] = await _place_of(connection)
+            _identities[connection] = await _identity_of(connection)
         except ConnectionLost as error:
             raise NotBegun(f"a database did not answer, so nothing has begun: {error}") from error
 
 
-async def _place_of(connection: Connection) -> Place:
+async def _identity_of(connection: Connection) -> DatabaseIdentity:
     needed = "SHOW lock_timeout", RUNNING, LIFE
     try:
         rows = [each.row for each in await run(connection, *needed, *OPTIONAL)]
@@ -105,7 +107,7 @@ async def _place_of(connection: Connection) -> Place:
         rows += [await _if_permitted(connection, command) for command in OPTIONAL]
     limit, running, *others = rows
     answers = (row[0] or "" if row else "" for row in others)
-    return Place(await conninfo_of(connection), running, limit != ("0",), *answers)
+    return DatabaseIdentity(await conninfo_of(connection), running, limit != ("0",), *answers)
 
 
 async def _if_permitted(connection: Connection, command: str) -> tuple[str | None, ...]:
@@ -120,30 +122,31 @@ def participants_of(
     connections: Mapping[str, Connection],
     passwords: Mapping[str, bytes] | None = None,
     phase_s: float = math.inf,
-) -> dict[str, Part]:
+) -> dict[str, PostgresBranch]:
     """The participants of a new transaction; raises BadArgument if two are the same database.
 
-    `passwords` has `WithPassword.pickled` for some of the names; `phase_s` is as for `Part`.
+    `passwords` has `WithPassword.pickled` for some of the names; `phase_s` is as for
+    `PostgresBranch`.
     """
-    found: dict[str, Part] = {}
+    found: dict[str, PostgresBranch] = {}
     names: dict[Any, str] = {}
     for name, connection in connections.items():
-        place = _places[connection]
+        place = _identities[connection]
         other = names.setdefault(place.running, name)
         if other != name:
             raise BadArgument(
                 f"{other!r} and {name!r} are the same database: use one connection for both, or "
                 "they would wait for each other's locks"
             )
-        found[name] = Part(connection, place, (passwords or {}).get(name, b""), phase_s)
+        found[name] = PostgresBranch(connection, place, (passwords or {}).get(name, b""), phase_s)
     return found
 
 
-def guard(connection: Connection) -> tuple[str, ...]:
+def tpc_begin_command(connection: Connection) -> tuple[str, ...]:
     """Do what `tpc_begin(XID)` does, but return its command instead of sending it.
 
-    `Part.begin` sends it with its own, which saves a round trip. This needs two private names of
-    psycopg 3. With a driver that lacks them it does nothing, and returns no command.
+    `PostgresBranch.begin` sends it with its own, which saves a round trip. This needs two private
+    names of psycopg 3. With a driver that lacks them it does nothing, and returns no command.
     """
     inside: Any = connection
     if getattr(inside, "_tpc", True) is not None or not hasattr(inside, "_get_tx_start_command"):
@@ -152,9 +155,13 @@ def guard(connection: Connection) -> tuple[str, ...]:
     return (inside._get_tx_start_command().decode(),)
 
 
-async def begin(parts: Mapping[str, Part], commands: Mapping[str, tuple[str, ...]]) -> None:
-    """Begin and mark the transactions of the users' connections; `commands` are from `guard`."""
+async def begin(
+    parts: Mapping[str, PostgresBranch], commands: Mapping[str, tuple[str, ...]]
+) -> None:
+    """Begin and mark the transactions of the users' connections; `commands` are from
+    `tpc_begin_command`.
+    """
     try:
-        await together(part.begin(*commands[name]) for name, part in parts.items())
+        await gather(part.begin(*commands[name]) for name, part in parts.items())
     except Away as away:
         raise NotBegun(f"a database did not answer, so nothing has begun: {away}") from away

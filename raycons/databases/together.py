@@ -9,13 +9,13 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-async def together(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def gather(calls: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """The results of all calls, which begin in this order; the first runs in the caller's task.
 
     A transaction does this in four phases, and each task costs it more turns of the loop. An
     exception waits for the other calls: cancelling a command would close a healthy connection.
 
-    >>> asyncio.run(together(asyncio.sleep(0, each) for each in "ab"))
+    >>> asyncio.run(gather(asyncio.sleep(0, each) for each in "ab"))
     ['a', 'b']
     """
     waiting = [*calls]

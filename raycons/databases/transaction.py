@@ -28,33 +28,33 @@ from raycons.api.handle import AsyncCluster
 from raycons.client.shell import AsyncClient
 from raycons.cluster.settings import check_seconds
 from raycons.consensus.commitment.names import check_participant
-from raycons.databases.commit import Commit
+from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.conflicts import conflict_of
 from raycons.databases.conninfo import note_source, with_password
 from raycons.databases.givens import (
-    FITTING_ASYNC,
-    Given,
+    SUPPORTED_ASYNC,
+    ConnectionAdapter,
     driver_connection,
     first_error,
-    open_given,
-    refuse_url_of_sqlalchemy,
-    unfit,
+    open_adapter,
+    reject_sqlalchemy_url,
+    unsupported_connection_error,
 )
 from raycons.databases.keyvalue import AsyncKeyValue, KeyValue
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.participants import Participant
 from raycons.databases.passwords import WithPassword
 from raycons.databases.records import FORGOTTEN
-from raycons.databases.registration import Registration
+from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import start_resolver
 from raycons.databases.sessions import (
     XID,
     begin,
-    explore,
-    guard,
+    identify_databases,
     participants_of,
-    take,
-    unknown,
+    reserve_connection,
+    tpc_begin_command,
+    unidentified,
 )
 from raycons.errors import BadArgument, Closed, ClusterLost, CommitUnfinished, RayconsError
 
@@ -75,7 +75,7 @@ class _Transaction:
             raise BadArgument("name at least one database: transaction(cluster, orders=...)")
         for name, given in databases.items():
             check_participant(name)
-            refuse_url_of_sqlalchemy(
+            reject_sqlalchemy_url(
                 name, given.database if isinstance(given, WithPassword) else given
             )
             if name == "kv":
@@ -103,13 +103,13 @@ class _Transaction:
             raise AttributeError(f"the transaction has no database {name!r}; it has {names}")
         return shown[name]
 
-    def _ending(self, client: AsyncClient, cluster: str) -> Commit:
-        registration = client.companions.get(Registration)
+    def _ending(self, client: AsyncClient, cluster: str) -> TwoPhaseCommit:
+        registration = client.companions.get(CoordinatorRegistration)
         if registration is None:
-            registration = Registration(client, lambda: start_resolver(client, cluster))
-            client.companions[Registration] = registration
+            registration = CoordinatorRegistration(client, lambda: start_resolver(client, cluster))
+            client.companions[CoordinatorRegistration] = registration
         writes = self.__dict__.get("kv")  # None if nobody has used it
-        return Commit(
+        return TwoPhaseCommit(
             registration,
             self._participants,
             writes.conditions if writes else (),
@@ -125,11 +125,11 @@ class Transaction(_Transaction):
         self, cluster: str | Cluster, databases: Mapping[str, Any], timeout_s: float
     ) -> None:
         super().__init__(databases, timeout_s)
-        self._cluster = _connected(cluster) if isinstance(cluster, str) else cluster
+        self._cluster = _shared_cluster(cluster) if isinstance(cluster, str) else cluster
         if not isinstance(self._cluster, Cluster):
             raise BadArgument(f"a transaction needs a cluster or its name, not {cluster!r}")
         self._opened = contextlib.ExitStack()
-        self._givens: list[Given] = []
+        self._givens: list[ConnectionAdapter] = []
         self._committed = False
 
     @cached_property
@@ -148,11 +148,11 @@ class Transaction(_Transaction):
                     self._participants[name] = self._shown[name] = given
                 else:
                     self._shown[name], connections[name] = self._open(name, given, opened)
-            new = unknown(connections.values())
+            new = unidentified(connections.values())
             if new:
-                self._cluster._client.run(lambda _: explore(new))
+                self._cluster._client.run(lambda _: identify_databases(new))
             parts = participants_of(connections, self._passwords, self._timeout_s)
-            commands = {name: guard(each) for name, each in connections.items()}
+            commands = {name: tpc_begin_command(each) for name, each in connections.items()}
             for name, connection in connections.items():
                 opened.callback(_release, connection)
                 if not commands[name]:
@@ -186,10 +186,10 @@ class Transaction(_Transaction):
         self, name: str, given: Any, opened: contextlib.ExitStack
     ) -> tuple[Any, psycopg.Connection[Any]]:
         """What the user works with, and its connection, which `opened` gives back."""
-        found = open_given(name, _unwrapped(given), opened)
+        found = open_adapter(name, _unwrap_password(given), opened)
         opened.callback(found.restore)
         found.begin()
-        take(name, found.connection, opened)
+        reserve_connection(name, found.connection, opened)
         opened.callback(lambda: found.end(committed=self._committed))
         self._givens.append(found)
         return found.shown, found.connection
@@ -247,9 +247,9 @@ class AsyncTransaction(_Transaction):
                     self._participants[name] = self._shown[name] = given
                 else:
                     self._shown[name], connections[name] = await _open_async(name, given, opened)
-            await explore(unknown(connections.values()))
+            await identify_databases(unidentified(connections.values()))
             parts = participants_of(connections, self._passwords, self._timeout_s)
-            commands = {name: guard(each) for name, each in connections.items()}
+            commands = {name: tpc_begin_command(each) for name, each in connections.items()}
             for name, connection in connections.items():
                 opened.push_async_callback(_release_async, connection)
                 if not commands[name]:
@@ -267,7 +267,7 @@ class AsyncTransaction(_Transaction):
     ) -> None:
         async with self._opened:
             ending = self._ending(self._cluster.client, self._cluster.name)
-            await _to_end(ending.run() if error is None else ending.undo())
+            await _shielded(ending.run() if error is None else ending.undo())
         _raise_conflict(error)
 
 
@@ -282,7 +282,7 @@ async def _itself(client: AsyncClient) -> AsyncClient:
     return client
 
 
-async def _to_end(coroutine: Coroutine[Any, Any, None]) -> None:
+async def _shielded(coroutine: Coroutine[Any, Any, None]) -> None:
     """Wait for the coroutine; a cancellation takes effect only after it has ended."""
     task = asyncio.ensure_future(coroutine)
     cancelled: asyncio.CancelledError | None = None
@@ -299,7 +299,7 @@ async def _to_end(coroutine: Coroutine[Any, Any, None]) -> None:
 # --- connections ----------------------------------------------------------------------------------
 
 
-def _unwrapped(given: Any) -> Any:
+def _unwrap_password(given: Any) -> Any:
     """The database inside a WithPassword; a connection string gets the password. May block."""
     if not isinstance(given, WithPassword):
         return given
@@ -314,21 +314,23 @@ async def _open_async(
     """Like `Transaction._open`."""
     if isinstance(given, WithPassword):
         blocks = isinstance(given.database, str)
-        given = await asyncio.to_thread(_unwrapped, given) if blocks else given.database
+        given = await asyncio.to_thread(_unwrap_password, given) if blocks else given.database
     source = given
     if isinstance(given, str):
         given = await psycopg.AsyncConnection.connect(given)
         opened.push_async_callback(given.close)
     elif hasattr(given, "getconn"):
         if not iscoroutinefunction(given.getconn):
-            raise BadArgument(unfit(name, given, "raycons.transaction"))
+            raise BadArgument(unsupported_connection_error(name, given, "raycons.transaction"))
         pool, given = given, await given.getconn()
         opened.push_async_callback(pool.putconn, given)
     connection = driver_connection(given)
     if not isinstance(connection, psycopg.AsyncConnection):
-        raise BadArgument(unfit(name, connection, "raycons.transaction", FITTING_ASYNC))
+        raise BadArgument(
+            unsupported_connection_error(name, connection, "raycons.transaction", SUPPORTED_ASYNC)
+        )
     note_source(connection, source)
-    take(name, connection, opened)
+    reserve_connection(name, connection, opened)
     return given, connection
 
 
@@ -360,7 +362,7 @@ def _forget(cluster: Cluster) -> None:
             del _clusters[cluster.name]
 
 
-def _connected(name: str) -> Cluster:
+def _shared_cluster(name: str) -> Cluster:
     """A connection to the cluster, which all transactions of this process share.
 
     One that has lost all members is replaced: the cluster may have been started again, or the whole
@@ -368,14 +370,14 @@ def _connected(name: str) -> Cluster:
     """
     with _changing.setdefault(name, threading.Lock()):
         cluster = _clusters.get(name)
-        if cluster is None or not _serves(cluster):
+        if cluster is None or not _is_usable(cluster):
             cluster = _clusters[name] = connect(name)
             with contextlib.suppress(RayconsError):  # it connects in the background
                 cluster.kv().get(FORGOTTEN, timeout=FIRST_ANSWER_S)
         return cluster
 
 
-def _serves(cluster: Cluster) -> bool:
+def _is_usable(cluster: Cluster) -> bool:
     try:
         cluster.kv()
     except Closed:  # it was stopped

@@ -22,7 +22,7 @@ from raycons.decree.post import Post, synod_directory
 from raycons.decree.spec import AcceptorStatus, Letter, SynodSpec, acceptor_name
 from raycons.errors import StoreCorrupt, StoreError, StoreLocked
 from raycons.member.storage.kernel_syncer import make_syncer
-from raycons.member.storage.syncer import Syncer, end_process
+from raycons.member.storage.syncer import Syncer, abort_process
 from raycons.store import directory
 from raycons.store.contract import Batch, Space
 
@@ -153,7 +153,7 @@ class AcceptorProcess:
             self._store.write(batch)
         except StoreError as error:
             # The role's state is not on disk, and the store is unusable, so start a new process.
-            end_process(error)
+            abort_process(error)
         assert self._syncer is not None
         self._syncer.request(what.number)
 

@@ -14,10 +14,10 @@ class AcceptorActor:
     def __init__(self, spec: SynodSpec, id: int) -> None:
         from raycons.decree.acceptor import AcceptorProcess
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.store.privacy import close_new_files
+        from raycons.store.privacy import restrict_new_files
 
         log_to_file(spec.actor(f"a{id}"))
-        close_new_files()
+        restrict_new_files()
         self._process = AcceptorProcess(spec, id)
 
     async def make(self) -> int:
@@ -79,7 +79,7 @@ def actor_class(kind: type, name: str, node: str | None = None) -> Any:
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-    from raycons.cluster.runtime.shipping import environment
+    from raycons.cluster.runtime.shipping import worker_runtime_env
     from raycons.member.runtime.naming import NAMESPACE
 
     options: dict[str, Any] = {
@@ -88,7 +88,7 @@ def actor_class(kind: type, name: str, node: str | None = None) -> Any:
         "max_task_retries": 0,  # Ray must not repeat a call that may have happened
         "name": name,
         "namespace": NAMESPACE,
-        "runtime_env": environment() or {},
+        "runtime_env": worker_runtime_env() or {},
     }
     if node is not None:
         options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(node, soft=False)

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from raycons.api.arguments import root_of
+from raycons.api.arguments import absolute_root
 from raycons.cluster.settings import check_seconds
 from raycons.consensus.quorum import (
     Flexible,
@@ -68,7 +68,7 @@ def settings_of_synod(
         proposers=proposers,
         learners=learners,
         quorums=quorums,
-        path=root_of(path),
+        path=absolute_root(path),
         loss=_share(loss),
         delay_s=_delay(delay),
     )

@@ -14,7 +14,7 @@ from raycons.charts.chart import Chart  # noqa: F401 - see `forward`
 from raycons.client.background import background
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
-from raycons.cluster.runtime.connecting import join_or_start_ray, refuse_worker
+from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray
 from raycons.consensus.quorum import QuorumSystem
 from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import (
@@ -171,7 +171,7 @@ def synod(
         StoreError: a disk failed.
     """
     refuse_fork("raycons.synod")
-    refuse_worker("raycons.synod")
+    check_not_in_worker("raycons.synod")
     settings = settings_of_synod(
         acceptors=acceptors,
         proposers=proposers,

@@ -12,8 +12,8 @@ from typing import Any, Generic, Self, TypeVar
 from raycons.charts.chart import Chart
 from raycons.charts.events import ordered
 from raycons.client.not_picklable import NotPicklable
-from raycons.cluster.deadline import MARGIN_S, within
-from raycons.cluster.runtime.connecting import unwrap
+from raycons.cluster.deadline import MARGIN_S, with_deadline
+from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.config import MemberSettings
 from raycons.consensus.paxos.synod import LearnerId, ProposerId
 from raycons.consensus.quorum import AcceptorId
@@ -24,7 +24,7 @@ from raycons.decree.spec import AcceptorStatus, Nonces, SynodSpec, acceptor_name
 from raycons.errors import BadArgument, Closed, OutcomeUnknown, Unavailable
 from raycons.forks import refuse_fork
 from raycons.member.clock import time_of_day
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
@@ -73,9 +73,11 @@ class AsyncHandle(NotPicklable):
     async def _kill(self, timeout: float, *, no_restart: bool) -> None:
         import ray
 
-        async with within(timeout, f"Ray did not confirm that it killed {self!r}: try again"):
+        async with with_deadline(
+            timeout, f"Ray did not confirm that it killed {self!r}: try again"
+        ):
             self._synod.kills.append((self.name, time_of_day()))
-            await ask(ray.kill, self._actor, no_restart=no_restart)
+            await call_in_thread(ray.kill, self._actor, no_restart=no_restart)
 
     def _named(self) -> str:
         return NAMED
@@ -139,7 +141,7 @@ class AsyncProposer(AsyncHandle, Generic[V]):
                 self._actor.propose.remote(data, timeout), timeout + MARGIN_S
             )
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None
+            raise unwrap_ray_error(error) from None
         except (TimeoutError, ray.exceptions.RayError) as error:
             make = OutcomeUnknown.timed_out if isinstance(error, TimeoutError) else OutcomeUnknown
             raise make(
@@ -169,7 +171,7 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         try:
             chosen: bytes = await _within(asked, timeout + MARGIN_S)
         except ray.exceptions.RayTaskError as error:
-            raise unwrap(error) from None
+            raise unwrap_ray_error(error) from None
         except (TimeoutError, ray.exceptions.RayError) as error:
             make = Unavailable.timed_out if isinstance(error, TimeoutError) else Unavailable
             raise make(f"{self!r} ended, or does not answer; ask again") from error
@@ -228,7 +230,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
         seconds.
         """
         self.check_open()
-        async with within(timeout, "not every host sent its recordings: try again"):
+        async with with_deadline(timeout, "not every host sent its recordings: try again"):
             files = await recordings_everywhere(self.spec)
         names = [each.name for each in (*self.proposers, *self.acceptors, *self.learners)]
         return Chart(ordered(histories(files, self.kills)), names, title=self.name)
@@ -243,7 +245,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
         then call it again. Raises Closed if this process has left the synod's Ray.
         """
         left = f"not all actors of {self.name} and their data were removed: stop it again"
-        async with within(timeout, left), self._stopping:
+        async with with_deadline(timeout, left), self._stopping:
             self._stopped = True
             if self._removed:
                 return
@@ -286,7 +288,7 @@ async def end_actors(actors: list[Any]) -> None:
         for actor in actors:
             ray.kill(actor, no_restart=True)
 
-    await ask(end)
+    await call_in_thread(end)
 
 
 async def _within(reference: Awaitable[T], seconds: float) -> T:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons.cluster.hosts import destroy_here, on_every_node
-from raycons.cluster.runtime.connecting import unwrap
+from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.decree.post import synod_directory
 from raycons.decree.recording import read_recordings
 from raycons.decree.spec import SynodSpec
@@ -37,7 +37,7 @@ async def _everywhere(function: Callable[[SynodSpec, str], Any], spec: SynodSpec
     try:
         return await on_every_node(function, (spec,))
     except ray.exceptions.RayTaskError as error:
-        raise unwrap(error) from None
+        raise unwrap_ray_error(error) from None
 
 
 def _read_here(spec: SynodSpec, node: str) -> dict[str, bytes]:

@@ -10,16 +10,16 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Any, TypeVar
 
-from raycons.cluster.hosts import bring_raycons, ray_nodes
-from raycons.cluster.runtime.connecting import unwrap
-from raycons.cluster.runtime.shipping import environment, lacks_raycons
+from raycons.cluster.hosts import install_raycons, ray_nodes
+from raycons.cluster.runtime.connecting import unwrap_ray_error
+from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.decree.actors import AcceptorActor, LearnerActor, ProposerActor, actor_class
 from raycons.decree.arguments import SynodSettings
 from raycons.decree.handle import AsyncSynod, end_actors
 from raycons.decree.hosts import remove_everywhere
 from raycons.decree.spec import SynodSpec, acceptor_name
 from raycons.errors import ClusterError
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.serialization.codecs import ValueCodec
 
 CLEAR_S = 10.0  # additional time to clean up after a failed start
@@ -34,7 +34,7 @@ async def start_synod(
     """Start the actors and create the acceptors' stores; see `raycons.synod`."""
     spec = SynodSpec(f"synod-{secrets.token_hex(6)}", str(uuid.uuid4()), settings)
     made: list[Any] = []
-    sent = environment()
+    sent = worker_runtime_env()
     try:
         async with asyncio.timeout(timeout_s):
             return await _start(spec, codec, made)
@@ -45,7 +45,7 @@ async def start_synod(
                 await remove_everywhere(spec)
         if sent is not None or not lacks_raycons(error):
             raise _explained(error, timeout_s) from None
-    await bring_raycons()
+    await install_raycons()
     return await start_synod(settings, codec, timeout_s)
 
 
@@ -63,7 +63,7 @@ async def _in_thread(make: Callable[..., T], *arguments: Any) -> T:
 
     After a cancellation, wait for the thread, so that the caller can end all actors it started.
     """
-    made = asyncio.ensure_future(ask(make, *arguments))
+    made = asyncio.ensure_future(call_in_thread(make, *arguments))
     try:
         return await asyncio.shield(made)
     except asyncio.CancelledError:
@@ -116,7 +116,7 @@ def _explained(error: BaseException, timeout_s: float) -> BaseException:
             "give it more time with timeout=..., or fewer actors"
         )
     if isinstance(error, ray.exceptions.RayTaskError):
-        return unwrap(error)
+        return unwrap_ray_error(error)
     if isinstance(error, ray.exceptions.RayError):
         return ClusterError(f"an actor of the synod did not start: {error}")
     return error

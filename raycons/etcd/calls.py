@@ -14,15 +14,15 @@ from raycons.etcd import statuses
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import Call, Code, Status, StatusError
 
-_MOST_WAITING = 1000  # requests of one stream
-_MOST_WAITING_BYTES = 256 * 1024
+_MAX_WAITING = 1000  # requests of one stream
+_MAX_WAITING_BYTES = 256 * 1024
 
 T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
 
 
-def parsed(kind: Any, data: bytes) -> Message:
+def parse_message(kind: Any, data: bytes) -> Message:
     """The message of this class; raises StatusError."""
     try:
         return kind.FromString(data)
@@ -31,7 +31,7 @@ def parsed(kind: Any, data: bytes) -> Message:
         raise StatusError(Status(Code.INTERNAL, text)) from None
 
 
-async def first_of(*works: Coroutine[Any, Any, T]) -> T:
+async def first_completed(*works: Coroutine[Any, Any, T]) -> T:
     """The outcome of the work that ends first; the others are cancelled."""
     tasks = [*map(asyncio.create_task, works)]
     try:
@@ -43,7 +43,7 @@ async def first_of(*works: Coroutine[Any, Any, T]) -> T:
             task.add_done_callback(lambda done: done.cancelled() or done.exception())
 
 
-class Tasks:
+class GatewayTasks:
     """The tasks of a gateway."""
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class Tasks:
 
     def serve(self, call: Call, work: Coroutine[Any, Any, bytes | None]) -> asyncio.Task[None]:
         """End `call` with the response or error of `work`, which is cancelled with the call."""
-        task = self.start(_answer(call, work))
+        task = self.start(_respond(call, work))
         task.add_done_callback(lambda _: work.close())  # if it was cancelled before it began
         call.on_cancel = task.cancel
         return task
@@ -71,7 +71,7 @@ class Tasks:
             await asyncio.wait(self._tasks)
 
 
-async def _answer(call: Call, work: Awaitable[bytes | None]) -> None:
+async def _respond(call: Call, work: Awaitable[bytes | None]) -> None:
     try:
         response = await work
     except Exception as error:  # noqa: BLE001 - the call ends with it
@@ -93,13 +93,13 @@ def abort(call: Call, error: Exception) -> None:
 
 def _status(error: Exception) -> Status:
     if isinstance(error, StatusError | RayconsError):
-        return statuses.of_error(error)
+        return statuses.status_of_error(error)
     _log.error("event=etcd-call-failed", exc_info=error)
-    return statuses.own(Code.INTERNAL, "the gateway has failed; see its log")
+    return statuses.custom_status(Code.INTERNAL, "the gateway has failed; see its log")
 
 
-class Requests:
-    """The stream of requests of one call, for a coroutine to take; a `Listener`."""
+class RequestStream:
+    """The stream of requests of one call, for a coroutine to take; a `RequestListener`."""
 
     def __init__(self, call: Call, parse: Callable[[bytes], Message]) -> None:
         self._call = call
@@ -114,7 +114,7 @@ class Requests:
         self._waiting.append(message)
         self._size_bytes += len(message)
         self._news.set()
-        if len(self._waiting) >= _MOST_WAITING or self._size_bytes >= _MOST_WAITING_BYTES:
+        if len(self._waiting) >= _MAX_WAITING or self._size_bytes >= _MAX_WAITING_BYTES:
             self._paused = True
             self._call.pause()
 

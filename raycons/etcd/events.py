@@ -11,24 +11,24 @@ from typing import NamedTuple
 from raycons.errors import NotApplied
 from raycons.etcd import statuses
 from raycons.etcd.ranges import fill_pair
-from raycons.etcd.schema import message
+from raycons.etcd.schema import message_class
 from raycons.etcd.server.contract import StatusError
-from raycons.etcd.store import RETRY_S, Store
-from raycons.machines.kv.etcd.messages import Event, Pair, Show
+from raycons.etcd.store import RETRY_S, EtcdStore
+from raycons.machines.kv.etcd.messages import EtcdEvent, EtcdKeyValue, EtcdRange
 
 # A response has several revisions up to this size. A revision that is larger comes whole, or in
 # fragments if the watch allows them. Clients commonly accept 4 MiB.
 RESPONSE_BYTES = 1024 * 1024
 FRAGMENT_BYTES = 2 * 1024 * 1024  # as in etcd
-_NOTICE_BYTES = 400  # the memory of a notice, without its keys and values
-READ_TOGETHER = 128  # previous values
+_EVENT_BYTES = 400  # the memory of a notice, without its keys and values
+READ_BATCH = 128  # previous values
 
-_WatchResponse = message("WatchResponse")
+_WatchResponse = message_class("WatchResponse")
 _DELETE = 1
 _FRAGMENT = _WatchResponse(fragment=True).SerializeToString()
 
 
-class Style(NamedTuple):
+class WatchOptions(NamedTuple):
     """Which changes a watch wants, and how."""
 
     puts: bool = True
@@ -37,15 +37,15 @@ class Style(NamedTuple):
     fragments: bool = False
 
 
-class Notice:
+class WatchEvent:
     """One change, with the pair that it replaced once that is needed."""
 
     __slots__ = ("_encoded", "event", "lacks_previous", "previous", "revision")
 
-    def __init__(self, event: Event) -> None:
+    def __init__(self, event: EtcdEvent) -> None:
         self.event = event
         self.revision = event.revision
-        self.previous: Pair | None = None
+        self.previous: EtcdKeyValue | None = None
         self.lacks_previous = event.version != 1
         self._encoded = [b"", b""]  # without the previous pair, and with it
 
@@ -54,13 +54,13 @@ class Notice:
         """About the most memory that it takes, with its encodings."""
         before = b"" if self.previous is None else self.previous.value or b""
         own_bytes = len(self.event.key) + len(self.event.value or b"")
-        return _NOTICE_BYTES + 3 * own_bytes + 2 * len(before)
+        return _EVENT_BYTES + 3 * own_bytes + 2 * len(before)
 
     @property
-    def pair(self) -> Pair:
+    def pair(self) -> EtcdKeyValue:
         """The key after the change; after a deletion, it has only its revision."""
         it = self.event
-        return Pair(it.key, it.value, it.create_revision, it.revision, it.version, it.lease)
+        return EtcdKeyValue(it.key, it.value, it.create_revision, it.revision, it.version, it.lease)
 
     def encoded(self, with_previous: bool) -> bytes:
         """A response with nothing but this event; several can be joined."""
@@ -76,10 +76,10 @@ class Notice:
         return self._encoded[with_previous]
 
 
-def notices_of(events: Iterable[Event]) -> list[Notice]:
+def watch_events(events: Iterable[EtcdEvent]) -> list[WatchEvent]:
     """Notices for all changes of a range of keys, in their order."""
-    notices = [*map(Notice, events)]
-    last: dict[bytes, Notice] = {}
+    notices = [*map(WatchEvent, events)]
+    last: dict[bytes, WatchEvent] = {}
     for notice in notices:
         before = last.get(notice.event.key)
         if before is not None and notice.lacks_previous:
@@ -88,17 +88,17 @@ def notices_of(events: Iterable[Event]) -> list[Notice]:
     return notices
 
 
-async def read_previous(store: Store, notices: Sequence[Notice]) -> None:
+async def read_previous(store: EtcdStore, notices: Sequence[WatchEvent]) -> None:
     """Find what these changes replaced. As in etcd, it stays unknown if it is compacted."""
-    for first in range(0, len(notices), READ_TOGETHER):
-        together = notices[first : first + READ_TOGETHER]
+    for first in range(0, len(notices), READ_BATCH):
+        together = notices[first : first + READ_BATCH]
         await asyncio.gather(*(_read_previous(store, notice) for notice in together))
 
 
-async def _read_previous(store: Store, notice: Notice) -> None:
+async def _read_previous(store: EtcdStore, notice: WatchEvent) -> None:
     while notice.lacks_previous:
         try:
-            found = await store.show(Show(notice.event.key, revision=notice.revision - 1))
+            found = await store.show(EtcdRange(notice.event.key, revision=notice.revision - 1))
         except StatusError as error:
             if error.status != statuses.COMPACTED:
                 raise
@@ -112,7 +112,7 @@ async def _read_previous(store: Store, notice: Notice) -> None:
         notice.lacks_previous = False
 
 
-class Delivery(NamedTuple):
+class WatchResponseBody(NamedTuple):
     """A response without its header and its watch's id."""
 
     revision: int  # of its last event
@@ -120,27 +120,27 @@ class Delivery(NamedTuple):
     ends_revision: bool = True  # False: a fragment, which others follow
 
 
-def deliveries(notices: Iterable[Notice], style: Style) -> list[Delivery]:
+def response_bodies(notices: Iterable[WatchEvent], style: WatchOptions) -> list[WatchResponseBody]:
     """The responses for a watch."""
     wanted = (each for each in notices if (style.puts if each.event.version else style.deletions))
-    made: list[Delivery] = []
+    made: list[WatchResponseBody] = []
     gathered: list[bytes] = []
     size_bytes = last = 0
     for revision, together in groupby(wanted, key=attrgetter("revision")):
         events = [notice.encoded(style.previous) for notice in together]
         own_bytes = sum(map(len, events))
         if gathered and size_bytes + own_bytes > RESPONSE_BYTES:
-            made.append(Delivery(last, b"".join(gathered)))
+            made.append(WatchResponseBody(last, b"".join(gathered)))
             gathered, size_bytes = [], 0
         if style.fragments and own_bytes > FRAGMENT_BYTES:
             made += _fragments(revision, events)
         else:
             gathered += events
             size_bytes, last = size_bytes + own_bytes, revision
-    return [*made, Delivery(last, b"".join(gathered))] if gathered else made
+    return [*made, WatchResponseBody(last, b"".join(gathered))] if gathered else made
 
 
-def _fragments(revision: int, events: list[bytes]) -> list[Delivery]:
+def _fragments(revision: int, events: list[bytes]) -> list[WatchResponseBody]:
     parts: list[list[bytes]] = [[]]
     size_bytes = 0
     for event in events:
@@ -150,5 +150,7 @@ def _fragments(revision: int, events: list[bytes]) -> list[Delivery]:
         parts[-1].append(event)
         size_bytes += len(event)
     *others, last = parts
-    fragments = [Delivery(revision, b"".join((_FRAGMENT, *part)), False) for part in others]
-    return [*fragments, Delivery(revision, b"".join(last))]
+    fragments = [
+        WatchResponseBody(revision, b"".join((_FRAGMENT, *part)), False) for part in others
+    ]
+    return [*fragments, WatchResponseBody(revision, b"".join(last))]

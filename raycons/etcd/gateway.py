@@ -16,37 +16,37 @@ from typing import Any, TypeVar
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, RayconsError
 from raycons.etcd import statuses
-from raycons.etcd.calls import Requests, Tasks, abort, parsed
+from raycons.etcd.calls import GatewayTasks, RequestStream, abort, parse_message
 from raycons.etcd.health import HEALTH_ROUTES
-from raycons.etcd.hub import Hub
-from raycons.etcd.identity import Identity
-from raycons.etcd.kv import KeyValues
-from raycons.etcd.leases import Leases
-from raycons.etcd.locks import Locks
-from raycons.etcd.maintenance import Maintenance
-from raycons.etcd.monitor import Monitor
-from raycons.etcd.pages import Pages
+from raycons.etcd.hub import WatchHub
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.kv import KvService
+from raycons.etcd.leases import LeaseService
+from raycons.etcd.locks import LockService
+from raycons.etcd.maintenance import MaintenanceService
+from raycons.etcd.monitor import LeaderMonitor
+from raycons.etcd.pages import HttpEndpoints
 from raycons.etcd.schema import METHODS, Message
-from raycons.etcd.server.contract import Call, Code, Listener, Routes, StatusError
-from raycons.etcd.server.listening import Server, Tls, listen
+from raycons.etcd.server.contract import Call, Code, RequestListener, Routes, StatusError
+from raycons.etcd.server.listening import Server, TlsFiles, listen
 from raycons.etcd.server.tls import server_context
 from raycons.etcd.settings import EtcdSettings, check_etcd_settings
-from raycons.etcd.store import Store
-from raycons.etcd.users import Users, read_users
+from raycons.etcd.store import EtcdStore
+from raycons.etcd.users import AuthService, read_users
 from raycons.etcd.watch import WatchStream
-from raycons.machines.kv.etcd.messages import Begin
+from raycons.machines.kv.etcd.messages import InitRevision
 
 _MEMBERS = "use `raycons members`"
 _USERS = "users are given when the gateway starts, and all have the same rights"
-_INSTEAD = {  # of the methods that are not supported; the others concern users
+_ALTERNATIVES = {  # of the methods that are not supported; the others concern users
     **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), _MEMBERS),
     "Snapshot": "the members keep no etcd database file; use `raycons backup`",
     "Downgrade": "a cluster cannot return to an older release",
 }
 
 T = TypeVar("T")
-_Single = Callable[[Call, Message], Coroutine[Any, Any, bytes | None]]
-_Streaming = Callable[[Call, Requests], Coroutine[Any, Any, None]]
+_Unary = Callable[[Call, Message], Coroutine[Any, Any, bytes | None]]
+_Streaming = Callable[[Call, RequestStream], Coroutine[Any, Any, None]]
 
 
 class Gateway:
@@ -73,14 +73,16 @@ class Gateway:
         beside_members: bool = False,
     ) -> None:
         self._settings = settings = check_etcd_settings(settings)
-        self._store = Store(client)
-        self._tasks = Tasks()
-        self._identity = Identity(client, settings, home or socket.gethostname(), beside_members)
+        self._store = EtcdStore(client)
+        self._tasks = GatewayTasks()
+        self._identity = GatewayIdentity(
+            client, settings, home or socket.gethostname(), beside_members
+        )
         passwords = read_users(settings.users) if settings.users else {}
-        self._users = Users(passwords, secret, self._identity)
-        self._hub = Hub(self._store, self._tasks)
+        self._users = AuthService(passwords, secret, self._identity)
+        self._hub = WatchHub(self._store, self._tasks)
         self._started: dict[str, list[int]] = {}  # a list of one number is the cheapest counter
-        self._monitor = Monitor(self._store, self._identity)
+        self._monitor = LeaderMonitor(self._store, self._identity)
         self._need_leader: set[Call] = set()  # streams
         self._server: Server | None = None
 
@@ -102,10 +104,10 @@ class Gateway:
             BadArgument: the port is taken, or the files for TLS are not valid.
             NotApplied, OutcomeUnknown: the cluster does not answer.
         """
-        await self._store.submit(Begin())
+        await self._store.submit(InitRevision())
         wanted, tls = self._settings, None
         if wanted.certificate and wanted.key:
-            tls = Tls(wanted.certificate, wanted.key, wanted.client_authority)
+            tls = TlsFiles(wanted.certificate, wanted.key, wanted.client_authority)
         try:
             self._server = await listen(self._routes(), wanted.host, wanted.port, tls=tls)
         except OSError as error:
@@ -127,10 +129,10 @@ class Gateway:
 
     def _routes(self) -> Routes:
         store, identity, users = self._store, self._identity, self._users
-        kv = KeyValues(store, identity, self._tasks, self._settings.max_txn_ops)
-        leases, locks = Leases(store, identity), Locks(store, identity, self._tasks)
-        maintenance = Maintenance(store, identity, self._monitor)
-        served: dict[str, _Single] = {
+        kv = KvService(store, identity, self._tasks, self._settings.max_txn_ops)
+        leases, locks = LeaseService(store, identity), LockService(store, identity, self._tasks)
+        maintenance = MaintenanceService(store, identity, self._monitor)
+        served: dict[str, _Unary] = {
             "DeleteRange": kv.delete_range,
             "Txn": kv.txn,
             "Compact": kv.compact,
@@ -159,7 +161,11 @@ class Gateway:
         }
         streams: dict[str, _Streaming] = {"Watch": self._watch, "LeaseKeepAlive": leases.keep_alive}
         single: dict[str, Callable[[Call, bytes], None]] = {
-            **{name: partial(_refuse, name) for name in METHODS if name not in streams},
+            **{
+                name: partial(_reject_unimplemented, name)
+                for name in METHODS
+                if name not in streams
+            },
             **{name: partial(self._single, name, serve) for name, serve in served.items()},
             "Range": kv.range,
             "Put": kv.put,
@@ -171,7 +177,7 @@ class Gateway:
                 METHODS[name].path: self._guarded(name, partial(self._streaming, name, serve))
                 for name, serve in streams.items()
             },
-            Pages(store, identity, self._monitor, self._hub, self._started).by_path(),
+            HttpEndpoints(store, identity, self._monitor, self._hub, self._started).by_path(),
         )
 
     def _guarded(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
@@ -188,16 +194,16 @@ class Gateway:
             try:
                 return handle(call, data)
             except RayconsError as error:
-                raise StatusError(statuses.of_error(error)) from error
+                raise StatusError(statuses.status_of_error(error)) from error
 
         return guarded
 
-    def _single(self, name: str, serve: _Single, call: Call, data: bytes) -> None:
+    def _single(self, name: str, serve: _Unary, call: Call, data: bytes) -> None:
         method = METHODS[name]
-        self._serve(call, serve(call, parsed(method.request, data)), method.responses_stream)
+        self._serve(call, serve(call, parse_message(method.request, data)), method.responses_stream)
 
-    def _streaming(self, name: str, serve: _Streaming, call: Call, _: None) -> Listener:
-        requests = Requests(call, partial(parsed, METHODS[name].request))
+    def _streaming(self, name: str, serve: _Streaming, call: Call, _: None) -> RequestListener:
+        requests = RequestStream(call, partial(parse_message, METHODS[name].request))
         self._serve(call, serve(call, requests), True)
         return requests
 
@@ -207,7 +213,7 @@ class Gateway:
             self._need_leader.add(call)
             task.add_done_callback(lambda _: self._need_leader.discard(call))
 
-    def _watch(self, call: Call, requests: Requests) -> Coroutine[Any, Any, None]:
+    def _watch(self, call: Call, requests: RequestStream) -> Coroutine[Any, Any, None]:
         stream = WatchStream(
             call, self._store, self._hub, self._identity, self._settings.progress_s
         )
@@ -224,13 +230,13 @@ def check_files(settings: EtcdSettings) -> None:
     if settings.users:
         read_users(settings.users)
     if settings.certificate and settings.key:
-        server_context(Tls(settings.certificate, settings.key, settings.client_authority))
+        server_context(TlsFiles(settings.certificate, settings.key, settings.client_authority))
 
 
 def _needs_leader(call: Call) -> bool:
     return call.metadata.get("hasleader") == "true"
 
 
-def _refuse(name: str, call: Call, data: bytes) -> None:
-    text = f"{name} is not supported: {_INSTEAD.get(name, _USERS)}"
-    call.end(statuses.own(Code.UNIMPLEMENTED, text))
+def _reject_unimplemented(name: str, call: Call, data: bytes) -> None:
+    text = f"{name} is not supported: {_ALTERNATIVES.get(name, _USERS)}"
+    call.end(statuses.custom_status(Code.UNIMPLEMENTED, text))

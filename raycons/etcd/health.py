@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from raycons.etcd.calls import parsed
-from raycons.etcd.schema import message
+from raycons.etcd.calls import parse_message
+from raycons.etcd.schema import message_class
 from raycons.etcd.server.contract import Call, Code, Status
 
-_Request, _Response = message("HealthCheckRequest"), message("HealthCheckResponse")
+_Request, _Response = message_class("HealthCheckRequest"), message_class("HealthCheckResponse")
 _SERVING = _Response(status="SERVING").SerializeToString()
 _SERVICE_UNKNOWN = _Response(status="SERVICE_UNKNOWN").SerializeToString()
 
 
 def _check(call: Call, data: bytes) -> None:
-    if parsed(_Request, data).service:  # only the server as a whole has a status
+    if parse_message(_Request, data).service:  # only the server as a whole has a status
         call.end(Status(Code.NOT_FOUND, "unknown service"))
     else:
         call.reply(_SERVING)
@@ -20,7 +20,7 @@ def _check(call: Call, data: bytes) -> None:
 
 def _watch(call: Call, data: bytes) -> None:
     """The status never changes, so the call stays open after the first response."""
-    call.send(_SERVICE_UNKNOWN if parsed(_Request, data).service else _SERVING)
+    call.send(_SERVICE_UNKNOWN if parse_message(_Request, data).service else _SERVING)
 
 
 HEALTH_ROUTES = {"/grpc.health.v1.Health/Check": _check, "/grpc.health.v1.Health/Watch": _watch}

@@ -21,32 +21,32 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Protocol
 
-from raycons.etcd.calls import Tasks
+from raycons.etcd.calls import GatewayTasks
 from raycons.etcd.events import (
-    READ_TOGETHER,
+    READ_BATCH,
     RESPONSE_BYTES,
-    Delivery,
-    Notice,
-    Style,
-    deliveries,
-    notices_of,
+    WatchEvent,
+    WatchOptions,
+    WatchResponseBody,
     read_previous,
+    response_bodies,
+    watch_events,
 )
-from raycons.etcd.spans import BySpan, Hull, hull_of
-from raycons.etcd.store import CompactedError, Store, new_asker
-from raycons.machines.kv.mvcc.history_details import Span, includes
+from raycons.etcd.spans import KeyRange, RangeIndex, covering_range
+from raycons.etcd.store import CompactedError, EtcdStore, new_watch_id
+from raycons.machines.kv.mvcc.history_details import Span, in_span
 
 RECENT_BYTES = 32 * 1024 * 1024
 _ASKING = 8  # lagging watchers that ask the leader at a time
 _LATE_TOGETHER = 2048  # changes that a lagging watcher looks at in one turn
 _LATE_KEPT = 32  # of their responses, for others
-_PATIENCE_S = 2.0  # for a client to read one answer from the history; then the rest is dropped
-_HURRY_AGAIN_S = 0.5
+_GRACE_S = 2.0  # for a client to read one answer from the history; then the rest is dropped
+_PROGRESS_RETRY_S = 0.5
 
 _REVISION = attrgetter("revision")
 
 
-class Outlet(Protocol):
+class WatchSink(Protocol):
     """The stream of one client, which may have many watchers."""
 
     turn: asyncio.Lock  # of its watchers, to ask the leader
@@ -57,7 +57,7 @@ class Outlet(Protocol):
     async def room(self) -> None:
         """Wait until it has room."""
 
-    def deliver(self, watcher: Watcher, delivery: Delivery) -> None:
+    def deliver(self, watcher: Watcher, delivery: WatchResponseBody) -> None:
         """Send events."""
 
     def caught_up(self) -> None:
@@ -75,7 +75,7 @@ class Watcher:
 
     __slots__ = ("after", "catching_up", "current", "outlet", "span", "style")
 
-    def __init__(self, outlet: Outlet, span: Span, after: int, style: Style) -> None:
+    def __init__(self, outlet: WatchSink, span: Span, after: int, style: WatchOptions) -> None:
         self.outlet = outlet
         self.span = span
         self.after = after  # while it is current, the hub's revision counts if that is higher
@@ -84,23 +84,23 @@ class Watcher:
         self.catching_up: asyncio.Task[None] | None = None
 
 
-class Hub:
+class WatchHub:
     """All watchers of a gateway; see the rules at the head of this file."""
 
-    def __init__(self, store: Store, tasks: Tasks) -> None:
+    def __init__(self, store: EtcdStore, tasks: GatewayTasks) -> None:
         self.revision = 0
         self.watchers = 0
         self._store = store
         self._tasks = tasks
-        self._current = BySpan[Watcher]()
+        self._current = RangeIndex[Watcher]()
         self._with_previous: Counter[Span] = Counter()  # of the current watchers
         self._following: asyncio.Task[None] | None = None
-        self._hull: Hull = (b"", b"")  # of the question that is open
+        self._hull: KeyRange = (b"", b"")  # of the question that is open
         self._wanted = self._hull  # of the next one
-        self._recent: list[Notice] = []
+        self._recent: list[WatchEvent] = []
         self._recent_bytes = 0
         self._recent_after = 0  # `_recent` has all changes of the hull after this revision
-        self._late: dict[tuple[Span, Style, int, int], list[Delivery]] = {}
+        self._late: dict[tuple[Span, WatchOptions, int, int], list[WatchResponseBody]] = {}
         self._asking = asyncio.Semaphore(_ASKING)
         self._hurried = False  # whether somebody waits for the end of this round
         self._asker = 0  # of the question that waits for news
@@ -146,7 +146,9 @@ class Hub:
             del self._with_previous[watcher.span]
 
     def _covers(self, watcher: Watcher) -> bool:
-        return self._following is not None and hull_of(watcher.span, self._hull) == self._hull
+        return (
+            self._following is not None and covering_range(watcher.span, self._hull) == self._hull
+        )
 
     def _lag(self, watcher: Watcher, *, ask_leader: bool = False) -> None:
         if watcher.current:
@@ -161,7 +163,7 @@ class Hub:
             while ask_leader or not self._admit(watcher):
                 await watcher.outlet.room()
                 if self._following is not None and not self._covers(watcher):
-                    self._wanted = hull_of(watcher.span, self._wanted)
+                    self._wanted = covering_range(watcher.span, self._wanted)
                     await self._next_round()
                 elif ask_leader or not self._covers(watcher) or watcher.after < self._recent_after:
                     await self._from_leader(watcher)
@@ -184,10 +186,10 @@ class Hub:
                     watcher.span, watcher.after, waits=False
                 )
                 # An answer from the history is expensive, so it is kept for a while.
-                notices = notices_of(events)
+                notices = watch_events(events)
                 try:
                     await self._send_late(watcher, notices, reached)
-                    async with asyncio.timeout(_PATIENCE_S) as limit:
+                    async with asyncio.timeout(_GRACE_S) as limit:
                         while watcher.after < reached:
                             await watcher.outlet.room()
                             del notices[: bisect_right(notices, watcher.after, key=_REVISION)]
@@ -204,13 +206,13 @@ class Hub:
             self._recent_bytes = sum(notice.size_bytes for notice in self._recent)
             self._remember([])
 
-    async def _send_late(self, watcher: Watcher, notices: list[Notice], reached: int) -> bool:
+    async def _send_late(self, watcher: Watcher, notices: list[WatchEvent], reached: int) -> bool:
         """Send the next of these, which are all changes up to revision `reached`.
 
         Returns whether it had to read previous values.
         """
         first = bisect_right(notices, watcher.after, key=_REVISION)
-        most = READ_TOGETHER if watcher.style.previous else _LATE_TOGETHER
+        most = READ_BATCH if watcher.style.previous else _LATE_TOGETHER
         if first + most < len(notices):
             reached = notices[first + most].revision
         # Watchers of the same keys mostly lag by the same changes.
@@ -218,11 +220,11 @@ class Hub:
         responses = self._late.get(alike)
         if responses is None:
             later = notices[first : bisect_right(notices, reached, key=_REVISION)]
-            own = [notice for notice in later if includes(watcher.span, notice.event.key)]
+            own = [notice for notice in later if in_span(watcher.span, notice.event.key)]
             if watcher.style.previous:
                 lacking = [each for each in own if each.lacks_previous]
                 await read_previous(self._store, lacking)
-            responses = deliveries(own, watcher.style)
+            responses = response_bodies(own, watcher.style)
             if sum(len(each.events) for each in responses) <= RESPONSE_BYTES:
                 self._late[alike] = responses
             if len(self._late) > _LATE_KEPT:
@@ -231,7 +233,7 @@ class Hub:
             watcher.after = max(watcher.after, reached)
         return bool(lacking)
 
-    def _send(self, watcher: Watcher, responses: Sequence[Delivery]) -> bool:
+    def _send(self, watcher: Watcher, responses: Sequence[WatchResponseBody]) -> bool:
         """Send as many whole revisions as the client has room for; returns whether all."""
         outlet, whole = watcher.outlet, True
         for delivery in responses:
@@ -246,7 +248,7 @@ class Hub:
 
     def _ensure_following(self, watcher: Watcher, now: int) -> None:
         if self._following is None:
-            self._hull = self._wanted = hull_of(watcher.span)
+            self._hull = self._wanted = covering_range(watcher.span)
             self.revision = now
             self._forget_recent()
             self._following = self._tasks.start(self._follow())
@@ -270,7 +272,7 @@ class Hub:
         if not ended.is_set():
             if self._asker:
                 self._store.hurry(self._asker)
-            asyncio.get_running_loop().call_later(_HURRY_AGAIN_S, self._hurry, ended)
+            asyncio.get_running_loop().call_later(_PROGRESS_RETRY_S, self._hurry, ended)
 
     def _end_round(self) -> None:
         self._hurried = False
@@ -293,44 +295,46 @@ class Hub:
                     self._lag(watcher, ask_leader=True)
             self._stop()
 
-    async def _next_changes(self) -> tuple[list[Notice], int]:
-        self._asker = new_asker()
+    async def _next_changes(self) -> tuple[list[WatchEvent], int]:
+        self._asker = new_watch_id()
         events, reached, _ = await self._store.events(
             self._hull, self.revision, waits=not self._hurried, follows=True, asker=self._asker
         )
         self._asker = 0
-        return notices_of(events), max(reached, self.revision)
+        return watch_events(events), max(reached, self.revision)
 
-    async def _distribute(self, notices: list[Notice], reached: int) -> None:
+    async def _distribute(self, notices: list[WatchEvent], reached: int) -> None:
         by_span = self._by_span(notices)
         while lacking := self._lacking_previous(by_span):
             await read_previous(self._store, lacking)
             by_span = self._by_span(notices)  # watchers may have come and gone
         for span, own in by_span.items():
-            shared: dict[Style, list[Delivery]] = {}
+            shared: dict[WatchOptions, list[WatchResponseBody]] = {}
             for watcher in [*self._current.under.get(span, ())]:
                 if not watcher.current:
                     continue  # its stream has ended meanwhile
                 style, after = watcher.style, watcher.after
                 if after >= own[0].revision:
-                    responses = deliveries((each for each in own if each.revision > after), style)
+                    responses = response_bodies(
+                        (each for each in own if each.revision > after), style
+                    )
                 elif style in shared:
                     responses = shared[style]
                 else:
-                    responses = shared[style] = deliveries(own, style)
+                    responses = shared[style] = response_bodies(own, style)
                 if not self._send(watcher, responses):
                     self._lag(watcher)
         self.revision = reached
         self._remember(notices)
 
-    def _by_span(self, notices: list[Notice]) -> dict[Span, list[Notice]]:
-        by_span: dict[Span, list[Notice]] = defaultdict(list)
+    def _by_span(self, notices: list[WatchEvent]) -> dict[Span, list[WatchEvent]]:
+        by_span: dict[Span, list[WatchEvent]] = defaultdict(list)
         for notice in notices:
             for span in self._current.spans_with(notice.event.key):
                 by_span[span].append(notice)
         return by_span
 
-    def _lacking_previous(self, by_span: dict[Span, list[Notice]]) -> list[Notice]:
+    def _lacking_previous(self, by_span: dict[Span, list[WatchEvent]]) -> list[WatchEvent]:
         lacking = (
             notice
             for span, notices in by_span.items()
@@ -340,7 +344,7 @@ class Hub:
         )
         return [*dict.fromkeys(lacking)]
 
-    def _remember(self, notices: list[Notice]) -> None:
+    def _remember(self, notices: list[WatchEvent]) -> None:
         self._recent += notices
         self._recent_bytes += sum(notice.size_bytes for notice in notices)
         while self._recent_bytes > RECENT_BYTES:

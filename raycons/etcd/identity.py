@@ -9,7 +9,7 @@ import hashlib
 from raycons.client.shell import AsyncClient
 from raycons.errors import Unavailable
 from raycons.etcd.plain import varint
-from raycons.etcd.schema import message
+from raycons.etcd.schema import message_class
 from raycons.etcd.settings import EtcdSettings
 from raycons.transport.contract import PeerId
 
@@ -19,10 +19,10 @@ CLUSTER_VERSION = "3.5.0"
 
 _LOCATE_S = 1.0  # for a member to say where it runs
 
-_Header = message("ResponseHeader")
+_Header = message_class("ResponseHeader")
 
 
-class Identity:
+class GatewayIdentity:
     """A gateway speaks for the members that have its URL; for the leader, if that is among them."""
 
     def __init__(

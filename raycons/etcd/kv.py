@@ -6,40 +6,42 @@ from collections.abc import Awaitable, Callable
 
 from raycons.client.names import INTERNAL
 from raycons.etcd import statuses
-from raycons.etcd.calls import Tasks, parsed
-from raycons.etcd.identity import Identity
-from raycons.etcd.plain import Read, Written, plain_key, plain_put
+from raycons.etcd.calls import GatewayTasks, parse_message
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.plain import PutResponder, RangeResponder, parse_simple_key, parse_simple_put
 from raycons.etcd.ranges import fill_range, query_for
-from raycons.etcd.results import Results
-from raycons.etcd.schema import Message, message
+from raycons.etcd.results import TxnResponseBuilder
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call, StatusError
 from raycons.etcd.statuses import after_effect
-from raycons.etcd.steps import compares_hidden_values, removals_for, set_for, transaction_for
-from raycons.etcd.store import Store
+from raycons.etcd.steps import compares_hidden_values, delete_steps, put_step, transaction_for
+from raycons.etcd.store import EtcdStore
 from raycons.machines.kv.commands import Put
 from raycons.machines.kv.etcd.messages import (
     HIDDEN,
     HIDES_FROM_FORMAT,
-    Retire,
-    Set,
-    Show,
-    Transact,
+    EtcdCompact,
+    EtcdPut,
+    EtcdRange,
+    EtcdTxn,
 )
 from raycons.member.protocol import ReadLevel
 
 MAX_REQUEST_BYTES = 3 * 512 * 1024  # etcd's default
 _LINEARIZABLE = ReadLevel.LINEARIZABLE
 
-_RangeRequest, _RangeResponse = message("RangeRequest"), message("RangeResponse")
-_PutRequest, _PutResponse = message("PutRequest"), message("PutResponse")
-_DeleteResponse = message("DeleteRangeResponse")
-_TxnResponse = message("TxnResponse")
+_RangeRequest, _RangeResponse = message_class("RangeRequest"), message_class("RangeResponse")
+_PutRequest, _PutResponse = message_class("PutRequest"), message_class("PutResponse")
+_DeleteResponse = message_class("DeleteRangeResponse")
+_TxnResponse = message_class("TxnResponse")
 
 
-class KeyValues:
+class KvService:
     """Ranges, puts, deletions, transactions and compactions."""
 
-    def __init__(self, store: Store, identity: Identity, tasks: Tasks, most_ops: int) -> None:
+    def __init__(
+        self, store: EtcdStore, identity: GatewayIdentity, tasks: GatewayTasks, most_ops: int
+    ) -> None:
         self._store = store
         self._client = store.client
         self._limits = store.client.settings
@@ -50,11 +52,13 @@ class KeyValues:
 
     def range(self, call: Call, data: bytes) -> None:
         """Range."""
-        key = plain_key(data)
+        key = parse_simple_key(data)
         if key is None or key.startswith(HIDDEN):
-            self._tasks.serve(call, self._range(parsed(_RangeRequest, data)))
+            self._tasks.serve(call, self._range(parse_message(_RangeRequest, data)))
         else:
-            self._client.begin_read(Show(key), _LINEARIZABLE, None, Read(call, self._header))
+            self._client.begin_read(
+                EtcdRange(key), _LINEARIZABLE, None, RangeResponder(call, self._header)
+            )
 
     async def _range(self, request: Message) -> bytes:
         found = await self._store.show(query_for(request), serializable=request.serializable)
@@ -64,21 +68,25 @@ class KeyValues:
 
     def put(self, call: Call, data: bytes) -> None:
         """Put."""
-        put = plain_put(data)
+        put = parse_simple_put(data)
         if put is None or len(data) > self._plain_bytes or put.key.startswith(INTERNAL):
-            request = parsed(_PutRequest, data)
-            step = set_for(request, self._limits)
-            if step != Set(step.key, step.value):
-                work = self._transact(Transact((), (step,)), request, _PutResponse(), Results.put)
+            request = parse_message(_PutRequest, data)
+            step = put_step(request, self._limits)
+            if step != EtcdPut(step.key, step.value):
+                work = self._transact(
+                    EtcdTxn((), (step,)), request, _PutResponse(), TxnResponseBuilder.put
+                )
                 self._tasks.serve(call, work)
                 return
             put = Put(step.key, step.value)
-        self._client.begin(put, None, Written(call, self._header))
+        self._client.begin(put, None, PutResponder(call, self._header))
 
     async def delete_range(self, call: Call, request: Message) -> bytes:
         """DeleteRange."""
-        transaction = Transact((), (*removals_for(request),))
-        return await self._transact(transaction, request, _DeleteResponse(), Results.delete)
+        transaction = EtcdTxn((), (*delete_steps(request),))
+        return await self._transact(
+            transaction, request, _DeleteResponse(), TxnResponseBuilder.delete
+        )
 
     async def txn(self, call: Call, request: Message) -> bytes:
         """Txn."""
@@ -86,24 +94,24 @@ class KeyValues:
         hides = (self._client.routing.version or 0) >= HIDES_FROM_FORMAT
         if not hides and compares_hidden_values(transaction):
             raise StatusError(statuses.HIDDEN_VALUE)
-        return await self._transact(transaction, request, _TxnResponse(), Results.txn)
+        return await self._transact(transaction, request, _TxnResponse(), TxnResponseBuilder.txn)
 
     async def _transact(
         self,
-        transaction: Transact,
+        transaction: EtcdTxn,
         request: Message,
         response: Message,
-        fill: Callable[[Results, Message, Message], Awaitable[int]],
+        fill: Callable[[TxnResponseBuilder, Message, Message], Awaitable[int]],
     ) -> bytes:
         if request.ByteSize() > MAX_REQUEST_BYTES:
             raise StatusError(statuses.TOO_LARGE)
         done = await self._store.submit(transaction)
-        await fill(Results(self._store, done), response, request)
+        await fill(TxnResponseBuilder(self._store, done), response, request)
         return self._with_header(response, done.revision)
 
     async def compact(self, call: Call, request: Message) -> bytes:
         """Compact."""
-        done = await self._store.submit(Retire(request.revision))
+        done = await self._store.submit(EtcdCompact(request.revision))
         if request.physical:
             with after_effect():
                 await self._store.sweep()

@@ -11,85 +11,85 @@ import asyncio
 import secrets
 
 from raycons.etcd import statuses
-from raycons.etcd.calls import Requests
-from raycons.etcd.identity import Identity
-from raycons.etcd.schema import Message, message
+from raycons.etcd.calls import RequestStream
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call, StatusError
-from raycons.etcd.store import Store
+from raycons.etcd.store import EtcdStore
 from raycons.machines.kv.etcd.messages import (
-    EndNamed,
-    GrantNamed,
-    InspectNamed,
-    ListNames,
-    NamedLease,
-    RenewNamed,
+    EtcdLeaseGrant,
+    EtcdLeaseInspect,
+    EtcdLeaseList,
+    EtcdLeaseRenew,
+    EtcdLeaseResult,
+    EtcdLeaseRevoke,
 )
 
 # etcd's bounds for a time to live. It raises a shorter one, and refuses a longer one.
-SHORTEST_S = 2
-LONGEST_S = 9_000_000_000
+MIN_S = 2
+MAX_S = 9_000_000_000
 
 _SECOND_US = 1_000_000
 _OWNER = b"a client of etcd"
-_MOST_KNOWN = 10_000  # leases of one connection
+_MAX_KNOWN = 10_000  # leases of one connection
 
-_Response = message("LeaseResponse")
-_TimeToLive = message("LeaseTimeToLiveResponse")
-_Leases = message("LeaseLeasesResponse")
+_Response = message_class("LeaseResponse")
+_TimeToLive = message_class("LeaseTimeToLiveResponse")
+_Leases = message_class("LeaseLeasesResponse")
 
 
-class _Known(dict[int, int]):
+class _LeaseIdCache(dict[int, int]):
     """The lease that each name stood for when a connection last used it."""
 
     def note(self, name: int, lease: int) -> None:
         self.pop(name, None)
         if lease:
             self[name] = lease
-        if len(self) > _MOST_KNOWN:
+        if len(self) > _MAX_KNOWN:
             del self[next(iter(self))]
 
 
-def _known(call: Call) -> _Known:
-    known: _Known = call.peer.notes.setdefault(_Known, _Known())
+def _lease_id_cache(call: Call) -> _LeaseIdCache:
+    known: _LeaseIdCache = call.peer.notes.setdefault(_LeaseIdCache, _LeaseIdCache())
     return known
 
 
-async def grant(store: Store, ttl_s: int, name: int = 0) -> tuple[int, NamedLease]:
+async def grant(store: EtcdStore, ttl_s: int, name: int = 0) -> tuple[int, EtcdLeaseResult]:
     """A new lease with its name; 0: any."""
-    if ttl_s > LONGEST_S:
+    if ttl_s > MAX_S:
         raise StatusError(statuses.TTL_TOO_LARGE)
     name = name or 2**62 + secrets.randbits(62)  # far above the ids of leases without a name
-    return name, await store.submit(GrantNamed(name, max(ttl_s, SHORTEST_S) * _SECOND_US, _OWNER))
+    return name, await store.submit(EtcdLeaseGrant(name, max(ttl_s, MIN_S) * _SECOND_US, _OWNER))
 
 
-class Leases:
+class LeaseService:
     """Grants, renews, describes and revokes leases."""
 
-    def __init__(self, store: Store, identity: Identity) -> None:
+    def __init__(self, store: EtcdStore, identity: GatewayIdentity) -> None:
         self._store = store
         self._header = identity.header
 
     async def grant(self, call: Call, request: Message) -> bytes:
         """LeaseGrant."""
         name, granted = await grant(self._store, request.TTL, request.ID)
-        _known(call).note(name, granted.lease)
+        _lease_id_cache(call).note(name, granted.lease)
         return self._response(name, granted)
 
     async def revoke(self, call: Call, request: Message) -> bytes:
         """LeaseRevoke."""
-        ended: NamedLease = await self._store.submit(EndNamed(request.ID))
-        _known(call).note(request.ID, 0)
+        ended: EtcdLeaseResult = await self._store.submit(EtcdLeaseRevoke(request.ID))
+        _lease_id_cache(call).note(request.ID, 0)
         if not ended.lease:
             raise StatusError(statuses.LEASE_NOT_FOUND)
         return self._header(ended.revision)
 
-    async def keep_alive(self, call: Call, requests: Requests) -> None:
+    async def keep_alive(self, call: Call, requests: RequestStream) -> None:
         """LeaseKeepAlive; a time to live of 0 says that the lease has ended."""
-        known = _known(call)
-        ended = _Known()  # names that stay those of their former leases as long as this call
+        known = _lease_id_cache(call)
+        ended = _LeaseIdCache()  # names that stay those of their former leases as long as this call
         try:
             while names := [request.ID for request in await requests.take()]:
-                renewals = [RenewNamed(name, known.get(name, 0)) for name in names]
+                renewals = [EtcdLeaseRenew(name, known.get(name, 0)) for name in names]
                 results = await asyncio.gather(*map(self._store.submit, renewals))
                 for asked, renewed in zip(renewals, results, strict=True):
                     if not renewed.lease:
@@ -104,7 +104,9 @@ class Leases:
 
     async def time_to_live(self, call: Call, request: Message) -> bytes:
         """LeaseTimeToLive."""
-        found: NamedLease = await self._store.submit(InspectNamed(request.ID, request.keys))
+        found: EtcdLeaseResult = await self._store.submit(
+            EtcdLeaseInspect(request.ID, request.keys)
+        )
         response = _TimeToLive(
             ID=request.ID,
             TTL=found.left_us // _SECOND_US if found.lease else -1,
@@ -115,11 +117,11 @@ class Leases:
 
     async def list(self, call: Call, request: Message) -> bytes:
         """LeaseLeases."""
-        found = await self._store.submit(ListNames())
+        found = await self._store.submit(EtcdLeaseList())
         response = _Leases(leases=[{"ID": name} for name in found.names])
         return self._header(found.revision) + bytes(response.SerializeToString())
 
-    def _response(self, name: int, lease: NamedLease) -> bytes:
+    def _response(self, name: int, lease: EtcdLeaseResult) -> bytes:
         response = _Response(ID=name, TTL=_seconds(lease.ttl_us))
         return self._header(lease.revision) + bytes(response.SerializeToString())
 

@@ -12,24 +12,24 @@ from operator import attrgetter
 
 from raycons.errors import RayconsError
 from raycons.etcd import leases, statuses
-from raycons.etcd.calls import Tasks
-from raycons.etcd.events import Notice
-from raycons.etcd.identity import Identity
+from raycons.etcd.calls import GatewayTasks
+from raycons.etcd.events import WatchEvent
+from raycons.etcd.identity import GatewayIdentity
 from raycons.etcd.ranges import fill_pair
-from raycons.etcd.schema import Message, message
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call, Status, StatusError
-from raycons.etcd.steps import writable
-from raycons.etcd.store import CompactedError, Store
+from raycons.etcd.steps import check_writable
+from raycons.etcd.store import CompactedError, EtcdStore
 from raycons.machines.kv.commands import Relation
 from raycons.machines.kv.etcd.messages import (
-    Condition,
-    Pair,
-    Remove,
-    Set,
-    Show,
-    Subject,
-    Transact,
-    Transacted,
+    CompareTarget,
+    EtcdCompare,
+    EtcdDelete,
+    EtcdKeyValue,
+    EtcdPut,
+    EtcdRange,
+    EtcdTxn,
+    EtcdTxnResult,
 )
 from raycons.machines.kv.keys import after_prefix
 from raycons.machines.kv.mvcc.history_details import Span
@@ -38,15 +38,15 @@ _SESSION_S = 60  # the time to live of the lease for a request without one, as i
 _OUTAGE_S = 24 * 3600.0  # how long it tries to withdraw a key
 _CREATED = attrgetter("create_revision")
 
-_LockResponse = message("LockResponse")
-_CampaignResponse = message("CampaignResponse")
-_LeaderResponse = message("LeaderResponse")
+_LockResponse = message_class("LockResponse")
+_CampaignResponse = message_class("CampaignResponse")
+_LeaderResponse = message_class("LeaderResponse")
 
 
-class Locks:
+class LockService:
     """Locks and elections."""
 
-    def __init__(self, store: Store, identity: Identity, tasks: Tasks) -> None:
+    def __init__(self, store: EtcdStore, identity: GatewayIdentity, tasks: GatewayTasks) -> None:
         self._store = store
         self._header = identity.header
         self._tasks = tasks
@@ -58,7 +58,7 @@ class Locks:
 
     async def unlock(self, call: Call, request: Message) -> bytes:
         """Unlock."""
-        done = await self._store.submit(Transact((), (Remove(writable(request.key)),)))
+        done = await self._store.submit(EtcdTxn((), (EtcdDelete(check_writable(request.key)),)))
         return self._header(done.revision)
 
     async def campaign(self, call: Call, request: Message) -> bytes:
@@ -72,7 +72,7 @@ class Locks:
         """Proclaim."""
         leader = _leader(request)
         done = await self._if_created(
-            leader.key, leader.rev, Set(leader.key, request.value, leader.lease)
+            leader.key, leader.rev, EtcdPut(leader.key, request.value, leader.lease)
         )
         if not done.succeeded[0]:
             raise StatusError(statuses.NOT_ELECTED)
@@ -81,20 +81,20 @@ class Locks:
     async def resign(self, call: Call, request: Message) -> bytes:
         """Resign."""
         leader = _leader(request)
-        done = await self._if_created(leader.key, leader.rev, Remove(leader.key))
+        done = await self._if_created(leader.key, leader.rev, EtcdDelete(leader.key))
         return self._header(done.revision)
 
     async def leader(self, call: Call, request: Message) -> bytes:
         """Leader."""
-        found = await self._store.show(Show(*_contenders(request.name)))
+        found = await self._store.show(EtcdRange(*_contenders(request.name)))
         if not found.pairs:
-            raise StatusError(statuses.NOBODY_ELECTED)
+            raise StatusError(statuses.NO_ELECTION_LEADER)
         return self._leader_response(min(found.pairs, key=_CREATED), found.revision)
 
     async def observe(self, call: Call, request: Message) -> None:
         """Observe: every leader, and each of its values."""
         span = _contenders(request.name)
-        told: Pair | None = None
+        told: EtcdKeyValue | None = None
 
         async def tell(revision: int) -> None:
             nonlocal told
@@ -105,7 +105,7 @@ class Locks:
                 call.send(self._leader_response(leader, revision))
 
         while True:
-            found = await self._store.show(Show(*span))
+            found = await self._store.show(EtcdRange(*span))
             pairs, after = {pair.key: pair for pair in found.pairs}, found.revision
             await tell(after)
             with contextlib.suppress(CompactedError):
@@ -113,22 +113,24 @@ class Locks:
                     events, after, _ = await self._store.events(span, after, waits=True)
                     for event, following in zip(events, [*events[1:], None], strict=False):
                         if event.version:
-                            pairs[event.key] = Notice(event).pair
+                            pairs[event.key] = WatchEvent(event).pair
                         else:
                             del pairs[event.key]
                         if following is None or following.revision > event.revision:
                             await tell(event.revision)
 
-    def _leader_response(self, leader: Pair, revision: int) -> bytes:
+    def _leader_response(self, leader: EtcdKeyValue, revision: int) -> bytes:
         response = _LeaderResponse()
         fill_pair(response.kv, leader)
         return self._header(revision) + bytes(response.SerializeToString())
 
-    async def _win(self, name: bytes, lease: int, value: bytes, lost: Status) -> tuple[Pair, int]:
+    async def _win(
+        self, name: bytes, lease: int, value: bytes, lost: Status
+    ) -> tuple[EtcdKeyValue, int]:
         """Contend, and wait until no earlier key is left; returns the own one, and a revision."""
         if not lease:
             lease, _ = await leases.grant(self._store, _SESSION_S)
-        key = writable(b"%s/%x" % (name, lease))
+        key = check_writable(b"%s/%x" % (name, lease))
         # In a task of its own, so that its outcome gets known even if the caller leaves.
         entering = self._tasks.start(self._enter(key, lease, value))
         try:
@@ -138,7 +140,7 @@ class Locks:
             created = entering.result().create_revision
             while True:
                 with statuses.after_effect():
-                    found = await self._store.show(Show(*_contenders(name), keys_only=True))
+                    found = await self._store.show(EtcdRange(*_contenders(name), keys_only=True))
                 own = next((pair for pair in found.pairs if pair.key == key), None)
                 if own is None or own.create_revision != created:
                     raise StatusError(lost)
@@ -152,32 +154,38 @@ class Locks:
             self._tasks.start(self._withdraw(name, entering))
             raise
 
-    async def _enter(self, key: bytes, lease: int, value: bytes) -> Pair:
+    async def _enter(self, key: bytes, lease: int, value: bytes) -> EtcdKeyValue:
         """Put the key, also if it exists: an earlier call must then no longer withdraw it."""
-        steps = Set(key, value, lease), Show(key, keys_only=True)
-        done = await self._store.submit(Transact((), steps), _OUTAGE_S)
-        own: Pair = done.results[-1].pairs[0]
+        steps = EtcdPut(key, value, lease), EtcdRange(key, keys_only=True)
+        done = await self._store.submit(EtcdTxn((), steps), _OUTAGE_S)
+        own: EtcdKeyValue = done.results[-1].pairs[0]
         return own
 
-    async def _withdraw(self, name: bytes, entering: asyncio.Task[Pair]) -> None:
+    async def _withdraw(self, name: bytes, entering: asyncio.Task[EtcdKeyValue]) -> None:
         """Delete the key of a call that has failed, unless another call may have won with it."""
         with contextlib.suppress(RayconsError, StatusError):  # it ends with its lease
             own = await entering
-            removal: Remove | Transact = Remove(own.key)
+            removal: EtcdDelete | EtcdTxn = EtcdDelete(own.key)
             if own.version > 1:  # an earlier call has made it: only if it still waits
-                is_first = Condition(
+                is_first = EtcdCompare(
                     *_contenders(name),
-                    Subject.CREATE_REVISION,
+                    CompareTarget.CREATE_REVISION,
                     Relation.GREATER,
                     own.create_revision - 1,
                 )
-                removal = Transact((is_first,), (), (removal,))
-            same = Condition(own.key, None, Subject.MOD_REVISION, Relation.EQUAL, own.mod_revision)
-            await self._store.submit(Transact((same,), (removal,)), _OUTAGE_S)
+                removal = EtcdTxn((is_first,), (), (removal,))
+            same = EtcdCompare(
+                own.key, None, CompareTarget.MOD_REVISION, Relation.EQUAL, own.mod_revision
+            )
+            await self._store.submit(EtcdTxn((same,), (removal,)), _OUTAGE_S)
 
-    async def _if_created(self, key: bytes, revision: int, step: Set | Remove) -> Transacted:
-        same = Condition(writable(key), None, Subject.CREATE_REVISION, Relation.EQUAL, revision)
-        done: Transacted = await self._store.submit(Transact((same,), (step,)))
+    async def _if_created(
+        self, key: bytes, revision: int, step: EtcdPut | EtcdDelete
+    ) -> EtcdTxnResult:
+        same = EtcdCompare(
+            check_writable(key), None, CompareTarget.CREATE_REVISION, Relation.EQUAL, revision
+        )
+        done: EtcdTxnResult = await self._store.submit(EtcdTxn((same,), (step,)))
         return done
 
 

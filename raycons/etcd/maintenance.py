@@ -5,29 +5,29 @@ from __future__ import annotations
 import zlib
 
 from raycons.etcd import statuses
-from raycons.etcd.identity import VERSION, Identity
-from raycons.etcd.monitor import Monitor
+from raycons.etcd.identity import VERSION, GatewayIdentity
+from raycons.etcd.monitor import LeaderMonitor
 from raycons.etcd.ranges import fill_pair
-from raycons.etcd.schema import Message, message
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call, Code, StatusError
-from raycons.etcd.store import NOW, CompactedError, Store
-from raycons.machines.kv.etcd.messages import Show, Shown
-from raycons.member.protocol import Transfer
+from raycons.etcd.store import NOW, CompactedError, EtcdStore
+from raycons.machines.kv.etcd.messages import EtcdRange, EtcdRangeResult
+from raycons.member.protocol import TransferLeadership
 
 _GET, _DEACTIVATE = 0, 2  # actions on alarms
 _NO_SPACE = 1
 
-_Members = message("MemberListResponse")
-_Status = message("StatusResponse")
-_Alarms = message("AlarmResponse")
-_Hash = message("HashKVResponse")  # which also serves as a HashResponse
-_Pairs = message("RangeResponse")
+_Members = message_class("MemberListResponse")
+_Status = message_class("StatusResponse")
+_Alarms = message_class("AlarmResponse")
+_Hash = message_class("HashKVResponse")  # which also serves as a HashResponse
+_Pairs = message_class("RangeResponse")
 
 
-class Maintenance:
+class MaintenanceService:
     """Describes and maintains the cluster."""
 
-    def __init__(self, store: Store, identity: Identity, monitor: Monitor) -> None:
+    def __init__(self, store: EtcdStore, identity: GatewayIdentity, monitor: LeaderMonitor) -> None:
         self._store = store
         self._client = store.client
         self._identity = identity
@@ -79,7 +79,7 @@ class Maintenance:
         full = bool(status.get("refuses_data"))
         if request.action != _GET and (full or request.action != _DEACTIVATE):
             text = "the only alarm is NOSPACE, which begins and ends with the room on the disks"
-            raise StatusError(statuses.own(Code.FAILED_PRECONDITION, text))
+            raise StatusError(statuses.custom_status(Code.FAILED_PRECONDITION, text))
         alarms = [{"memberID": status["id"], "alarm": _NO_SPACE}] if full else []
         return await self._with_header(_Alarms(alarms=alarms))
 
@@ -93,14 +93,14 @@ class Maintenance:
         asked = max(0, getattr(request, "revision", 0))
         checksum = 0
 
-        def add(page: Shown) -> None:
+        def add(page: EtcdRangeResult) -> None:
             nonlocal checksum
             pairs = _Pairs()
             for pair in page.pairs:
                 fill_pair(pairs.kvs.add(), pair)
             checksum = zlib.crc32(pairs.SerializeToString(), checksum)
 
-        now = await self._store.each_page(Show(b"\0", b"", revision=asked), add)
+        now = await self._store.each_page(EtcdRange(b"\0", b"", revision=asked), add)
         response = _Hash(hash=checksum)
         if hasattr(request, "revision"):
             response.hash_revision = asked or now
@@ -113,7 +113,7 @@ class Maintenance:
         voters = [member["id"] for member in status["members"] if member["role"] == "voter"]
         if request.targetID not in voters:
             raise StatusError(statuses.BAD_TRANSFEREE)
-        await self._client.manage(Transfer(request.targetID))
+        await self._client.manage(TransferLeadership(request.targetID))
         with statuses.after_effect():
             return self._identity.header(await self._store.revision())
 

@@ -12,19 +12,19 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons.errors import Overloaded, RayconsError
-from raycons.etcd.calls import first_of
-from raycons.etcd.identity import Identity
-from raycons.etcd.store import RETRY_S, Store
+from raycons.etcd.calls import first_completed
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.store import RETRY_S, EtcdStore
 
 PROBE_S = 0.5  # between two reads, and between two questions to a member while a read waits
 LEADERLESS_S = 3.0  # without an answer to a read, whatever the members say
 _OWN_S = 0.2  # for the gateway's own member; then any other one may answer
 
 
-class Monitor:
-    """Keeps `Store.leaderless` up to date while `run` runs."""
+class LeaderMonitor:
+    """Keeps `EtcdStore.leaderless` up to date while `run` runs."""
 
-    def __init__(self, store: Store, identity: Identity) -> None:
+    def __init__(self, store: EtcdStore, identity: GatewayIdentity) -> None:
         self._store = store
         self._client = store.client
         self._identity = identity
@@ -64,6 +64,8 @@ class Monitor:
                 await asyncio.sleep(_OWN_S)
             return await self._client.inspect(member, timeout_s=timeout_s)
 
-        status = await first_of(*map(ask, reachable), ask(0))  # 0: also one that connects later
+        status = await first_completed(
+            *map(ask, reachable), ask(0)
+        )  # 0: also one that connects later
         # With separate roles, a replica goes on naming a leader that has lost its quorum.
         return {**status, "leader": 0} if self._store.leaderless.is_set() else status

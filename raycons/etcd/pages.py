@@ -8,11 +8,11 @@ from functools import partial
 from urllib.parse import parse_qs
 
 from raycons.errors import RayconsError
-from raycons.etcd.hub import Hub
-from raycons.etcd.identity import CLUSTER_VERSION, VERSION, Identity
-from raycons.etcd.monitor import Monitor
-from raycons.etcd.server.contract import Page
-from raycons.etcd.store import Store
+from raycons.etcd.hub import WatchHub
+from raycons.etcd.identity import CLUSTER_VERSION, VERSION, GatewayIdentity
+from raycons.etcd.monitor import LeaderMonitor
+from raycons.etcd.server.contract import HttpPage
+from raycons.etcd.store import EtcdStore
 from raycons.system.own import resident_bytes
 from raycons.version import __version__
 
@@ -24,15 +24,15 @@ _JSON, _TEXT = "application/json", "text/plain; version=0.0.4; charset=utf-8"
 _Check = Callable[[], Awaitable[str]]  # returns why it fails; "": it passes
 
 
-class Pages:
+class HttpEndpoints:
     """`started` counts the calls of each method, by its path."""
 
     def __init__(
         self,
-        store: Store,
-        identity: Identity,
-        monitor: Monitor,
-        hub: Hub,
+        store: EtcdStore,
+        identity: GatewayIdentity,
+        monitor: LeaderMonitor,
+        hub: WatchHub,
         started: dict[str, list[int]],
     ) -> None:
         self._store = store
@@ -41,9 +41,9 @@ class Pages:
         self._hub = hub
         self._started = started
 
-    def by_path(self) -> dict[str, Callable[[str], Awaitable[Page]]]:
+    def by_path(self) -> dict[str, Callable[[str], Awaitable[HttpPage]]]:
         """For `Routes`."""
-        pages: dict[str, Callable[[str], Awaitable[Page]]] = {
+        pages: dict[str, Callable[[str], Awaitable[HttpPage]]] = {
             "/version": self._version,
             "/health": self._health,
             "/metrics": self._metrics,
@@ -61,17 +61,17 @@ class Pages:
             pages |= {f"{path}/{name}": partial(_probe, {name: checks[name]}) for name in checks}
         return pages
 
-    async def _version(self, query: str) -> Page:
+    async def _version(self, query: str) -> HttpPage:
         versions = {"etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION, "raycons": __version__}
-        return Page(200, _JSON, _compact(versions))
+        return HttpPage(200, _JSON, _compact(versions))
 
-    async def _health(self, query: str) -> Page:
+    async def _health(self, query: str) -> HttpPage:
         options = parse_qs(query)
         reason = "" if options.get("serializable") == ["true"] else await self._leader_answers()
         needs_room = "NOSPACE" not in options.get("exclude", ())
         reason = reason or await self._member_answers(needs_room=needs_room)
         body = _compact({"health": "false" if reason else "true", "reason": reason})
-        return Page(503 if reason else 200, _JSON, body)
+        return HttpPage(503 if reason else 200, _JSON, body)
 
     async def _leader_answers(self) -> str:
         if self._store.leaderless.is_set():
@@ -89,7 +89,7 @@ class Pages:
             return _NO_LEADER
         return "ALARM NOSPACE" if needs_room and status.get("refuses_data") else ""
 
-    async def _metrics(self, query: str) -> Page:
+    async def _metrics(self, query: str) -> HttpPage:
         leader = self._store.client.leader
         gauges = {
             f'etcd_server_version{{server_version="{VERSION}"}}': 1,
@@ -116,14 +116,14 @@ class Pages:
             _, service, method = path.split("/")
             labels = f'grpc_method="{method}",grpc_service="{service}"'
             lines.append(f"grpc_server_started_total{{{labels}}} {count}")
-        return Page(200, _TEXT, "\n".join((*lines, "")).encode())
+        return HttpPage(200, _TEXT, "\n".join((*lines, "")).encode())
 
 
 async def _passes() -> str:
     return ""
 
 
-async def _probe(checks: Mapping[str, _Check], query: str) -> Page:
+async def _probe(checks: Mapping[str, _Check], query: str) -> HttpPage:
     """It lists the checks if one fails, or with `verbose`; `exclude` leaves one out."""
     options = parse_qs(query, keep_blank_values=True)
     excluded = options.get("exclude", ())
@@ -133,8 +133,8 @@ async def _probe(checks: Mapping[str, _Check], query: str) -> Page:
         for name, reason in reasons.items()
     )
     if any(reasons.values()):
-        return Page(503, _TEXT, listed.encode())
-    return Page(200, _TEXT, f"{listed if 'verbose' in options else ''}ok\n".encode())
+        return HttpPage(503, _TEXT, listed.encode())
+    return HttpPage(200, _TEXT, f"{listed if 'verbose' in options else ''}ok\n".encode())
 
 
 def _compact(fields: dict[str, str]) -> bytes:

@@ -12,7 +12,7 @@ from typing import Any
 from raycons.etcd import statuses
 from raycons.etcd.server.contract import Call
 from raycons.machines.kv.commands import Failed, Put
-from raycons.machines.kv.etcd.messages import Pair, Shown
+from raycons.machines.kv.etcd.messages import EtcdKeyValue, EtcdRangeResult
 
 _FIRST, _SECOND = 0x0A, 0x12  # the tags of the fields 1 and 2, with bytes
 _ONE_BYTE = [bytes([number]) for number in range(0x80)]
@@ -35,14 +35,14 @@ def varint(number: int) -> bytes:
     return (number << 8 & 0x7F00 | number >> 7 & 0x7F | 0x8080).to_bytes(2) + varint(number >> 14)
 
 
-def plain_key(request: bytes) -> bytes | None:
+def parse_simple_key(request: bytes) -> bytes | None:
     """The key of a request that has nothing else, and a short key."""
     if 2 < len(request) < 0x82 and request[0] == _FIRST and request[1] == len(request) - 2:
         return request[2:]
     return None
 
 
-def plain_put(request: bytes) -> Put | None:
+def parse_simple_put(request: bytes) -> Put | None:
     """The put of a request that has only a short key and a value of less than 16 KiB."""
     size = len(request)
     if size < 6 or request[0] != _FIRST or not 0 < request[1] < 0x80:
@@ -58,7 +58,7 @@ def plain_put(request: bytes) -> Put | None:
     return Put(request[2:end], request[begin:]) if begin + length == size else None
 
 
-def encoded_range(pair: Pair) -> bytes:
+def encode_range_response(pair: EtcdKeyValue) -> bytes:
     """A `RangeResponse` with one pair, without its header."""
     key, value = pair.key, pair.value
     fields = b"\x0a%b%b\x10%b\x18%b\x20%b" % (
@@ -75,8 +75,8 @@ def encoded_range(pair: Pair) -> bytes:
     return b"\x12%b%b\x20\x01" % (varint(len(fields)), fields)
 
 
-class Written:
-    """Answers a put; a `Recipient`."""
+class PutResponder:
+    """Answers a put; a `ResultReceiver`."""
 
     __slots__ = ("_call", "_header")
 
@@ -91,25 +91,25 @@ class Written:
     def set_result(self, result: Any) -> None:
         """See Recipient."""
         if type(result) is Failed:
-            self._call.end(statuses.of_failure(result))
+            self._call.end(statuses.status_of_failure(result))
         else:
             self._call.reply(self._header(result.revision))
 
     def set_exception(self, error: BaseException) -> None:
         """See Recipient."""
-        self._call.end(statuses.of_error(error))
+        self._call.end(statuses.status_of_error(error))
 
 
-class Read(Written):
+class RangeResponder(PutResponder):
     """Answers a read."""
 
     __slots__ = ()
 
-    def set_result(self, result: Shown | Failed) -> None:
+    def set_result(self, result: EtcdRangeResult | Failed) -> None:
         """See Recipient."""
         if isinstance(result, Failed):
-            self._call.end(statuses.of_failure(result))
+            self._call.end(statuses.status_of_failure(result))
         elif result.pairs:
-            self._call.reply(self._header(result.revision) + encoded_range(result.pairs[0]))
+            self._call.reply(self._header(result.revision) + encode_range_response(result.pairs[0]))
         else:
             self._call.reply(self._header(result.revision))

@@ -11,24 +11,29 @@ from raycons.etcd import statuses
 from raycons.etcd.ranges import fill_pair, fill_range, query_for
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import Code, StatusError
-from raycons.etcd.steps import removals_for
-from raycons.etcd.store import MOST_RANGE_BYTES, Store
-from raycons.machines.kv.etcd.messages import Postponed, Show, Shown, Transacted
+from raycons.etcd.steps import delete_steps
+from raycons.etcd.store import MAX_RANGE_BYTES, EtcdStore
+from raycons.machines.kv.etcd.messages import (
+    EtcdRange,
+    EtcdRangeResult,
+    EtcdTxnResult,
+    RangeDeferred,
+)
 from raycons.machines.kv.mvcc.ranges import pairs_bytes
 
 
-class Results:
+class TxnResponseBuilder:
     """Each method takes the next results, and sets the fields of a response except its header.
 
     They return the revision for that header. The transaction has taken effect, so none of their
     errors says that nothing was done.
     """
 
-    def __init__(self, store: Store, done: Transacted) -> None:
+    def __init__(self, store: EtcdStore, done: EtcdTxnResult) -> None:
         self._store = store
         self._succeeded = iter(done.succeeded)
         self._results: Any = iter(done.results)
-        self._room_bytes = MOST_RANGE_BYTES
+        self._room_bytes = MAX_RANGE_BYTES
 
     async def txn(self, response: Message, request: Message) -> int:
         """For a transaction; an inner one has no revision."""
@@ -55,10 +60,10 @@ class Results:
 
     async def delete(self, response: Message, request: Message) -> int:
         """For a deletion."""
-        for step in removals_for(request):
+        for step in delete_steps(request):
             done = next(self._results)
             if done.previous is not None:
-                found = await self._shown(Show(step.key, step.end), done.previous)
+                found = await self._shown(EtcdRange(step.key, step.end), done.previous)
                 for pair in found.pairs:
                     fill_pair(response.prev_kvs.add(), pair)
                 response.deleted += len(found.pairs)
@@ -68,22 +73,24 @@ class Results:
                 response.deleted += done.deleted
         return int(done.revision)
 
-    async def _shown(self, asked: Show, result: Shown | Postponed) -> Shown:
+    async def _shown(
+        self, asked: EtcdRange, result: EtcdRangeResult | RangeDeferred
+    ) -> EtcdRangeResult:
         """The pairs of a step, also if the transaction has left them to be read afterwards."""
-        if isinstance(result, Shown):
+        if isinstance(result, EtcdRangeResult):
             return result
         try:
             found = await self._store.show(replace(asked, revision=result.at))
         except StatusError as error:
-            raise _unreadable(error.status.text) from error
+            raise _unreadable_error(error.status.text) from error
         except RayconsError as error:
             raise StatusError(statuses.TIMED_OUT) from error
         self._room_bytes -= pairs_bytes(found)
         if self._room_bytes < 0:
-            raise _unreadable(f"they have more than {MOST_RANGE_BYTES} bytes")
+            raise _unreadable_error(f"they have more than {MAX_RANGE_BYTES} bytes")
         return found
 
 
-def _unreadable(why: str) -> StatusError:
+def _unreadable_error(why: str) -> StatusError:
     text = f"the request has taken effect, but its pairs cannot be returned ({why})"
-    return StatusError(statuses.own(Code.UNKNOWN, text))
+    return StatusError(statuses.custom_status(Code.UNKNOWN, text))

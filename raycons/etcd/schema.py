@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-Message = Any  # an instance of one of the classes of `message`
+Message = Any  # an instance of one of the classes of `message_class`
 
 _ENUMS = {
     "EventType": "PUT DELETE",
@@ -208,16 +208,16 @@ _POOL = descriptor_pool.DescriptorPool()
 _POOL.Add(_describe())
 
 
-def message(name: str) -> Any:
+def message_class(name: str) -> Any:
     r"""The class of a message.
 
-    >>> message("PutRequest")(key=b"a").SerializeToString()
+    >>> message_class("PutRequest")(key=b"a").SerializeToString()
     b'\n\x01a'
     """
     return message_factory.GetMessageClass(_POOL.FindMessageTypeByName(f"etcd.{name}"))
 
 
-class Method(NamedTuple):
+class RpcMethod(NamedTuple):
     """A method of one of the services."""
 
     path: str  # in gRPC
@@ -228,9 +228,9 @@ class Method(NamedTuple):
     json_paths: tuple[str, ...]  # below /v3/
 
 
-def _method(service: str, name: str, request: str, response: str, *json_paths: str) -> Method:
-    classes = message(request.rstrip("*")), message(response.rstrip("*"))
-    return Method(f"/{service}/{name}", *classes, "*" in request, "*" in response, json_paths)
+def _method(service: str, name: str, request: str, response: str, *json_paths: str) -> RpcMethod:
+    classes = message_class(request.rstrip("*")), message_class(response.rstrip("*"))
+    return RpcMethod(f"/{service}/{name}", *classes, "*" in request, "*" in response, json_paths)
 
 
 METHODS = {  # by name

@@ -46,7 +46,7 @@ class EtcdSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 FILES = ("users", "certificate", "key", "client_authority")  # the fields that are paths
-MOST_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
+MAX_TXN_OPS = 2000  # a deletion may take two of the state machine's steps
 _NUMBERS = {"port": whole_number, "max_txn_ops": whole_number, "progress_s": real_number}
 
 
@@ -68,8 +68,8 @@ def check_etcd_settings(settings: EtcdSettings) -> EtcdSettings:
         raise BadArgument("TLS needs both a certificate and its key")
     if settings.client_authority and not settings.certificate:
         raise BadArgument("client certificates need TLS: also give a certificate and its key")
-    if not 1 <= settings.max_txn_ops <= MOST_TXN_OPS:
-        raise BadArgument(f"max_txn_ops={settings.max_txn_ops}: expected 1 to {MOST_TXN_OPS}")
+    if not 1 <= settings.max_txn_ops <= MAX_TXN_OPS:
+        raise BadArgument(f"max_txn_ops={settings.max_txn_ops}: expected 1 to {MAX_TXN_OPS}")
     if not 0.1 <= settings.progress_s < 1e9:
         raise BadArgument(f"progress_s={settings.progress_s}: expected 0.1 seconds or more")
     for url in settings.advertise:

@@ -6,17 +6,17 @@ from collections import Counter
 from typing import Generic, TypeVar
 
 from raycons.machines.kv.keys import after_prefix
-from raycons.machines.kv.mvcc.history_details import Span, includes
+from raycons.machines.kv.mvcc.history_details import Span, in_span
 
 T = TypeVar("T")
 
-Hull = tuple[bytes, bytes]  # a key, and the end; b"": there is none
+KeyRange = tuple[bytes, bytes]  # a key, and the end; b"": there is none
 
 
-class BySpan(Generic[T]):
+class RangeIndex(Generic[T]):
     """Things under keys, prefixes and other ranges.
 
-    >>> things = BySpan()
+    >>> things = RangeIndex()
     >>> things.add((b"a/", b"a0"), "prefix"); things.add((b"a/1", None), "key")
     >>> things.spans_with(b"a/1"), things.spans_with(b"b")
     ([(b'a/1', None), (b'a/', b'a0')], [])
@@ -57,14 +57,14 @@ class BySpan(Generic[T]):
         prefixes = (key[:length] for length in self._lengths if length <= len(key))
         spans += [self._prefixes[prefix] for prefix in prefixes if prefix in self._prefixes]
         if self._others:
-            spans += [span for span in self._others if includes(span, key)]
+            spans += [span for span in self._others if in_span(span, key)]
         return spans
 
 
-def hull_of(span: Span, other: Hull | None = None) -> Hull:
+def covering_range(span: Span, other: KeyRange | None = None) -> KeyRange:
     r"""The shortest range that includes both.
 
-    >>> hull_of((b"a", None)), hull_of((b"x", b""), (b"a", b"b"))
+    >>> covering_range((b"a", None)), covering_range((b"x", b""), (b"a", b"b"))
     ((b'a', b'a\x00'), (b'a', b''))
     """
     key, end = span[0], span[0] + b"\0" if span[1] is None else span[1]

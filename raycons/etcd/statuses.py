@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from raycons import errors
 from raycons.etcd.server.contract import Code, Status, StatusError
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.commands import Failed, FailureCode
 
 
 def _etcd(code: Code, text: str) -> Status:
@@ -45,40 +45,40 @@ TIMED_OUT = _etcd(Code.UNAVAILABLE, "request timed out")
 
 SESSION_EXPIRED = Status(Code.UNKNOWN, "mutex: session is expired")
 NOT_ELECTED = Status(Code.UNKNOWN, "election: not leader")
-NOBODY_ELECTED = Status(Code.UNKNOWN, "election: no leader")
+NO_ELECTION_LEADER = Status(Code.UNKNOWN, "election: no leader")
 NO_LEADER_KEY = Status(Code.UNKNOWN, '"leader" field must be provided')
 
 _FAILURES = {
-    Failure.COMPACTED: COMPACTED,
-    Failure.FUTURE_REVISION: FUTURE_REVISION,
-    Failure.NO_SUCH_KEY: KEY_NOT_FOUND,
-    Failure.CHANGED_TWICE: DUPLICATE_KEY,
-    Failure.LEASE_ENDED: LEASE_NOT_FOUND,
-    Failure.LEASE_EXISTS: LEASE_EXISTS,
+    FailureCode.COMPACTED: COMPACTED,
+    FailureCode.FUTURE_REVISION: FUTURE_REVISION,
+    FailureCode.NO_SUCH_KEY: KEY_NOT_FOUND,
+    FailureCode.CHANGED_TWICE: DUPLICATE_KEY,
+    FailureCode.LEASE_ENDED: LEASE_NOT_FOUND,
+    FailureCode.LEASE_EXISTS: LEASE_EXISTS,
 }
 
 
-def own(code: Code, text: str) -> Status:
+def custom_status(code: Code, text: str) -> Status:
     """An error that etcd does not have."""
     return Status(code, f"raycons: {text}")
 
 
-INTERNAL_KEY = own(
+INTERNAL_KEY = custom_status(
     Code.PERMISSION_DENIED, "keys that begin with raycons/ belong to raycons; nothing was done"
 )
-HIDDEN_VALUE = own(
+HIDDEN_VALUE = custom_status(
     Code.PERMISSION_DENIED,
     "until all members run this release, a comparison of values must not cover keys that begin "
     "with raycons/; nothing was done",
 )
 
 
-def of_failure(failed: Failed) -> Status:
+def status_of_failure(failed: Failed) -> Status:
     """The status for an operation that the state machine refused."""
-    return _FAILURES.get(failed.reason) or own(Code.INVALID_ARGUMENT, failed.message)
+    return _FAILURES.get(failed.reason) or custom_status(Code.INVALID_ARGUMENT, failed.message)
 
 
-def of_error(error: BaseException) -> Status:
+def status_of_error(error: BaseException) -> Status:
     """The status for an exception."""
     match error:
         case StatusError():
@@ -90,9 +90,9 @@ def of_error(error: BaseException) -> Status:
         case errors.NotApplied():
             return NO_LEADER
         case errors.Unsupported():
-            return own(Code.UNIMPLEMENTED, str(error))
+            return custom_status(Code.UNIMPLEMENTED, str(error))
         case errors.Refused() | errors.BadArgument():
-            return own(Code.INVALID_ARGUMENT, str(error))
+            return custom_status(Code.INVALID_ARGUMENT, str(error))
         case _:
             return TIMED_OUT
 

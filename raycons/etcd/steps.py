@@ -11,28 +11,28 @@ from collections.abc import Sequence
 from raycons.client.names import INTERNAL
 from raycons.client.settings import ClientSettings
 from raycons.etcd import statuses
-from raycons.etcd.ranges import query_for, span_of
+from raycons.etcd.ranges import key_range_of, query_for
 from raycons.etcd.schema import Message
 from raycons.etcd.server.contract import Code, StatusError
 from raycons.machines.kv.commands import Relation
 from raycons.machines.kv.etcd.messages import (
     HIDDEN,
-    MOST_DEEP,
-    Condition,
-    Remove,
-    Set,
+    MAX_DEPTH,
+    CompareTarget,
+    EtcdCompare,
+    EtcdDelete,
+    EtcdPut,
+    EtcdTxn,
     Step,
-    Subject,
-    Transact,
 )
 from raycons.machines.kv.keys import after_prefix
-from raycons.machines.kv.mvcc.history_details import includes
+from raycons.machines.kv.mvcc.history_details import in_span
 
 _RELATIONS = (Relation.EQUAL, Relation.GREATER, Relation.LESS, Relation.NOT_EQUAL)
-_OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by `Subject`
+_OPERANDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by `CompareTarget`
 
 
-def writable(key: bytes) -> bytes:
+def check_writable(key: bytes) -> bytes:
     """A key that clients may change; those of raycons itself hold programs that it runs."""
     if not key:
         raise StatusError(statuses.EMPTY_KEY)
@@ -41,21 +41,21 @@ def writable(key: bytes) -> bytes:
     return key
 
 
-def set_for(request: Message, limits: ClientSettings) -> Set:
+def put_step(request: Message, limits: ClientSettings) -> EtcdPut:
     """The step of a put."""
-    key, value, lease = writable(request.key), request.value, request.lease
+    key, value, lease = check_writable(request.key), request.value, request.lease
     if request.ignore_value and value:
         raise StatusError(statuses.VALUE_PROVIDED)
     if request.ignore_lease and lease:
         raise StatusError(statuses.LEASE_PROVIDED)
     if len(key) > limits.max_key_bytes or len(value) > limits.max_value_bytes:
         raise StatusError(statuses.TOO_LARGE)
-    return Set(key, value, lease, request.prev_kv, request.ignore_value, request.ignore_lease)
+    return EtcdPut(key, value, lease, request.prev_kv, request.ignore_value, request.ignore_lease)
 
 
-def removals_for(request: Message) -> list[Remove]:
+def delete_steps(request: Message) -> list[EtcdDelete]:
     """The steps of a deletion: two if it passes over the keys of raycons itself."""
-    key, end = span_of(request)
+    key, end = key_range_of(request)
     after = after_prefix(INTERNAL)
     spans = [(key, end)]
     if key.startswith(INTERNAL):
@@ -64,18 +64,18 @@ def removals_for(request: Message) -> list[Remove]:
         spans = [(after, end)]
     elif key < INTERNAL and end is not None and not b"" < end <= INTERNAL:
         spans = [(key, INTERNAL), (after, end)]
-    return [Remove(*span, request.prev_kv) for span in spans]
+    return [EtcdDelete(*span, request.prev_kv) for span in spans]
 
 
-def transaction_for(request: Message, limits: ClientSettings, most_ops: int) -> Transact:
+def transaction_for(request: Message, limits: ClientSettings, most_ops: int) -> EtcdTxn:
     """The transaction; both of its branches are checked."""
-    transaction = _transaction(request, limits, most_ops, MOST_DEEP)
+    transaction = _transaction(request, limits, most_ops, MAX_DEPTH)
     _changes(transaction.then)
     _changes(transaction.otherwise)
     return transaction
 
 
-def _transaction(request: Message, limits: ClientSettings, most_ops: int, levels: int) -> Transact:
+def _transaction(request: Message, limits: ClientSettings, most_ops: int, levels: int) -> EtcdTxn:
     ops = max(len(request.compare), len(request.success), len(request.failure))
     if ops > most_ops or not levels:
         raise StatusError(statuses.TOO_MANY_OPS)
@@ -83,11 +83,11 @@ def _transaction(request: Message, limits: ClientSettings, most_ops: int, levels
     def steps(op: Message) -> Sequence[Step]:
         match op.WhichOneof("which"):
             case "request_put":
-                return [set_for(op.request_put, limits)]
+                return [put_step(op.request_put, limits)]
             case "request_range":
                 return [query_for(op.request_range)]
             case "request_delete_range":
-                return removals_for(op.request_delete_range)
+                return delete_steps(op.request_delete_range)
             case "request_txn":
                 return [_transaction(op.request_txn, limits, most_ops - ops, levels - 1)]
             case _:
@@ -98,50 +98,50 @@ def _transaction(request: Message, limits: ClientSettings, most_ops: int, levels
         tuple(step for op in branch for step in steps(op))
         for branch in (request.success, request.failure)
     )
-    return Transact(conditions, then, otherwise)
+    return EtcdTxn(conditions, then, otherwise)
 
 
-def _condition(compare: Message) -> Condition:
-    span, target, result = span_of(compare), compare.target, compare.result
+def _condition(compare: Message) -> EtcdCompare:
+    span, target, result = key_range_of(compare), compare.target, compare.result
     if not (0 <= target < len(_OPERANDS) and 0 <= result < len(_RELATIONS)):
         text = f"there is no comparison with the target {target} and the result {result}"
-        raise StatusError(statuses.own(Code.INVALID_ARGUMENT, text))
+        raise StatusError(statuses.custom_status(Code.INVALID_ARGUMENT, text))
     operand = getattr(compare, _OPERANDS[target])
-    return Condition(*span, Subject(target), _RELATIONS[result], operand)
+    return EtcdCompare(*span, CompareTarget(target), _RELATIONS[result], operand)
 
 
 def compares_hidden_values(step: Step) -> bool:
     """Whether a condition, also of an inner transaction, may test a value below `HIDDEN`."""
-    if not isinstance(step, Transact):
+    if not isinstance(step, EtcdTxn):
         return False
     return any(
-        each.key.startswith(HIDDEN) or includes((each.key, each.end), HIDDEN)
+        each.key.startswith(HIDDEN) or in_span((each.key, each.end), HIDDEN)
         for each in step.conditions
-        if each.subject is Subject.VALUE
+        if each.subject is CompareTarget.VALUE
     ) or any(map(compares_hidden_values, step.then + step.otherwise))
 
 
-def _changes(steps: Sequence[Step]) -> tuple[set[bytes], list[Remove]]:
+def _changes(steps: Sequence[Step]) -> tuple[set[bytes], list[EtcdDelete]]:
     """The keys that these steps may set, and their deletions; no key may be in two of them."""
     keys: set[bytes] = set()
-    removals = [step for step in steps if isinstance(step, Remove)]
+    removals = [step for step in steps if isinstance(step, EtcdDelete)]
     for step in steps:
-        if isinstance(step, Transact):
+        if isinstance(step, EtcdTxn):
             then, otherwise = _changes(step.then), _changes(step.otherwise)
             _add(keys, sorted(then[0] | otherwise[0]), removals)  # only one branch is taken
             removals += then[1] + otherwise[1]
-    _add(keys, sorted(step.key for step in steps if isinstance(step, Set)), removals)
+    _add(keys, sorted(step.key for step in steps if isinstance(step, EtcdPut)), removals)
     return keys, removals
 
 
-def _add(keys: set[bytes], added: list[bytes], removals: list[Remove]) -> None:
+def _add(keys: set[bytes], added: list[bytes], removals: list[EtcdDelete]) -> None:
     expected = len(keys) + len(added)
     keys.update(added)
-    if len(keys) < expected or any(_deletes(removal, added) for removal in removals):
+    if len(keys) < expected or any(_deletes_any(removal, added) for removal in removals):
         raise StatusError(statuses.DUPLICATE_KEY)
 
 
-def _deletes(removal: Remove, keys: list[bytes]) -> bool:
+def _deletes_any(removal: EtcdDelete, keys: list[bytes]) -> bool:
     nearest = bisect_left(keys, removal.key)
     if nearest == len(keys):
         return False

@@ -11,17 +11,24 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from raycons import errors
-from raycons.client.requests.calls import Pending
-from raycons.client.requests.follower_reads import SESSION, Bound
+from raycons.client.requests.calls import PendingOperation
+from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.etcd import statuses
-from raycons.etcd.calls import first_of
+from raycons.etcd.calls import first_completed
 from raycons.etcd.server.contract import Code, StatusError
-from raycons.kv.deferred import with_numbers
-from raycons.kv.pages import FirstEntries, Pages
-from raycons.kv.watch_feed import Feed
-from raycons.machines.kv.commands import Erasing, Failed, Failure, Range, Sweep
-from raycons.machines.kv.etcd.messages import Event, Events, Hurry, Show, Shown, ShownPart
+from raycons.kv.deferred import with_deleted_counts
+from raycons.kv.pages import LimitedRangePager, RangePager
+from raycons.kv.watch_feed import WatchFeed
+from raycons.machines.kv.commands import DeleteDeferred, Failed, FailureCode, Range, Sweep
+from raycons.machines.kv.etcd.messages import (
+    EtcdEvent,
+    EtcdRange,
+    EtcdRangePart,
+    EtcdRangeResult,
+    GetEvents,
+    RequestProgress,
+)
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.mvcc.history_details import Span
 from raycons.machines.kv.mvcc.ranges import pairs_bytes
@@ -29,17 +36,17 @@ from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 
 RETRY_S = 0.1  # the pause after a question that no leader answered
-MOST_RANGE_BYTES = 512 * 1024 * 1024  # of one response
+MAX_RANGE_BYTES = 512 * 1024 * 1024  # of one response
 _LONG_RANGES = 4  # that the gateway holds at a time; the others wait
 _LONG_BYTES = 4 * 1024 * 1024
 _SESSION_S = 1.0  # after this time, any member may answer a serializable read
 _KNOWN_S = 0.25  # for a member to say its revision
 _ATTEMPTS = 3  # to read the present state in parts, while it is being compacted
-_SWEPT_AT_ONCE = 2048
+_SWEPT_PER_BATCH = 2048
 _HURRY_S = 1.0
 _COUNTING_S = 600.0  # for the keys of a long deletion
 
-NOW = Show(b"\0", count_only=True)  # asks for nothing but the revision
+NOW = EtcdRange(b"\0", count_only=True)  # asks for nothing but the revision
 
 
 class CompactedError(Exception):
@@ -50,22 +57,24 @@ class CompactedError(Exception):
         self.revision = revision
 
 
-def new_asker() -> int:
-    """A number for `Store.events` that no other gateway has."""
+def new_watch_id() -> int:
+    """A number for `EtcdStore.events` that no other gateway has."""
     return 1 + secrets.randbits(62)
 
 
-class Store:
+class EtcdStore:
     """Operations, ranges and changes. They raise StatusError and the errors of the client."""
 
     def __init__(self, client: AsyncClient) -> None:
         self.client = client
-        self.leaderless = asyncio.Event()  # set while the cluster has no leader; see `Monitor`
+        self.leaderless = (
+            asyncio.Event()
+        )  # set while the cluster has no leader; see `LeaderMonitor`
         self._long_ranges = asyncio.Semaphore(_LONG_RANGES)
 
     async def submit(self, operation: AnyOperation, timeout_s: float | None = None) -> Any:
         """The result of an operation."""
-        return _accepted(await self._outcome(self.client.begin(operation, timeout_s)))
+        return _raise_if_failed(await self._outcome(self.client.begin(operation, timeout_s)))
 
     async def revision(self, timeout_s: float | None = None) -> int:
         """A revision that includes everything that was acknowledged before."""
@@ -94,21 +103,23 @@ class Store:
             await self.leaderless.wait()
             return await self.known_revision()
 
-        return await first_of(self.revision_at_last(), without_leader())
+        return await first_completed(self.revision_at_last(), without_leader())
 
     async def deleted(self, erasure: int) -> int:
         """How many keys a long deletion has deleted."""
-        counted = await with_numbers(self.client, Erasing(0, erasure), boottime() + _COUNTING_S)
+        counted = await with_deleted_counts(
+            self.client, DeleteDeferred(0, erasure), boottime() + _COUNTING_S
+        )
         return int(counted.deleted)
 
     async def sweep(self) -> None:
         """Wait until the history that was compacted is deleted."""
-        while not (await self.submit(Sweep(_SWEPT_AT_ONCE))).finished:
+        while not (await self.submit(Sweep(_SWEPT_PER_BATCH))).finished:
             pass
 
     # --- ranges -----------------------------------------------------------------------------------
 
-    async def show(self, asked: Show, *, serializable: bool = False) -> Shown:
+    async def show(self, asked: EtcdRange, *, serializable: bool = False) -> EtcdRangeResult:
         """All pairs of a range up to its limit, and their number without it.
 
         A serializable read includes what this gateway has seen, unless no member can confirm that.
@@ -121,13 +132,13 @@ class Store:
                 return await self._whole(asked, SESSION, _SESSION_S)
         return await self._whole(asked, ReadLevel.STALE)
 
-    async def each_page(self, asked: Show, use: Callable[[Shown], object]) -> int:
+    async def each_page(self, asked: EtcdRange, use: Callable[[EtcdRangeResult], object]) -> int:
         """Pass all parts of a range to `use`; returns the store's revision at the first one."""
         return await self._pages(asked, ReadLevel.LINEARIZABLE, None, use)
 
     async def _whole(
-        self, asked: Show, level: ReadLevel | Bound, timeout_s: float | None = None
-    ) -> Shown:
+        self, asked: EtcdRange, level: ReadLevel | StalenessBound, timeout_s: float | None = None
+    ) -> EtcdRangeResult:
         if asked.end is None:
             return await self._part(asked, level, timeout_s)
         read = self._counted if asked.count_only else self._entries
@@ -140,43 +151,43 @@ class Store:
         return await read(asked, level, timeout_s)
 
     async def _entries(
-        self, asked: Show, level: ReadLevel | Bound, timeout_s: float | None
-    ) -> Shown:
-        entries = FirstEntries(asked)
+        self, asked: EtcdRange, level: ReadLevel | StalenessBound, timeout_s: float | None
+    ) -> EtcdRangeResult:
+        entries = LimitedRangePager(asked)
         size_bytes = 0
         async with contextlib.AsyncExitStack() as turn:
             while entries.query is not None:
                 page = await self._part(entries.query, level, timeout_s)
                 entries.turn(page)
                 before, size_bytes = size_bytes, size_bytes + pairs_bytes(page)
-                if size_bytes > MOST_RANGE_BYTES:
-                    text = f"the range has more than {MOST_RANGE_BYTES} bytes: give it a limit"
-                    raise StatusError(statuses.own(Code.RESOURCE_EXHAUSTED, text))
+                if size_bytes > MAX_RANGE_BYTES:
+                    text = f"the range has more than {MAX_RANGE_BYTES} bytes: give it a limit"
+                    raise StatusError(statuses.custom_status(Code.RESOURCE_EXHAUSTED, text))
                 if before <= _LONG_BYTES < size_bytes:
                     await turn.enter_async_context(self._long_ranges)
         pairs: Any = tuple(entries.pairs)
         if entries.uncounted is None:
-            return Shown(entries.revision, pairs, len(pairs), False)
+            return EtcdRangeResult(entries.revision, pairs, len(pairs), False)
         others = await self._counted(entries.uncounted, level, timeout_s)
-        return Shown(entries.revision, pairs, len(pairs) + others.count, others.count > 0)
+        return EtcdRangeResult(entries.revision, pairs, len(pairs) + others.count, others.count > 0)
 
     async def _counted(
-        self, asked: Range, level: ReadLevel | Bound, timeout_s: float | None
-    ) -> Shown:
+        self, asked: Range, level: ReadLevel | StalenessBound, timeout_s: float | None
+    ) -> EtcdRangeResult:
         counts: list[int] = []
         revision = await self._pages(
             replace(asked, limit=0), level, timeout_s, lambda page: counts.append(page.count)
         )
-        return Shown(revision, (), sum(counts), False)
+        return EtcdRangeResult(revision, (), sum(counts), False)
 
     async def _pages(
         self,
         asked: Range,
-        level: ReadLevel | Bound,
+        level: ReadLevel | StalenessBound,
         timeout_s: float | None,
-        use: Callable[[Shown], object],
+        use: Callable[[EtcdRangeResult], object],
     ) -> int:
-        pages, revision = Pages(asked), 0
+        pages, revision = RangePager(asked), 0
         while pages.query is not None:
             page = await self._part(pages.query, level, timeout_s)
             pages.turn(page)
@@ -184,25 +195,27 @@ class Store:
             revision = revision or page.revision
         return revision
 
-    async def _part(self, asked: Range, level: ReadLevel | Bound, timeout_s: float | None) -> Shown:
+    async def _part(
+        self, asked: Range, level: ReadLevel | StalenessBound, timeout_s: float | None
+    ) -> EtcdRangeResult:
         result = await self._outcome(self.client.begin_read(asked, level, timeout_s))
-        found = _accepted(result[0] if isinstance(result, tuple) else result)  # with its age
-        if not isinstance(found, Shown | ShownPart):
+        found = _raise_if_failed(result[0] if isinstance(result, tuple) else result)  # with its age
+        if not isinstance(found, EtcdRangeResult | EtcdRangePart):
             raise errors.ProtocolMismatch(f"the answer to a range is {type(found).__name__}")
-        return found  # type: ignore[return-value]  # `Pages` tells them apart
+        return found  # type: ignore[return-value]  # `RangePager` tells them apart
 
     # --- changes ----------------------------------------------------------------------------------
 
     async def events(
         self, span: Span, after: int, *, waits: bool, follows: bool = False, asker: int = 0
-    ) -> tuple[list[Event], int, bool]:
+    ) -> tuple[list[EtcdEvent], int, bool]:
         """The next changes, the revision up to which they are all, and whether there are more.
 
-        It asks until a leader answers; see `Events` for the flags. Raises CompactedError.
+        It asks until a leader answers; see `GetEvents` for the flags. Raises CompactedError.
         """
-        feed, asker = Feed(*span, after), asker or new_asker()
+        feed, asker = WatchFeed(*span, after), asker or new_watch_id()
         while True:
-            question = Events(**asdict(feed.question), waits=waits, follows=follows, asker=asker)
+            question = GetEvents(**asdict(feed.question), waits=waits, follows=follows, asker=asker)
             try:
                 reply = await self._outcome(self.client.begin_question(question, QUESTION_S))
             except asyncio.CancelledError:
@@ -214,11 +227,11 @@ class Store:
                     raise
                 await asyncio.sleep(RETRY_S)
                 continue
-            if isinstance(reply, Failed) and reply.reason is Failure.COMPACTED:
+            if isinstance(reply, Failed) and reply.reason is FailureCode.COMPACTED:
                 raise CompactedError(reply.bound)
-            if isinstance(reply, Failed) and reply.reason is Failure.FUTURE_REVISION:
+            if isinstance(reply, Failed) and reply.reason is FailureCode.FUTURE_REVISION:
                 return [], reply.bound, False
-            feed.told(_accepted(reply))
+            feed.told(_raise_if_failed(reply))
             if not feed.question.place:
                 events: list[Any] = [feed.take()[0] for _ in range(len(feed))]
                 if any(event.place for event in events):
@@ -228,10 +241,10 @@ class Store:
     def hurry(self, asker: int) -> None:
         """Let the leader answer the `events` of this asker now; this may get lost."""
         with contextlib.suppress(errors.RayconsError):
-            done = self.client.begin_question(Hurry(asker), _HURRY_S).done
+            done = self.client.begin_question(RequestProgress(asker), _HURRY_S).done
             done.add_done_callback(asyncio.Future.exception)
 
-    async def _outcome(self, pending: Pending) -> Any:
+    async def _outcome(self, pending: PendingOperation) -> Any:
         try:
             return await pending.done
         except BaseException as error:
@@ -239,7 +252,7 @@ class Store:
             raise
 
 
-def _accepted(result: Any) -> Any:
+def _raise_if_failed(result: Any) -> Any:
     if isinstance(result, Failed):
-        raise StatusError(statuses.of_failure(result))
+        raise StatusError(statuses.status_of_failure(result))
     return result

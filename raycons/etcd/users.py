@@ -12,16 +12,16 @@ from pathlib import Path
 
 from raycons.errors import BadArgument
 from raycons.etcd import statuses
-from raycons.etcd.identity import Identity
-from raycons.etcd.schema import Message, message
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call, StatusError
 
 _WRONG_S = 0.1  # that a connection waits after each wrong password
 
-_Token = message("AuthenticateResponse")
-_Status = message("AuthStatusResponse")
-_Roles = message("AuthUserGetResponse")
-_Names = message("AuthUserListResponse")
+_Token = message_class("AuthenticateResponse")
+_Status = message_class("AuthStatusResponse")
+_Roles = message_class("AuthUserGetResponse")
+_Names = message_class("AuthUserListResponse")
 
 
 def read_users(path: str) -> dict[str, str]:
@@ -42,7 +42,7 @@ def read_users(path: str) -> dict[str, str]:
     return users
 
 
-class _Guesses:
+class _LoginAttempts:
     """The attempts of one connection."""
 
     def __init__(self) -> None:
@@ -50,10 +50,10 @@ class _Guesses:
         self.was_wrong = False
 
 
-class Users:
+class AuthService:
     """Admits calls; all of them if there are no `passwords`."""
 
-    def __init__(self, passwords: dict[str, str], secret: bytes, identity: Identity) -> None:
+    def __init__(self, passwords: dict[str, str], secret: bytes, identity: GatewayIdentity) -> None:
         self.enabled = bool(passwords)
         self._secret = secret
         self._header = identity.header
@@ -69,26 +69,26 @@ class Users:
         if token is None:
             if call.peer.certified_as not in self._tokens:
                 raise StatusError(statuses.USER_EMPTY)
-        elif token != call.peer.notes.get(Users):
+        elif token != call.peer.notes.get(AuthService):
             name = token.removeprefix("Bearer ").partition(".")[0]
             try:
                 expected = self._tokens[bytes.fromhex(name).decode()]
             except (ValueError, KeyError):
                 raise StatusError(statuses.INVALID_TOKEN) from None
-            if not _same(token.removeprefix("Bearer "), expected):
+            if not _constant_time_equal(token.removeprefix("Bearer "), expected):
                 raise StatusError(statuses.INVALID_TOKEN)
-            call.peer.notes[Users] = token
+            call.peer.notes[AuthService] = token
 
     async def authenticate(self, call: Call, request: Message) -> bytes:
         """Authenticate."""
         if not self.enabled:
             raise StatusError(statuses.AUTH_NOT_ENABLED)
         token = self._token(request.name, request.password)
-        guesses = call.peer.notes.setdefault(_Guesses, _Guesses())
+        guesses = call.peer.notes.setdefault(_LoginAttempts, _LoginAttempts())
         async with guesses.turn:
             if guesses.was_wrong:
                 await asyncio.sleep(_WRONG_S)
-            guesses.was_wrong = not _same(token, self._tokens.get(request.name, ""))
+            guesses.was_wrong = not _constant_time_equal(token, self._tokens.get(request.name, ""))
             if guesses.was_wrong:
                 raise StatusError(statuses.AUTH_FAILED)
         return self._response(_Token(token=token))
@@ -111,5 +111,5 @@ class Users:
         return self._header(0) + bytes(response.SerializeToString())
 
 
-def _same(given: str, expected: str) -> bool:
+def _constant_time_equal(given: str, expected: str) -> bool:
     return hmac.compare_digest(given.encode(errors="replace"), expected.encode())

@@ -6,27 +6,32 @@ import asyncio
 from typing import Any
 
 from raycons.etcd import statuses
-from raycons.etcd.calls import Requests, abort
-from raycons.etcd.events import Delivery, Style
-from raycons.etcd.hub import Hub, Watcher
-from raycons.etcd.identity import Identity
-from raycons.etcd.ranges import end_of
-from raycons.etcd.schema import Message, message
+from raycons.etcd.calls import RequestStream, abort
+from raycons.etcd.events import WatchOptions, WatchResponseBody
+from raycons.etcd.hub import Watcher, WatchHub
+from raycons.etcd.identity import GatewayIdentity
+from raycons.etcd.ranges import range_end_of
+from raycons.etcd.schema import Message, message_class
 from raycons.etcd.server.contract import Call
-from raycons.etcd.store import Store
+from raycons.etcd.store import EtcdStore
 
-MOST_WATCHES = 200_000  # of a gateway
+MAX_WATCHES = 200_000  # of a gateway
 
-_Response = message("WatchResponse")
+_Response = message_class("WatchResponse")
 _NO_WATCH = -1
 _NO_PUT, _NO_DELETE = 0, 1
 
 
 class WatchStream:
-    """The watches of one call; an `Outlet`."""
+    """The watches of one call; an `WatchSink`."""
 
     def __init__(
-        self, call: Call, store: Store, hub: Hub, identity: Identity, progress_s: float
+        self,
+        call: Call,
+        store: EtcdStore,
+        hub: WatchHub,
+        identity: GatewayIdentity,
+        progress_s: float,
     ) -> None:
         self.turn = asyncio.Lock()
         self._call = call
@@ -43,7 +48,7 @@ class WatchStream:
         self._progress_requested = False
         self._progress_due = asyncio.Event()
 
-    async def serve(self, requests: Requests) -> None:
+    async def serve(self, requests: RequestStream) -> None:
         """Answer requests; the watches go on after the last one, until the call is cancelled."""
         progress = asyncio.gather(self._notify(), self._answer_progress())
         try:
@@ -75,13 +80,13 @@ class WatchStream:
                 self._progress_due.set()
 
     def _create(self, request: Message, now: int) -> None:
-        key, end = request.key or b"\0", end_of(request.range_end)
+        key, end = request.key or b"\0", range_end_of(request.range_end)
         refusal = self._refusal(request, key, end)
         if refusal:
             self._send(now, watch_id=_NO_WATCH, created=True, canceled=True, cancel_reason=refusal)
             return
         id = request.watch_id or self._free_id()
-        style = Style(
+        style = WatchOptions(
             _NO_PUT not in request.filters,
             _NO_DELETE not in request.filters,
             request.prev_kv,
@@ -106,8 +111,8 @@ class WatchStream:
             return "raycons: the only filters are NOPUT and NODELETE"
         if len(key) + len(end or b"") > 2 * self._store.client.settings.max_key_bytes + 1:
             return statuses.TOO_LARGE.text
-        if self._hub.watchers >= MOST_WATCHES:
-            return f"raycons: a gateway serves at most {MOST_WATCHES} watches"
+        if self._hub.watchers >= MAX_WATCHES:
+            return f"raycons: a gateway serves at most {MAX_WATCHES} watches"
         return ""
 
     def _free_id(self) -> int:
@@ -171,7 +176,7 @@ class WatchStream:
         while self._call.congested:
             await self._call.drained()
 
-    def deliver(self, watcher: Watcher, delivery: Delivery) -> None:
+    def deliver(self, watcher: Watcher, delivery: WatchResponseBody) -> None:
         """See Outlet."""
         if watcher in self._silent:
             self._silent[watcher] = False

@@ -8,23 +8,23 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from raycons.client.names import INTERNAL, text_bytes
-from raycons.client.requests.follower_reads import SESSION, Bound
+from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 from raycons.kv.entries import Entries, Entry, Key
-from raycons.kv.pages import Pages
+from raycons.kv.pages import RangePager
 from raycons.legible import brief
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import Add
+from raycons.machines.kv.coordination import Increment
 from raycons.machines.kv.keys import after_prefix
 from raycons.member.protocol import ReadLevel
 from raycons.numeric import real_number, whole_number
 from raycons.serialization.codecs import ValueCodec, encode_within
-from raycons.serialization.unreadable import decoded
+from raycons.serialization.unreadable import decode_value
 
 V = TypeVar("V")
 
-_LEVELS: dict[str, ReadLevel | Bound] = {
+_LEVELS: dict[str, ReadLevel | StalenessBound] = {
     "linearizable": ReadLevel.LINEARIZABLE,
     "session": SESSION,
     "stale": ReadLevel.STALE,
@@ -34,7 +34,7 @@ _AFTER_INTERNAL = after_prefix(INTERNAL)
 _NOW = 0  # the revision that stands for the current one
 
 
-def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | Bound:
+def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | StalenessBound:
     """The read level with this name, or that of a session read whose result has a limited age."""
     if not isinstance(level, str) or level not in _LEVELS:
         raise BadArgument(
@@ -49,7 +49,7 @@ def read_level(level: Any, max_lag_s: float | None = None) -> ReadLevel | Bound:
         )
     if level == "stale":
         raise BadArgument("a stale read has no max_lag; leave out level='stale' to limit the age")
-    return Bound(lag_s)
+    return StalenessBound(lag_s)
 
 
 def timeout_seconds(timeout: Any, remedy: str = "a positive number of seconds") -> float | None:
@@ -62,7 +62,7 @@ def timeout_seconds(timeout: Any, remedy: str = "a positive number of seconds") 
     return seconds
 
 
-def whole(name: str, value: Any, least: int = 0) -> int:
+def check_whole_number(name: str, value: Any, least: int = 0) -> int:
     """A whole number of any type as an `int`: at least `least`, and one that fits a revision."""
     if type(value) is int and least <= value <= _NEWEST_REVISION:
         return value
@@ -138,7 +138,7 @@ class OperationBuilder(Generic[V]):
             )
         return commands.Append(self.written_key(key), self.value(value))
 
-    def add(self, key: Key, amount: int) -> Add:
+    def add(self, key: Key, amount: int) -> Increment:
         """Check the arguments, and build the operation."""
         if self.codec.name not in ("bytes", "json"):
             raise BadArgument(
@@ -148,7 +148,7 @@ class OperationBuilder(Generic[V]):
         number = whole_number(amount)
         if number is None or abs(number) > _NEWEST_REVISION:
             raise BadArgument(f"amount is {brief(amount)}; give a whole number below 2**63")
-        return Add(self.written_key(key), number)
+        return Increment(self.written_key(key), number)
 
     def delete(self, key: Key) -> commands.Delete:
         """Check the arguments, and build the operation."""
@@ -174,16 +174,16 @@ class OperationBuilder(Generic[V]):
             parts.append(commands.Delete(max(first, _AFTER_INTERNAL), last))
         return tuple(parts)
 
-    def swap(self, key: Key, expect: V | None, value: V) -> commands.Swap:
+    def swap(self, key: Key, expect: V | None, value: V) -> commands.CompareAndSwap:
         """Check the arguments, and build the operation."""
         if not self.codec.canonical:
             self.comparable(value)
         expected = None if expect is None else self.comparable(expect)
-        return commands.Swap(self.written_key(key), expected, self.value(value))
+        return commands.CompareAndSwap(self.written_key(key), expected, self.value(value))
 
     def get(self, key: Key, revision: int) -> commands.Range:
         """Check the arguments, and build the query."""
-        asked = revision if revision is _NOW else whole("revision", revision)
+        asked = revision if revision is _NOW else check_whole_number("revision", revision)
         return commands.Range(self.key(key), None, 0, asked)
 
     def range(
@@ -198,7 +198,10 @@ class OperationBuilder(Generic[V]):
     ) -> commands.Range:
         """Check the arguments, and build the query."""
         first, last = self.span(prefix, start, end)
-        limit, revision = whole("limit", limit), whole("revision", revision)
+        limit, revision = (
+            check_whole_number("limit", limit),
+            check_whole_number("revision", revision),
+        )
         return commands.Range(
             first, last, limit, revision, keys_only=bool(keys_only), descending=bool(descending)
         )
@@ -212,10 +215,10 @@ class OperationBuilder(Generic[V]):
         keys_only: bool,
         revision: int,
         descending: bool,
-    ) -> Pages:
+    ) -> RangePager:
         """Check the arguments, and build the queries for a range in pages of `page` entries."""
-        page = whole("page", page, 1)
-        return Pages(self.range(prefix, start, end, page, keys_only, revision, descending))
+        page = check_whole_number("page", page, 1)
+        return RangePager(self.range(prefix, start, end, page, keys_only, revision, descending))
 
     def watched(
         self, prefix: Key | None, key: Key | None, start: Key | None, end: Key | None
@@ -264,7 +267,7 @@ class OperationBuilder(Generic[V]):
 
     def entry(self, pair: commands.KeyValue) -> Entry[V]:
         """A stored pair with its value decoded."""
-        value = None if pair.value is None else decoded(self.codec, pair.key, pair.value)
+        value = None if pair.value is None else decode_value(self.codec, pair.key, pair.value)
         return Entry(pair.key, value, pair.create_revision, pair.mod_revision, pair.version)
 
     def entries(self, done: commands.RangeDone) -> Entries[V]:

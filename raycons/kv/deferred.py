@@ -12,29 +12,29 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.claims.leases import RETRY_S, is_passing
+from raycons.client.claims.leases import RETRY_S, is_transient
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.errors import NotApplied, OutcomeUnknown, Unreachable, Unsupported
-from raycons.machines.kv.commands import Delete, DeleteDone, Erasing, Txn, TxnDone
-from raycons.machines.kv.coordination import Deferring, Erased, Holding
+from raycons.machines.kv.commands import Delete, DeleteDeferred, DeleteDone, Txn, TxnDone
+from raycons.machines.kv.coordination import DeferredWrite, FencedWrite, GetDeletedCount
 from raycons.member.clock import boottime
 
 LONG = 1000  # steps of a transaction
 
 _IDLE_ANSWERS = 4  # in sequence without another deletion, each after `HOLD_S`
-_SHORTEST_S = 0.001  # of a timeout
+_MIN_S = 0.001  # of a timeout
 
 
-def may_be_long(operation: Any) -> bool:
+def should_defer(operation: Any) -> bool:
     """Whether members should leave for later what takes them long: ranges, and very many puts."""
     match operation:
         case Delete(_, end):
             return end is not None
         case Txn(_, then, otherwise):
             steps = (*then, *otherwise)
-            return len(steps) > LONG or any(map(may_be_long, steps))
-        case Holding(_, guarded):
-            return may_be_long(guarded)
+            return len(steps) > LONG or any(map(should_defer, steps))
+        case FencedWrite(_, guarded):
+            return should_defer(guarded)
         case _:
             return False
 
@@ -45,45 +45,47 @@ async def commit_uncounted(client: AsyncClient, txn: Txn) -> bool:
     Returns whether its conditions held.
     """
     with suppress(Unsupported):  # in that case nothing was done
-        return bool((await client.submit(Deferring(txn))).succeeded)
+        return bool((await client.submit(DeferredWrite(txn))).succeeded)
     return bool((await client.submit(txn)).succeeded)
 
 
-async def with_numbers(client: AsyncClient, done: Any, deadline: float) -> Any:
+async def with_deleted_counts(client: AsyncClient, done: Any, deadline: float) -> Any:
     """The result of an operation, after the numbers of all keys that it deleted are known.
 
     Raises:
         OutcomeUnknown: they are not known at `deadline`.
     """
     match done:
-        case Erasing(revision, erasure):
-            return DeleteDone(revision, await _deleted(client, erasure, deadline))
-        case TxnDone(_, _, results) if any(isinstance(result, Erasing) for result in results):
-            counted = [await with_numbers(client, result, deadline) for result in results]
+        case DeleteDeferred(revision, erasure):
+            return DeleteDone(revision, await _deleted_count(client, erasure, deadline))
+        case TxnDone(_, _, results) if any(
+            isinstance(result, DeleteDeferred) for result in results
+        ):
+            counted = [await with_deleted_counts(client, result, deadline) for result in results]
             return msgspec.structs.replace(done, results=tuple(counted))
         case _:
             return done
 
 
-async def _deleted(client: AsyncClient, erasure: int, deadline: float) -> int:
+async def _deleted_count(client: AsyncClient, erasure: int, deadline: float) -> int:
     known, idle = -1, 0
     while idle < _IDLE_ANSWERS:
         try:
-            left_s = max(deadline - boottime(), _SHORTEST_S)
-            counted = await client.ask(Erased(erasure), min(left_s, QUESTION_S))
+            left_s = max(deadline - boottime(), _MIN_S)
+            counted = await client.ask(GetDeletedCount(erasure), min(left_s, QUESTION_S))
         except NotApplied as error:
-            is_lasting = not is_passing(error) or isinstance(error, Unreachable)
+            is_lasting = not is_transient(error) or isinstance(error, Unreachable)
             if is_lasting or not boottime() < deadline < inf:
-                raise _uncounted(error) from error
+                raise _uncounted_error(error) from error
             await asyncio.sleep(RETRY_S)
             continue
         if counted.finished:
             return int(counted.deleted)
         idle = idle + 1 if counted.deleted == known else 0
         known = counted.deleted
-    raise _uncounted("the members do not remove them; perhaps their disks are full: compact")
+    raise _uncounted_error("the members do not remove them; perhaps their disks are full: compact")
 
 
-def _uncounted(reason: object) -> OutcomeUnknown:
+def _uncounted_error(reason: object) -> OutcomeUnknown:
     make = OutcomeUnknown.timed_out if isinstance(reason, TimeoutError) else OutcomeUnknown
     return make(f"all keys in the range were deleted, but their number is unknown: {reason}")

@@ -27,7 +27,7 @@ class Entry(Generic[V]):
         return self.key.decode("utf-8", "backslashreplace")
 
 
-class _CountedLater:
+class _LazyCount:
     """A result whose `count` is determined when it is first read."""
 
     __slots__ = ("__weakref__", "_count_all")
@@ -41,7 +41,7 @@ class _CountedLater:
 
 
 @dataclass(frozen=True, slots=True)
-class Entries(_CountedLater, Generic[V]):
+class Entries(_LazyCount, Generic[V]):
     """The entries of a range, in key order, or in reverse if requested."""
 
     entries: tuple[Entry[V], ...]

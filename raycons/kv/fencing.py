@@ -14,26 +14,26 @@ from typing import Any, NamedTuple, Protocol, Self, TypeVar
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.leases import Lease, Leases
+from raycons.client.claims.leases import ClientLease, LeaseKeeper
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
 from raycons.errors import BadArgument
 from raycons.kv.builder import timeout_seconds
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Append, Delete, Put, Swap, Txn
-from raycons.machines.kv.coordination import Add, Attach, Expiring, Holding
+from raycons.machines.kv.commands import Append, CompareAndSwap, Delete, Put, Txn
+from raycons.machines.kv.coordination import FencedWrite, Increment, PutAttached, WriteWithTtl
 from raycons.member.clock import boottime
 from raycons.numeric import real_number
 
 T = TypeVar("T")
 
-Change = Add | Append | Swap
-Guarded = Put | Append | Delete | Swap | Txn | Attach | Add | Expiring
+Change = Increment | Append | CompareAndSwap
+Fenced = Put | Append | Delete | CompareAndSwap | Txn | PutAttached | Increment | WriteWithTtl
 
 _tasks: set[asyncio.Future[Any]] = set()  # that run; event loops keep only weak references
 
 
-class Claimed(NamedTuple):
+class HeldClaim(NamedTuple):
     """The claim that `holding=` adds to a write."""
 
     id: ClaimId
@@ -41,18 +41,18 @@ class Claimed(NamedTuple):
     cluster: str  # its uuid; "" where the client does not know it
 
 
-class Held(Protocol):
+class Holdable(Protocol):
     """Accepted by `holding=`: a lock, a semaphore, a side of a read-write lock, or an election."""
 
     @property
-    def claim(self) -> Claimed:
+    def claim(self) -> HeldClaim:
         """The claim; raises LockLost, or NotHeld."""
 
     async def resume(self) -> None:
         """If it was lost, claim it again; raises LockLost if another program has had it since."""
 
 
-class Leased(Protocol):
+class LeaseLike(Protocol):
     """Accepted by `lease=`."""
 
     @property
@@ -60,13 +60,13 @@ class Leased(Protocol):
         """The lease's number in the cluster; raises LeaseEnded."""
 
 
-def guarded(operation: Guarded, holding: Held, cluster: str) -> Holding | Expiring:
+def fenced(operation: Fenced, holding: Holdable, cluster: str) -> FencedWrite | WriteWithTtl:
     """The operation with a condition: members refuse it if `holding` is no longer held.
 
     Raises LockLost, or NotHeld, if the client already knows that the members would refuse.
     """
     claim = getattr(holding, "claim", None)
-    if not isinstance(claim, Claimed):
+    if not isinstance(claim, HeldClaim):
         raise BadArgument(
             f"holding= takes a lock, a semaphore or an election of this process, not {holding!r}"
         )
@@ -74,23 +74,23 @@ def guarded(operation: Guarded, holding: Held, cluster: str) -> Holding | Expiri
         raise BadArgument(
             f"{claim.name!r} is held in another cluster, which cannot guard a write to this one"
         )
-    if isinstance(operation, Expiring):
+    if isinstance(operation, WriteWithTtl):
         return msgspec.structs.replace(operation, claims=(claim.id,))
-    return Holding((claim.id,), operation)
+    return FencedWrite((claim.id,), operation)
 
 
-async def guard(
-    operation: Guarded, holding: Held, cluster: str, timeout: float | None
-) -> tuple[Holding | Expiring, float | None]:
-    """As `guarded`, for a write that may end work during which the cluster was out of reach.
+async def fenced_with_resume(
+    operation: Fenced, holding: Holdable, cluster: str, timeout: float | None
+) -> tuple[FencedWrite | WriteWithTtl, float | None]:
+    """As `fenced`, for a write that may end work during which the cluster was out of reach.
 
     Also returns what is left of the write's `timeout`; raises Unavailable if it has passed.
     """
     with suppress(errors.LockLost):
-        return guarded(operation, holding, cluster), timeout
+        return fenced(operation, holding, cluster), timeout
     if timeout is None:
         await holding.resume()
-        return guarded(operation, holding, cluster), None
+        return fenced(operation, holding, cluster), None
     # It goes on after the timeout: a cancelled one gives the lock up, and no retry could write.
     resuming = asyncio.ensure_future(holding.resume())
     _tasks.add(resuming)
@@ -104,7 +104,7 @@ async def guard(
             " resumed; nothing was written"
         )
     resuming.result()
-    return guarded(operation, holding, cluster), left_s
+    return fenced(operation, holding, cluster), left_s
 
 
 def _forget(task: asyncio.Future[Any]) -> None:
@@ -113,7 +113,7 @@ def _forget(task: asyncio.Future[Any]) -> None:
         task.exception()  # the next use of the lock raises LockLost again
 
 
-def attached(put: Put, lease: Leased | None, ttl: Any) -> Attach:
+def attached_put(put: Put, lease: LeaseLike | None, ttl: Any) -> PutAttached:
     """The put of a key that is deleted when `lease` ends, or after `ttl` seconds."""
     if lease is not None and ttl is not None:
         raise BadArgument("give either lease or ttl, not both: each of them deletes the key")
@@ -121,13 +121,13 @@ def attached(put: Put, lease: Leased | None, ttl: Any) -> Attach:
         id = getattr(lease, "id", None)
         if not isinstance(id, int):
             raise BadArgument(f"lease= takes a lease made by cluster.lease(), not {lease!r}")
-        return Attach(put, lease=id)
-    return Attach(put, ttl_us=_microseconds(ttl))
+        return PutAttached(put, lease=id)
+    return PutAttached(put, ttl_us=_microseconds(ttl))
 
 
-def expiring(change: Change, ttl: Any) -> Change | Expiring:
+def with_ttl(change: Change, ttl: Any) -> Change | WriteWithTtl:
     """The change of a key that is deleted after `ttl` seconds; None: it has no time to live."""
-    return change if ttl is None else Expiring(change, _microseconds(ttl))
+    return change if ttl is None else WriteWithTtl(change, _microseconds(ttl))
 
 
 def _microseconds(ttl: Any) -> int:
@@ -137,7 +137,7 @@ def _microseconds(ttl: Any) -> int:
     return round(seconds * 1e6)
 
 
-class OnOneLoop:
+class LoopBound:
     """An object for one event loop, on which it was made; on another, its calls would never end."""
 
     def __init__(self) -> None:
@@ -146,7 +146,7 @@ class OnOneLoop:
     def check_loop(self) -> None:
         """Raise WrongEventLoop on any other loop."""
         if asyncio.get_running_loop() is not self._loop:
-            raise outcome.wrong_loop()
+            raise outcome.wrong_loop_error()
 
     def report_loss(self, on_lost: Callable[[str], object] | None, reason: str) -> None:
         """Call the user's callback, and run it as a task if it is a coroutine function.
@@ -174,7 +174,7 @@ class OnOneLoop:
         self._loop.call_exception_handler(context)
 
 
-async def answered(answer: Awaitable[T], timeout: float | None, what: str) -> T:
+async def await_outcome(answer: Awaitable[T], timeout: float | None, what: str) -> T:
     """Await the answer; raises OutcomeUnknown if that takes longer than `timeout` seconds.
 
     `what` is what the cluster has not confirmed.
@@ -191,7 +191,7 @@ async def answered(answer: Awaitable[T], timeout: float | None, what: str) -> T:
         ) from None
 
 
-class AsyncLease(NotPicklable, OnOneLoop):
+class AsyncLease(NotPicklable, LoopBound):
     """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
 
     It ends with its `async with` block, or with this process. If it ends earlier, `lost` is set,
@@ -201,14 +201,14 @@ class AsyncLease(NotPicklable, OnOneLoop):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self, leases: Leases, ttl_s: float, on_lost: Callable[[str], object] | None
+        self, leases: LeaseKeeper, ttl_s: float, on_lost: Callable[[str], object] | None
     ) -> None:
         super().__init__()
         self.ttl = float(ttl_s)
         self.lost = asyncio.Event()
         self._leases = leases
         self._on_lost = on_lost
-        self._lease: Lease | None = None
+        self._lease: ClientLease | None = None
         self._reason = ""
 
     @property
@@ -245,14 +245,14 @@ class AsyncLease(NotPicklable, OnOneLoop):
             raise errors.Unavailable.timed_out(
                 f"no lease was granted within {timeout:g} s"
             ) from None
-        if not isinstance(result, Lease):
-            raise outcome.raised(result)
+        if not isinstance(result, ClientLease):
+            raise outcome.to_exception(result)
         self.lost.clear()
         self._lease = result
 
     def _return(self, result: Any) -> None:
         """End a lease that was granted after `begin` had ended."""
-        if isinstance(result, Lease):
+        if isinstance(result, ClientLease):
             self._leases.end(result, lambda _: None)
 
     async def end(self, *, timeout: float | None = None) -> None:
@@ -271,7 +271,7 @@ class AsyncLease(NotPicklable, OnOneLoop):
                 ended.set_result(result)
 
         self._leases.end(lease, tell)
-        result = await answered(ended, timeout, "the lease has ended")
+        result = await await_outcome(ended, timeout, "the lease has ended")
         if isinstance(result, Exception):
             raise result
         if not result:
@@ -293,7 +293,7 @@ class AsyncLease(NotPicklable, OnOneLoop):
             if error is None:
                 raise
 
-    def _begun(self) -> Lease:
+    def _begun(self) -> ClientLease:
         if self._lease is not None:
             return self._lease
         if self.lost.is_set():

@@ -17,26 +17,26 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Generic, Literal, TypeVar, overload
 
-from raycons.client.not_picklable import BY_NAME, NotPicklable, Origin, refusal
+from raycons.client.not_picklable import BY_NAME, HandleOrigin, NotPicklable, not_picklable_error
 from raycons.client.requests import outcome
-from raycons.client.requests.follower_reads import Bound
+from raycons.client.requests.follower_reads import StalenessBound
 from raycons.client.requests.recipients import range_result
 from raycons.client.shell import AsyncClient
 from raycons.errors import OutcomeUnknown, Unsupported
-from raycons.kv.builder import OperationBuilder, read_level, timeout_seconds, whole
-from raycons.kv.deferred import may_be_long, with_numbers
+from raycons.kv.builder import OperationBuilder, check_whole_number, read_level, timeout_seconds
+from raycons.kv.deferred import should_defer, with_deleted_counts
 from raycons.kv.entries import Entries, Entry, Key, Outcome
-from raycons.kv.fencing import Held, Leased, attached, expiring, guard
-from raycons.kv.pages import FirstEntries, Pages
-from raycons.kv.queue_steps import WithItems
-from raycons.kv.transactions import Draft, KeyOf, Steps, joined
+from raycons.kv.fencing import Holdable, LeaseLike, attached_put, fenced_with_resume, with_ttl
+from raycons.kv.pages import LimitedRangePager, RangePager
+from raycons.kv.queue_steps import TxnWithQueueSteps
+from raycons.kv.transactions import KeyOf, Steps, TxnBuilder, merge_step_results
 from raycons.kv.watch import AsyncWatch
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import Added, Deferring
+from raycons.machines.kv.coordination import DeferredWrite, Incremented
 from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 from raycons.serialization.codecs import ValueCodec, codec_named
-from raycons.serialization.unreadable import decoded
+from raycons.serialization.unreadable import decode_value
 
 V = TypeVar("V")
 R = TypeVar("R")
@@ -44,7 +44,7 @@ R = TypeVar("R")
 Level = Literal["linearizable", "session", "stale"]
 
 
-class AsyncTxn(NotPicklable, Draft[V]):
+class AsyncTxn(NotPicklable, TxnBuilder[V]):
     """A transaction; see `AsyncKv.txn`."""
 
     def __init__(
@@ -55,7 +55,7 @@ class AsyncTxn(NotPicklable, Draft[V]):
         self._holder = holder
 
     async def commit(
-        self, *, holding: Held | None = None, timeout: float | None = None
+        self, *, holding: Holdable | None = None, timeout: float | None = None
     ) -> Outcome[V]:
         """Carry out the transaction exactly once; returns the branch taken and its results.
 
@@ -75,7 +75,7 @@ class AsyncKv(Generic[V]):
     """
 
     # The cluster's handle, which would close the client if nothing referred to it.
-    holder: Origin | None = None
+    holder: HandleOrigin | None = None
 
     @overload
     def __init__(self: AsyncKv[bytes], client: AsyncClient) -> None: ...
@@ -92,7 +92,7 @@ class AsyncKv(Generic[V]):
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self.holder is None:
-            raise refusal(self, BY_NAME)
+            raise not_picklable_error(self, BY_NAME)
         return self.holder.remade_kv(self._builder.codec, blocking=False)
 
     # --- writing ----------------------------------------------------------------------------------
@@ -102,9 +102,9 @@ class AsyncKv(Generic[V]):
         key: Key,
         value: V,
         *,
-        lease: Leased | None = None,
+        lease: LeaseLike | None = None,
         ttl: float | None = None,
-        holding: Held | None = None,
+        holding: Holdable | None = None,
         timeout: float | None = None,
     ) -> int:
         """Set `key` to `value`; returns the revision of the change.
@@ -125,7 +125,7 @@ class AsyncKv(Generic[V]):
         """
         if lease is not None or ttl is not None or holding is not None:
             put = self._builder.put(key, value)
-            operation = put if lease is None and ttl is None else attached(put, lease, ttl)
+            operation = put if lease is None and ttl is None else attached_put(put, lease, ttl)
             done = await write(self._client, operation, holding, timeout)
             return _expect(done, commands.PutDone).revision
         pending = self._client.begin(self._builder.put(key, value), timeout)
@@ -142,7 +142,7 @@ class AsyncKv(Generic[V]):
         value: V,
         *,
         ttl: float | None = None,
-        holding: Held | None = None,
+        holding: Holdable | None = None,
         timeout: float | None = None,
     ) -> int:
         """Append `value` to the value of `key`; returns the revision of the change.
@@ -155,7 +155,7 @@ class AsyncKv(Generic[V]):
             ValueTooLarge: the result would exceed the limit for values; nothing was appended.
             BadArgument: the handle has a codec, whose encoded values cannot be concatenated.
         """
-        operation = expiring(self._builder.append(key, value), ttl)
+        operation = with_ttl(self._builder.append(key, value), ttl)
         done = await write(self._client, operation, holding, timeout)
         return _expect(done, commands.PutDone).revision
 
@@ -165,7 +165,7 @@ class AsyncKv(Generic[V]):
         amount: int = 1,
         *,
         ttl: float | None = None,
-        holding: Held | None = None,
+        holding: Holdable | None = None,
         timeout: float | None = None,
     ) -> int:
         """Add `amount` to the number at `key`, 0 if absent; returns the sum.
@@ -177,12 +177,12 @@ class AsyncKv(Generic[V]):
         Raises:
             Refused: the value is not a number, or the sum would be too long.
         """
-        operation = expiring(self._builder.add(key, amount), ttl)
+        operation = with_ttl(self._builder.add(key, amount), ttl)
         done = await write(self._client, operation, holding, timeout)
-        return _expect(done, Added).value
+        return _expect(done, Incremented).value
 
     async def delete(
-        self, key: Key, *, holding: Held | None = None, timeout: float | None = None
+        self, key: Key, *, holding: Holdable | None = None, timeout: float | None = None
     ) -> int:
         """Delete `key`; returns the number of deleted keys, 0 or 1."""
         done = await write(self._client, self._builder.delete(key), holding, timeout)
@@ -194,7 +194,7 @@ class AsyncKv(Generic[V]):
         prefix: Key | None = None,
         start: Key | None = None,
         end: Key | None = None,
-        holding: Held | None = None,
+        holding: Holdable | None = None,
         timeout: float | None = None,
     ) -> int:
         """Delete all keys with `prefix`, or from `start` to before `end`; returns their number.
@@ -207,7 +207,7 @@ class AsyncKv(Generic[V]):
         parts = self._builder.delete_range(prefix, start, end)
         operation = parts[0] if len(parts) == 1 else commands.Txn((), parts, ())
         done = await write(self._client, operation, holding, timeout)
-        whole = joined(done.results) if isinstance(done, commands.TxnDone) else done
+        whole = merge_step_results(done.results) if isinstance(done, commands.TxnDone) else done
         return _expect(whole, commands.DeleteDone).deleted
 
     async def compare_and_swap(
@@ -217,7 +217,7 @@ class AsyncKv(Generic[V]):
         expect: V | None,
         value: V,
         ttl: float | None = None,
-        holding: Held | None = None,
+        holding: Holdable | None = None,
         timeout: float | None = None,
     ) -> bool:
         """Set `key` to `value` if its value is `expect` (None: if it is absent).
@@ -227,7 +227,7 @@ class AsyncKv(Generic[V]):
         Raises:
             BadArgument: the codec is not canonical (cloudpickle), so its bytes cannot be compared.
         """
-        operation = expiring(self._builder.swap(key, expect, value), ttl)
+        operation = with_ttl(self._builder.swap(key, expect, value), ttl)
         done = await write(self._client, operation, holding, timeout)
         return _expect(done, commands.SwapDone).succeeded
 
@@ -237,7 +237,7 @@ class AsyncKv(Generic[V]):
         Raises:
             FutureRevision: the revision has not happened yet.
         """
-        operation = commands.Compact(whole("revision", revision, 1))
+        operation = commands.Compact(check_whole_number("revision", revision, 1))
         done = await self._client.submit(operation, timeout)
         return _expect(done, commands.CompactDone).compacted
 
@@ -311,7 +311,7 @@ class AsyncKv(Generic[V]):
         if not done.pairs:
             return default
         stored = done.pairs[0].value
-        return default if stored is None else decoded(self._builder.codec, query.key, stored)
+        return default if stored is None else decode_value(self._builder.codec, query.key, stored)
 
     async def get_entry(
         self,
@@ -369,7 +369,7 @@ class AsyncKv(Generic[V]):
         entries = self._builder.all_of(first.pairs)
         count = len(entries)
         if counted:
-            count += await count_others(self._client, first, asked_level, timeout)
+            count += await count_beyond_limit(self._client, first, asked_level, timeout)
         return Entries(entries, first.revision, count, first.uncounted is not None, lag_s)
 
     async def scan(
@@ -426,34 +426,37 @@ class AsyncKv(Generic[V]):
             Unavailable: the watch could not begin within the handle's default timeout.
         """
         span = self._builder.watched(prefix, key, start, end)
-        first = None if after is None else whole("after", after)
+        first = None if after is None else check_whole_number("after", after)
         watch = AsyncWatch(self._client, self._builder.codec, span, first, timeout)
         watch.holder = self.holder
         return watch
 
 
 async def write(
-    client: AsyncClient, operation: Any, holding: Held | None, timeout: float | None
+    client: AsyncClient, operation: Any, holding: Holdable | None, timeout: float | None
 ) -> Any:
     """Carry out `operation`, if `holding` is None or held."""
     timeout = timeout_seconds(timeout)
-    if type(operation) is WithItems:
+    if type(operation) is TxnWithQueueSteps:
         return await operation.write(client, holding, timeout)
     if holding is not None:
-        operation, timeout = await guard(operation, holding, client.cluster, timeout)
-    if may_be_long(operation):
+        operation, timeout = await fenced_with_resume(operation, holding, client.cluster, timeout)
+    if should_defer(operation):
         with suppress(Unsupported):  # in that case nothing was done
             begun = boottime()
-            done = await client.submit(Deferring(operation), timeout)
-            return await with_numbers(client, done, begun + (timeout or inf))
+            done = await client.submit(DeferredWrite(operation), timeout)
+            return await with_deleted_counts(client, done, begun + (timeout or inf))
     return await client.submit(operation, timeout)
 
 
 async def read_first(
-    client: AsyncClient, query: commands.Range, level: ReadLevel | Bound, timeout: float | None
-) -> tuple[FirstEntries, float]:
+    client: AsyncClient,
+    query: commands.Range,
+    level: ReadLevel | StalenessBound,
+    timeout: float | None,
+) -> tuple[LimitedRangePager, float]:
     """The entries of a range up to its limit, and their maximum age in seconds."""
-    first, age_s = FirstEntries(query), 0.0
+    first, age_s = LimitedRangePager(query), 0.0
     while first.query is not None:
         page, lag_s = await client.read(first.query, level, timeout)
         first.turn(page)
@@ -461,13 +464,16 @@ async def read_first(
     return first, age_s
 
 
-async def count_others(
-    client: AsyncClient, first: FirstEntries, level: ReadLevel | Bound, timeout: float | None
+async def count_beyond_limit(
+    client: AsyncClient,
+    first: LimitedRangePager,
+    level: ReadLevel | StalenessBound,
+    timeout: float | None,
 ) -> int:
     """The number of entries that the limit left out."""
     if first.uncounted is None:
         return 0
-    pages, counted = Pages(first.uncounted), 0
+    pages, counted = RangePager(first.uncounted), 0
     while pages.query is not None:
         page, _ = await client.read(pages.query, level, timeout)
         pages.turn(page)
@@ -479,7 +485,7 @@ def _expect(done: Any, kind: type[R]) -> R:
     if isinstance(done, kind):
         return done
     if isinstance(done, commands.Failed):
-        raise outcome.failed(done)
+        raise outcome.failure_to_exception(done)
     raise OutcomeUnknown(
         f"the answer is {type(done).__name__}, not {kind.__name__};"
         " the members may run another version of raycons"

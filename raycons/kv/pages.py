@@ -11,7 +11,7 @@ import msgspec
 from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart
 
 
-class Pages:
+class RangePager:
     """Reads a range page by page: until `query` is None, send it, and pass the result to `turn`."""
 
     def __init__(self, query: Range) -> None:
@@ -23,8 +23,8 @@ class Pages:
             self.query = _after_page(self.query, page)
 
 
-class FirstEntries:
-    """Reads the entries of a range up to its limit, in the same way as `Pages`.
+class LimitedRangePager:
+    """Reads the entries of a range up to its limit, in the same way as `RangePager`.
 
     pairs       the entries so far
     revision    of the first answer

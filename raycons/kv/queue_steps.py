@@ -11,15 +11,15 @@ from typing import Any, NamedTuple
 
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, OutcomeUnknown
-from raycons.kv.deferred import may_be_long, with_numbers
-from raycons.kv.fencing import Held, guard
+from raycons.kv.deferred import should_defer, with_deleted_counts
+from raycons.kv.fencing import Holdable, fenced_with_resume
 from raycons.machines.kv.commands import Txn
-from raycons.machines.kv.coordination import Deferring
-from raycons.machines.kv.queues.messages import QueueStep, Together, TogetherDone
+from raycons.machines.kv.coordination import DeferredWrite
+from raycons.machines.kv.queues.messages import QueueStep, QueueTransaction, QueueTransactionDone
 from raycons.member.clock import boottime
 
 
-class ItemStep:
+class QueueTxnStep:
     """A step on a queue of the cluster with the uuid `cluster`; made by `queue.op`."""
 
     def __init__(
@@ -40,36 +40,36 @@ class ItemStep:
         """The outcome of the transaction is unknown."""
 
 
-class WithItems(NamedTuple):
+class TxnWithQueueSteps(NamedTuple):
     """A transaction, and the steps on queues of its branches."""
 
     txn: Txn
-    then: Sequence[ItemStep]
-    otherwise: Sequence[ItemStep]
+    then: Sequence[QueueTxnStep]
+    otherwise: Sequence[QueueTxnStep]
 
     async def write(
-        self, client: AsyncClient, holding: Held | None, timeout: float | None
-    ) -> TogetherDone:
+        self, client: AsyncClient, holding: Holdable | None, timeout: float | None
+    ) -> QueueTransactionDone:
         """Carry it out, if `holding` is None or held."""
         steps = (*self.then, *self.otherwise)
         if client.cluster and any(step.cluster not in ("", client.cluster) for step in steps):
             raise BadArgument("the queue and the keys of a transaction are in different clusters")
         inner: Any = self.txn
         if holding is not None:
-            inner, timeout = await guard(self.txn, holding, client.cluster, timeout)
+            inner, timeout = await fenced_with_resume(self.txn, holding, client.cluster, timeout)
         begun = boottime()
-        together = Together(
-            Deferring(inner) if may_be_long(inner) else inner,
+        together = QueueTransaction(
+            DeferredWrite(inner) if should_defer(inner) else inner,
             tuple([await step.prepare() for step in self.then]),
             tuple([await step.prepare() for step in self.otherwise]),
         )
         try:
-            answer: TogetherDone = await client.submit(together, timeout)
+            answer: QueueTransactionDone = await client.submit(together, timeout)
         except (OutcomeUnknown, asyncio.CancelledError):
             for step in steps:
                 step.doubted()
             raise
         for step in self.then if answer.done.succeeded else self.otherwise:
             step.carried_out()
-        done = await with_numbers(client, answer.done, begun + (timeout or inf))
-        return TogetherDone(done, answer.results)
+        done = await with_deleted_counts(client, answer.done, begun + (timeout or inf))
+        return QueueTransactionDone(done, answer.results)

@@ -22,12 +22,12 @@ from raycons.client.requests.calls import operation_bytes
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.kv.builder import OperationBuilder
 from raycons.kv.entries import Entries, Entry, Key, Outcome
-from raycons.kv.queue_steps import ItemStep, WithItems
+from raycons.kv.queue_steps import QueueTxnStep, TxnWithQueueSteps
 from raycons.legible import brief
 from raycons.machines.kv import commands
 from raycons.machines.kv.commands import Relation, Target
-from raycons.machines.kv.queues.messages import TogetherDone
-from raycons.member.disk_space import Freeing
+from raycons.machines.kv.queues.messages import QueueTransactionDone
+from raycons.member.disk_space import SpaceFreeingTxn
 from raycons.numeric import whole_number
 
 V = TypeVar("V")
@@ -46,7 +46,7 @@ class Condition(NamedTuple):
         )
 
 
-class NumberOf:
+class NumberOperand:
     """A key's version or revision, to compare with ==, !=, < or >; 0 if the key is absent."""
 
     __hash__ = None  # type: ignore[assignment]
@@ -78,7 +78,7 @@ class NumberOf:
         return Condition(commands.Compare(self._key, self._target, relation, number))
 
 
-class ValueOf(Generic[V]):
+class ValueOperand(Generic[V]):
     """The value of a key, to compare with == or !=, and for bytes also with < or >.
 
     None stands for an absent key.
@@ -120,10 +120,10 @@ class KeyOf(Generic[V]):
     """A key for conditions."""
 
     def __init__(self, key: bytes, builder: OperationBuilder[V]) -> None:
-        self.value = ValueOf(key, builder)
-        self.version = NumberOf(key, Target.VERSION)
-        self.create_revision = NumberOf(key, Target.CREATE_REVISION)
-        self.mod_revision = NumberOf(key, Target.MOD_REVISION)
+        self.value = ValueOperand(key, builder)
+        self.version = NumberOperand(key, Target.VERSION)
+        self.create_revision = NumberOperand(key, Target.CREATE_REVISION)
+        self.mod_revision = NumberOperand(key, Target.MOD_REVISION)
 
 
 class Step(NamedTuple):
@@ -180,17 +180,17 @@ class Steps(Generic[V]):
         return Step(asked)
 
 
-class Draft(Generic[V]):
+class TxnBuilder(Generic[V]):
     """A transaction before its commit; the handle's `txn()` returns one with a `commit` method."""
 
     _awaits_commit = False  # whether to warn if the draft is destroyed
-    _kind = commands.Txn  # see `mark_freeing`
+    _kind = commands.Txn  # see `allow_on_full_disk`
 
     def __init__(self, builder: OperationBuilder[V]) -> None:
         self._builder = builder
         self._compares: list[commands.Compare] = []
-        self._then: list[Step | ItemStep] = []
-        self._otherwise: list[Step | ItemStep] = []
+        self._then: list[Step | QueueTxnStep] = []
+        self._otherwise: list[Step | QueueTxnStep] = []
 
     def when(self, *conditions: Condition) -> Self:
         """Require these conditions, in addition to those of earlier calls."""
@@ -204,11 +204,11 @@ class Draft(Generic[V]):
         self._awaits_commit = bool(self._then or self._otherwise)
         return self
 
-    def then(self, *steps: Step | ItemStep) -> Self:
+    def then(self, *steps: Step | QueueTxnStep) -> Self:
         """Carry out these operations, in order, if all conditions hold or there are none."""
         return self._add(steps, self._then)
 
-    def otherwise(self, *steps: Step | ItemStep) -> Self:
+    def otherwise(self, *steps: Step | QueueTxnStep) -> Self:
         """Carry out these operations, in order, if a condition does not hold."""
         return self._add(steps, self._otherwise)
 
@@ -222,21 +222,23 @@ class Draft(Generic[V]):
                 source=self,
             )
 
-    def _add(self, steps: tuple[Step | ItemStep, ...], branch: list[Step | ItemStep]) -> Self:
+    def _add(
+        self, steps: tuple[Step | QueueTxnStep, ...], branch: list[Step | QueueTxnStep]
+    ) -> Self:
         self._awaits_commit = False  # the error is enough, without the warning
         for step in steps:
-            if not isinstance(step, Step | ItemStep):
-                raise BadArgument(_no_step(step))
+            if not isinstance(step, Step | QueueTxnStep):
+                raise BadArgument(_not_a_step_message(step))
         branch += steps
         self._awaits_commit = bool(self._then or self._otherwise)
         return self
 
-    def _operation(self) -> commands.Txn | WithItems:
+    def _operation(self) -> commands.Txn | TxnWithQueueSteps:
         self._awaits_commit = False
         if not (self._then or self._otherwise):
             raise BadArgument("the transaction does nothing; add then(...) or otherwise(...)")
-        txn = self._kind(tuple(self._compares), _of_keys(self._then), _of_keys(self._otherwise))
-        then, otherwise = _of_queues(self._then), _of_queues(self._otherwise)
+        txn = self._kind(tuple(self._compares), _key_steps(self._then), _key_steps(self._otherwise))
+        then, otherwise = _queue_steps(self._then), _queue_steps(self._otherwise)
         size_bytes = sum(map(operation_bytes, (txn, *(s.operation for s in (*then, *otherwise)))))
         bound = self._builder.settings.max_transaction_bytes
         if size_bytes > bound:
@@ -244,16 +246,16 @@ class Draft(Generic[V]):
                 f"the transaction has about {size_bytes} bytes; at most {bound} are allowed;"
                 " split it"
             )
-        return WithItems(txn, then, otherwise) if then or otherwise else txn
+        return TxnWithQueueSteps(txn, then, otherwise) if then or otherwise else txn
 
-    def _outcome(self, answer: commands.Result | TogetherDone) -> Outcome[V]:
-        done = answer.done if isinstance(answer, TogetherDone) else answer
+    def _outcome(self, answer: commands.Result | QueueTransactionDone) -> Outcome[V]:
+        done = answer.done if isinstance(answer, QueueTransactionDone) else answer
         if not isinstance(done, commands.TxnDone):
             raise OutcomeUnknown(f"the answer to a transaction is {type(done).__name__}")
         of_keys = iter(done.results)
-        of_queues = iter(answer.results if isinstance(answer, TogetherDone) else ())
+        of_queues = iter(answer.results if isinstance(answer, QueueTransactionDone) else ())
         results = tuple(
-            self._result(step, joined(islice(of_keys, 1 + len(step.others))))
+            self._result(step, merge_step_results(islice(of_keys, 1 + len(step.others))))
             if isinstance(step, Step)
             else step.result(next(of_queues))
             for step in (self._then if done.succeeded else self._otherwise)
@@ -272,24 +274,24 @@ class Draft(Generic[V]):
                 return self._builder.entries(done)
 
 
-def _of_keys(steps: list[Step | ItemStep]) -> tuple[commands.Step, ...]:
+def _key_steps(steps: list[Step | QueueTxnStep]) -> tuple[commands.Step, ...]:
     of_keys = (step for step in steps if isinstance(step, Step))
     return tuple(part for step in of_keys for part in (step.operation, *step.others))
 
 
-def _of_queues(steps: list[Step | ItemStep]) -> list[ItemStep]:
-    return [step for step in steps if isinstance(step, ItemStep)]
+def _queue_steps(steps: list[Step | QueueTxnStep]) -> list[QueueTxnStep]:
+    return [step for step in steps if isinstance(step, QueueTxnStep)]
 
 
-def mark_freeing(draft: Draft[Any]) -> None:
+def allow_on_full_disk(draft: TxnBuilder[Any]) -> None:
     """Let a transaction of raycons itself store small records on full disks.
 
     This is for those that delete data, or that a deletion or the release of locks depends on.
     """
-    draft._kind = Freeing
+    draft._kind = SpaceFreeingTxn
 
 
-def joined(parts: Iterable[Any]) -> Any:
+def merge_step_results(parts: Iterable[Any]) -> Any:
     """The result of a step from those of its operations: of one, or of several deletions."""
     first, *others = parts
     if not others:
@@ -297,7 +299,7 @@ def joined(parts: Iterable[Any]) -> Any:
     return commands.DeleteDone(others[-1].revision, sum(part.deleted for part in (first, *others)))
 
 
-def _no_step(step: object) -> str:
+def _not_a_step_message(step: object) -> str:
     """The error message for an argument that `kv.op` did not create."""
     message = f"a transaction takes operations made by kv.op, not {reprlib.repr(step)}"
     if inspect.iscoroutine(step):

@@ -19,12 +19,12 @@ from typing import Any, Generic, Self, TypeVar
 from raycons import errors
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.kv.watch_feed import Feed
+from raycons.kv.watch_feed import WatchFeed
 from raycons.machines.kv.commands import Range
 from raycons.member.protocol import ReadLevel
 from raycons.numeric import real_number
 from raycons.serialization.codecs import ValueCodec
-from raycons.serialization.unreadable import decoded
+from raycons.serialization.unreadable import decode_value
 
 V = TypeVar("V")
 
@@ -71,11 +71,11 @@ class AsyncWatch(NotPicklable, Generic[V]):
     ) -> None:
         self.client = client  # a forked child replaces it
         self._codec = codec
-        self._feed = Feed(*span, after or 0)
+        self._feed = WatchFeed(*span, after or 0)
         self._span = span
         self._after = after  # None: begin at the current revision
         self._begun = False
-        self._timeout = _checked(timeout)
+        self._timeout = _check_timeout(timeout)
 
     @property
     def revision(self) -> int:
@@ -97,7 +97,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         key, _ = self._span
         done, _ = await self.client.read(Range(key or b"\0"), ReadLevel.LINEARIZABLE)
         if self._after is None:
-            self._feed = Feed(*self._span, done.revision)
+            self._feed = WatchFeed(*self._span, done.revision)
         elif self._after > done.revision:
             raise errors.FutureRevision(
                 f"a watch cannot begin after revision {self._after}: the newest is {done.revision}"
@@ -117,7 +117,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         change, last = self._feed.take()
         return Change(
             change.key,
-            None if change.value is None else decoded(self._codec, change.key, change.value),
+            None if change.value is None else decode_value(self._codec, change.key, change.value),
             change.revision,
             change.create_revision,
             change.version,
@@ -177,7 +177,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         self._feed.clear()
 
 
-def _checked(timeout: Any) -> float | None:
+def _check_timeout(timeout: Any) -> float | None:
     seconds = real_number(timeout)
     if timeout is None or (seconds is not None and seconds > 0):
         return seconds

@@ -17,13 +17,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 
-from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
 
-GATHERED_BYTES = 64 * 1024 * 1024  # of parts, unless one revision has more
+MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # of parts, unless one revision has more
 _CHANGE_BYTES = 200  # the memory of a change, without its key and value
 
 
-class Feed:
+class WatchFeed:
     """The changes of a range of keys after a revision."""
 
     __slots__ = (
@@ -58,9 +58,9 @@ class Feed:
         return len(self._changes)
 
     @property
-    def question(self) -> Changes:
+    def question(self) -> GetChanges:
         """The next question for the leader."""
-        return Changes(self._key, self._end, self._told_up_to, True, self._up_to, self._place)
+        return GetChanges(self._key, self._end, self._told_up_to, True, self._up_to, self._place)
 
     def told(self, answer: ChangesDone | ChangesPart) -> None:
         """Add the changes of the answer to `question`."""
@@ -68,7 +68,7 @@ class Feed:
             self._gather(answer)
             return
         if self._place:
-            self._gathered.update(_by_place(answer.changes))
+            self._gathered.update(_by_revision_and_key(answer.changes))
             self._changes.extend(self._gathered[place] for place in sorted(self._gathered))
             self._drop_parts()
         else:
@@ -79,16 +79,16 @@ class Feed:
 
     def _gather(self, part: ChangesPart) -> None:
         self._up_to, self._place = part.up_to, part.place
-        self._gathered.update(_by_place(part.changes))
+        self._gathered.update(_by_revision_and_key(part.changes))
         self._gathered_bytes += sum(map(_change_bytes, part.changes))
-        if self._gathered_bytes <= GATHERED_BYTES:
+        if self._gathered_bytes <= MAX_BUFFERED_BYTES:
             return
         revisions = sorted({revision for revision, _ in self._gathered})
-        while self._gathered_bytes > GATHERED_BYTES and len(revisions) > 1:
+        while self._gathered_bytes > MAX_BUFFERED_BYTES and len(revisions) > 1:
             del revisions[(len(revisions) + 1) // 2 :]
             self._up_to = revisions[-1]
             kept = [each for each in self._gathered.values() if each.revision <= self._up_to]
-            self._gathered = _by_place(kept)
+            self._gathered = _by_revision_and_key(kept)
             self._gathered_bytes = sum(map(_change_bytes, kept))
 
     def take(self) -> tuple[Change, bool]:
@@ -109,7 +109,7 @@ class Feed:
         self._told_up_to = self.revision
 
 
-def _by_place(changes: Iterable[Change]) -> dict[tuple[int, bytes], Change]:
+def _by_revision_and_key(changes: Iterable[Change]) -> dict[tuple[int, bytes], Change]:
     return {(change.revision, change.key): change for change in changes}
 
 

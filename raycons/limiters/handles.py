@@ -7,7 +7,7 @@ The cluster lends permits to processes (`machines.kv.quotas`), and each takes th
 (`client.limits`). A limiter itself has no state, so it can be made for each call, and pickled.
 """
 
-# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `documented_like` has docstrings
+# ruff: noqa: ASYNC109, D102 - these timeouts leave a defined state; `inherit_docstrings` has docstrings
 
 from __future__ import annotations
 
@@ -15,39 +15,39 @@ import math
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Self, overload
 
-from raycons.client.blocking import BlockingClient, documented_like
-from raycons.client.names import check_length, name_bytes, name_of
+from raycons.client.blocking import BlockingClient, inherit_docstrings
+from raycons.client.names import check_length, decode_name, name_bytes
 from raycons.client.not_picklable import NotPicklable
 from raycons.errors import BadArgument, NotApplied, Unsupported
-from raycons.kv.builder import timeout_seconds, whole
+from raycons.kv.builder import check_whole_number, timeout_seconds
 from raycons.legible import brief
-from raycons.limiters.loans import Limits, Request, Terms
-from raycons.limiters.stock import Receipt
-from raycons.machines.kv.rate_limits.messages import LONGEST_WINDOW_US, MOST_PERMITS, Rule
+from raycons.limiters.loans import PermitPools, PermitRequest, RateLimitSpec
+from raycons.limiters.stock import PermitReceipt
+from raycons.machines.kv.rate_limits.messages import MAX_PERMITS, MAX_WINDOW_US, RateRule
 from raycons.numeric import real_number
 
 if TYPE_CHECKING:
     from raycons.api.handle import AsyncCluster
     from raycons.client.shell import AsyncClient
 
-MOST_NAME_BYTES = 1024
+MAX_NAME_BYTES = 1024
 
-_ONE = Request(1)
+_ONE = PermitRequest(1)
 
 
 class _Limiter:
-    def __init__(self, terms: Terms) -> None:
+    def __init__(self, terms: RateLimitSpec) -> None:
         self._terms = terms
         self._burst = terms.rules[-1].limit
 
     @property
     def name(self) -> str:
         """The name of the rate limit."""
-        return name_of(self._terms.name)
+        return decode_name(self._terms.name)
 
-    def _checked(self, n: int, blocking: bool, timeout: float | None) -> Request:
+    def _checked(self, n: int, blocking: bool, timeout: float | None) -> PermitRequest:
         """The arguments of a call; raises BadArgument."""
-        n = whole("n", n)
+        n = check_whole_number("n", n)
         if n > self._burst:
             raise BadArgument(
                 f"{n} permits of {self.name!r} are never free at once, only {self._burst}; take"
@@ -56,7 +56,7 @@ class _Limiter:
         seconds = timeout_seconds(
             timeout, "the seconds to wait, 0 to try once, or None to wait for this call's turn"
         )
-        return Request(n, blocking, seconds)
+        return PermitRequest(n, blocking, seconds)
 
     def __repr__(self) -> str:
         rule, *bursts = self._terms.rules
@@ -71,7 +71,7 @@ class AsyncLimiter(_Limiter):
     Entering its `async with` block takes one permit. It can be passed to tasks and actors.
     """
 
-    def __init__(self, cluster: AsyncLimiters, terms: Terms) -> None:
+    def __init__(self, cluster: AsyncLimiters, terms: RateLimitSpec) -> None:
         super().__init__(terms)
         self._cluster = cluster
 
@@ -107,16 +107,16 @@ class AsyncLimiter(_Limiter):
         Returns None where `take` returns False, and is otherwise the same.
         """
         request = self._checked(n, blocking, timeout)
-        request.receipt = receipt = Receipt()
+        request.receipt = receipt = PermitReceipt()
         if not await self._take(request):
             return None
         return AsyncReservation(self._cluster, self._terms, request.permits, receipt)
 
-    async def _take(self, request: Request) -> bool:
+    async def _take(self, request: PermitRequest) -> bool:
         self._cluster.check_open()
         if not request.permits:
             return True
-        return await Limits.of(self._cluster.client).take_on_loop(self._terms, request)
+        return await PermitPools.of(self._cluster.client).take_on_loop(self._terms, request)
 
     async def __aenter__(self) -> Self:
         await self.take()
@@ -126,7 +126,7 @@ class AsyncLimiter(_Limiter):
         """Nothing is released: a permit counts until its window has passed."""
 
 
-@documented_like(AsyncLimiter)
+@inherit_docstrings(AsyncLimiter)
 class Limiter(_Limiter):
     """A rate limit that programs share; made by `cluster.limiter(name, limit, per=seconds)`.
 
@@ -134,7 +134,7 @@ class Limiter(_Limiter):
     and actors.
     """
 
-    def __init__(self, cluster: Limiters, terms: Terms) -> None:
+    def __init__(self, cluster: Limiters, terms: RateLimitSpec) -> None:
         super().__init__(terms)
         self._cluster = cluster
 
@@ -154,12 +154,12 @@ class Limiter(_Limiter):
         self, n: int, *, blocking: bool = True, timeout: float | None = None
     ) -> Reservation | None:
         request = self._checked(n, blocking, timeout)
-        request.receipt = receipt = Receipt()
+        request.receipt = receipt = PermitReceipt()
         if not self._take(request):
             return None
         return Reservation(self._cluster, self._terms, request.permits, receipt)
 
-    def _take(self, request: Request) -> bool:
+    def _take(self, request: PermitRequest) -> bool:
         limits = self._cluster._own_limits()
         return not request.permits or limits.take(self._terms, request)
 
@@ -172,7 +172,7 @@ class Limiter(_Limiter):
 
 
 class _Reservation(NotPicklable):
-    def __init__(self, terms: Terms, permits: int, receipt: Receipt) -> None:
+    def __init__(self, terms: RateLimitSpec, permits: int, receipt: PermitReceipt) -> None:
         self._terms = terms
         self._permits = permits
         self._receipt = receipt
@@ -183,9 +183,13 @@ class _Reservation(NotPicklable):
         return self._permits
 
     async def _correct(self, client: AsyncClient, n: int, timeout: float | None) -> None:
-        limits, n, timeout = Limits.of(client), whole("n", n), timeout_seconds(timeout)
-        if n > MOST_PERMITS:
-            raise BadArgument(f"n is {n}; give at most {MOST_PERMITS:,} permits")
+        limits, n, timeout = (
+            PermitPools.of(client),
+            check_whole_number("n", n),
+            timeout_seconds(timeout),
+        )
+        if n > MAX_PERMITS:
+            raise BadArgument(f"n is {n}; give at most {MAX_PERMITS:,} permits")
         added, removed = max(0, n - self._permits), max(0, self._permits - n)
         if not (added or removed):
             return
@@ -199,7 +203,7 @@ class _Reservation(NotPicklable):
         self._permits += added
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({name_of(self._terms.name)!r}, permits={self._permits})"
+        return f"{type(self).__name__}({decode_name(self._terms.name)!r}, permits={self._permits})"
 
     def _named(self) -> str:
         return "the limiter, and reserve the permits there"
@@ -212,7 +216,7 @@ class AsyncReservation(_Reservation):
     """
 
     def __init__(
-        self, cluster: AsyncLimiters, terms: Terms, permits: int, receipt: Receipt
+        self, cluster: AsyncLimiters, terms: RateLimitSpec, permits: int, receipt: PermitReceipt
     ) -> None:
         super().__init__(terms, permits, receipt)
         self._cluster = cluster
@@ -230,14 +234,16 @@ class AsyncReservation(_Reservation):
         await self._correct(self._cluster.client, n, timeout)
 
 
-@documented_like(AsyncReservation)
+@inherit_docstrings(AsyncReservation)
 class Reservation(_Reservation):
     """Permits that were taken as an estimate; made by `limiter.reserve(n)`.
 
     Without a correction, the estimate counts.
     """
 
-    def __init__(self, cluster: Limiters, terms: Terms, permits: int, receipt: Receipt) -> None:
+    def __init__(
+        self, cluster: Limiters, terms: RateLimitSpec, permits: int, receipt: PermitReceipt
+    ) -> None:
         super().__init__(terms, permits, receipt)
         self._cluster = cluster
 
@@ -268,65 +274,65 @@ class AsyncLimiters:
                 None: the whole limit may be taken at once.
         """
         self.check_open()
-        return AsyncLimiter(self, terms_of(name, limit, per, burst))
+        return AsyncLimiter(self, rate_limit_spec(name, limit, per, burst))
 
 
-@documented_like(AsyncLimiters)
+@inherit_docstrings(AsyncLimiters)
 class Limiters:
     """The limiters of a `Cluster`."""
 
     _cluster: AsyncCluster
     _client: BlockingClient
-    _limits: Limits | None = None
+    _limits: PermitPools | None = None
 
     def limiter(
         self, name: str, limit: int, *, per: float = 1.0, burst: int | None = None
     ) -> Limiter:
         self._cluster.check_open()
-        return Limiter(self, terms_of(name, limit, per, burst))
+        return Limiter(self, rate_limit_spec(name, limit, per, burst))
 
-    def _own_limits(self) -> Limits:
+    def _own_limits(self) -> PermitPools:
         """The permits of this process, not those of one that it was forked from."""
         self._cluster.check_open()
         if self._limits is None or self._limits.inherited:
-            self._limits = self._client.run(_limits_of)
+            self._limits = self._client.run(_pools_of)
         return self._limits
 
 
-async def _limits_of(client: AsyncClient) -> Limits:
-    return Limits.of(client)
+async def _pools_of(client: AsyncClient) -> PermitPools:
+    return PermitPools.of(client)
 
 
-def terms_of(name: str, limit: int, per: float, burst: int | None) -> Terms:
+def rate_limit_spec(name: str, limit: int, per: float, burst: int | None) -> RateLimitSpec:
     """The rules for these arguments of `limiter`; raises BadArgument.
 
-    >>> terms_of("llm", 100, 1.0, 10).rules
-    (Rule(limit=100, per_us=1000000), Rule(limit=10, per_us=100000))
+    >>> rate_limit_spec("llm", 100, 1.0, 10).rules
+    (RateRule(limit=100, per_us=1000000), RateRule(limit=10, per_us=100000))
     """
     try:
-        return _known_terms(name, limit, per, burst)
+        return _known_specs(name, limit, per, burst)
     except TypeError:  # an argument cannot be hashed
-        return _terms(name, limit, per, burst)
+        return _build_spec(name, limit, per, burst)
 
 
-def _terms(name: str, limit: int, per: float, burst: int | None) -> Terms:
+def _build_spec(name: str, limit: int, per: float, burst: int | None) -> RateLimitSpec:
     data = name_bytes("a limiter", name)
-    check_length(name, len(data), MOST_NAME_BYTES)
-    limit, per_s = whole("limit", limit, 1), real_number(per)
-    if limit > MOST_PERMITS:
-        raise BadArgument(f"limit is {limit}; give at most {MOST_PERMITS:,} permits")
-    if per_s is None or not 0 < per_s <= LONGEST_WINDOW_US / 1e6:
+    check_length(name, len(data), MAX_NAME_BYTES)
+    limit, per_s = check_whole_number("limit", limit, 1), real_number(per)
+    if limit > MAX_PERMITS:
+        raise BadArgument(f"limit is {limit}; give at most {MAX_PERMITS:,} permits")
+    if per_s is None or not 0 < per_s <= MAX_WINDOW_US / 1e6:
         raise BadArgument(f"per is {brief(per)}; give the seconds of the window, up to ten years")
-    rule = Rule(limit, math.ceil(per_s * 1e6))
-    burst = limit if burst is None else whole("burst", burst, 1)
+    rule = RateRule(limit, math.ceil(per_s * 1e6))
+    burst = limit if burst is None else check_whole_number("burst", burst, 1)
     if burst == limit:
-        return Terms(data, (rule,))
+        return RateLimitSpec(data, (rule,))
     if burst > limit:
         raise BadArgument(
             f"burst is {burst}, but no window has more than the limit of {limit}; for larger bursts"
             f" at the same rate, give a limit of {burst} with per={per_s * burst / limit:g}"
         )
-    return Terms(data, (rule, Rule(burst, -(-rule.per_us * burst // limit))))
+    return RateLimitSpec(data, (rule, RateRule(burst, -(-rule.per_us * burst // limit))))
 
 
-_known_terms = lru_cache(maxsize=256, typed=True)(_terms)  # checks take longer than a permit
+_known_specs = lru_cache(maxsize=256, typed=True)(_build_spec)  # checks take longer than a permit

@@ -24,27 +24,41 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from raycons import errors
 from raycons.client.background import background
-from raycons.client.timers import Alarm
+from raycons.client.timers import ResettableTimer
 from raycons.endings import before_ray_ends, is_ending
-from raycons.limiters.stock import POSTPONED_S, RETRY_S, SHORT_IDLE_S, Call, Receipt, Stock
-from raycons.machines.kv.rate_limits.messages import Correct, Draw, Postponed, Rule
+from raycons.limiters.stock import (
+    POSTPONED_S,
+    RETRY_S,
+    SHORT_IDLE_S,
+    PermitPool,
+    PermitReceipt,
+    PermitWaiter,
+)
+from raycons.machines.kv.rate_limits.messages import (
+    BorrowPermits,
+    BorrowPostponed,
+    CorrectUsage,
+    RateRule,
+)
 from raycons.member.clock import boottime
 
 if TYPE_CHECKING:
     from raycons.client.shell import AsyncClient
 
-ANSWER_S = 10.0  # the timeout of the cluster's answer, if the caller does not wait for permits
-GIVE_BACK_S = 0.5  # how long a client that closes tries to give its permits back
+REPLY_TIMEOUT_S = (
+    10.0  # the timeout of the cluster's answer, if the caller does not wait for permits
+)
+RETURN_TIMEOUT_S = 0.5  # how long a client that closes tries to give its permits back
 
 
-class Terms(NamedTuple):
+class RateLimitSpec(NamedTuple):
     """The name of a rate limit, and the rules that a program gives for it."""
 
     name: bytes
-    rules: tuple[Rule, ...]
+    rules: tuple[RateRule, ...]
 
 
-class Request:
+class PermitRequest:
     """The checked arguments of a call; `receipt` is filled in if it gets its permits."""
 
     __slots__ = ("permits", "receipt", "timeout", "waits")
@@ -53,31 +67,31 @@ class Request:
         self.permits = permits
         self.waits = blocking and timeout != 0  # otherwise only for the cluster's answer
         self.timeout = timeout
-        self.receipt: Receipt | None = None
+        self.receipt: PermitReceipt | None = None
 
     @property
     def wait_s(self) -> float:
         """For how long the call waits."""
         if not self.timeout:
-            return math.inf if self.waits else ANSWER_S
+            return math.inf if self.waits else REPLY_TIMEOUT_S
         return math.inf if self.timeout > threading.TIMEOUT_MAX else self.timeout
 
 
-class _Account:
+class _PoolState:
     """A stock, and what the loop keeps for it."""
 
-    def __init__(self, terms: Terms, loop: asyncio.AbstractEventLoop, turn: _Turn) -> None:
+    def __init__(self, terms: RateLimitSpec, loop: asyncio.AbstractEventLoop, turn: _Turn) -> None:
         self.terms = terms
-        self.stock = Stock(*terms, random.SystemRandom().getrandbits(62))
+        self.stock = PermitPool(*terms, random.SystemRandom().getrandbits(62))
         self.turn = partial(turn, self)
-        self.alarm = Alarm(loop, self.turn)
+        self.alarm = ResettableTimer(loop, self.turn)
         self.has_turn = False  # whether the loop is about to look at it
 
 
-_Turn = Callable[[_Account], None]
+_Turn = Callable[[_PoolState], None]
 
 
-class Limits:
+class PermitPools:
     """The permits of one client; see `of`."""
 
     def __init__(self, client: AsyncClient) -> None:
@@ -85,32 +99,32 @@ class Limits:
         self._client = client
         self._loop = asyncio.get_running_loop()
         self._mutex = threading.Lock()  # for the accounts and their stocks
-        self._accounts: dict[Terms, _Account] = {}
-        self._last_draws: set[Draw] = set()  # of removed accounts, until they are answered
+        self._accounts: dict[RateLimitSpec, _PoolState] = {}
+        self._last_draws: set[BorrowPermits] = set()  # of removed accounts, until they are answered
         self._is_watched = False  # see `_watch_loop`
         _all.add(self)
-        before_ray_ends(give_back_stocks)
-        _before_child_ends(os.getpid())
+        before_ray_ends(return_unused_permits)
+        _before_child_exits(os.getpid())
 
     @classmethod
-    def of(cls, client: AsyncClient) -> Limits:
+    def of(cls, client: AsyncClient) -> PermitPools:
         """Those of `client`; call this on its loop, or it raises WrongEventLoop."""
         _ = client.coordinator  # checks the loop
-        limits: Limits | None = client.companions.get(cls)
+        limits: PermitPools | None = client.companions.get(cls)
         if limits is None:
             limits = client.companions[cls] = cls(client)
         return limits
 
     # --- calls ------------------------------------------------------------------------------------
 
-    def take(self, terms: Terms, request: Request) -> bool:
+    def take(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
         """Take permits in a thread other than the loop's."""
         taken = self._take_at_once(terms, request)
         if taken is not None:
             return taken
         background().check_wait()
         woken: queue.SimpleQueue[None] = queue.SimpleQueue()
-        call = Call(request.permits, boottime(), request.waits, partial(woken.put, None))
+        call = PermitWaiter(request.permits, boottime(), request.waits, partial(woken.put, None))
         deadline = call.since + request.wait_s
         # A C function, so its effect comes before an interrupt: see `interrupts`.
         leave = partial(self._loop.call_soon_threadsafe, self._leave, terms, call)
@@ -126,13 +140,13 @@ class Limits:
         finally:
             leave()
 
-    async def take_on_loop(self, terms: Terms, request: Request) -> bool:
+    async def take_on_loop(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
         """As `take`, in a task of the client's loop."""
         taken = self._take_at_once(terms, request)
         if taken is not None:
             return taken
         woken = asyncio.Event()
-        call = Call(request.permits, boottime(), request.waits, woken.set)
+        call = PermitWaiter(request.permits, boottime(), request.waits, woken.set)
         limit = asyncio.timeout(None if request.wait_s == math.inf else request.wait_s)
         try:
             account = self._join(terms, call)
@@ -150,16 +164,16 @@ class Limits:
                 self._leave(terms, call)
 
     async def correct(
-        self, terms: Terms, receipt: Receipt, permits: int, timeout: float | None
+        self, terms: RateLimitSpec, receipt: PermitReceipt, permits: int, timeout: float | None
     ) -> None:
         """Add permits to those of a call, or remove some; raises the same as any write."""
-        asked = Correct(*terms, permits, receipt.taker, receipt.used, receipt.lent_us)
+        asked = CorrectUsage(*terms, permits, receipt.taker, receipt.used, receipt.lent_us)
         timeout = left_s = self._client.settings.timeout_s if timeout is None else timeout
         deadline, pause_s = boottime() + timeout, POSTPONED_S
         while True:
             if permits < 0:
                 self._update(terms, lambda stock: stock.report(receipt))
-            if not isinstance(await self._client.submit(asked, left_s), Postponed):
+            if not isinstance(await self._client.submit(asked, left_s), BorrowPostponed):
                 break
             await asyncio.sleep(pause_s)
             left_s, pause_s = deadline - boottime(), min(2 * pause_s, RETRY_S)
@@ -170,7 +184,7 @@ class Limits:
                 )
         self._update(terms, lambda stock: stock.corrected(permits))
 
-    def _update(self, terms: Terms, change: Callable[[Stock], None]) -> None:
+    def _update(self, terms: RateLimitSpec, change: Callable[[PermitPool], None]) -> None:
         """Change a stock, if there is one, and draw at once if that is due; on the loop."""
         with self._mutex:
             account = self._accounts.get(terms)
@@ -179,7 +193,7 @@ class Limits:
             change(account.stock)
         self._turn(account)
 
-    def _take_at_once(self, terms: Terms, request: Request) -> bool | None:
+    def _take_at_once(self, terms: RateLimitSpec, request: PermitRequest) -> bool | None:
         """Whether the call has its permits; None: it has to wait for the cluster."""
         with self._mutex:
             account = self._accounts.get(terms)
@@ -194,16 +208,18 @@ class Limits:
                 self._schedule(account)
             return True
 
-    def _join(self, terms: Terms, call: Call) -> _Account:
+    def _join(self, terms: RateLimitSpec, call: PermitWaiter) -> _PoolState:
         with self._mutex:
             account = self._accounts.get(terms)
             if account is None:
-                account = self._accounts[terms] = _Account(terms, self._loop, self._turn)
+                account = self._accounts[terms] = _PoolState(terms, self._loop, self._turn)
             account.stock.join(call)
             self._schedule(account)
             return account
 
-    def _claim(self, account: _Account, call: Call, receipt: Receipt | None) -> bool | None:
+    def _claim(
+        self, account: _PoolState, call: PermitWaiter, receipt: PermitReceipt | None
+    ) -> bool | None:
         """Whether the call has its permits; None: it goes on waiting."""
         with self._mutex:
             if isinstance(call.refusal, Exception):
@@ -216,14 +232,14 @@ class Limits:
                 account.stock.fill_in(receipt)
             return True
 
-    def _leave(self, terms: Terms, call: Call) -> None:
+    def _leave(self, terms: RateLimitSpec, call: PermitWaiter) -> None:
         with self._mutex:
             account = self._accounts.get(terms)
             if account is not None:
                 account.stock.leave(call)
                 self._schedule(account)
 
-    def _schedule(self, account: _Account) -> None:
+    def _schedule(self, account: _PoolState) -> None:
         """Have the loop look at the account; call this under the mutex, which `_turn` waits for."""
         if not account.has_turn:
             self._loop.call_soon_threadsafe(account.turn)
@@ -231,7 +247,7 @@ class Limits:
 
     # --- on the loop ------------------------------------------------------------------------------
 
-    def _turn(self, account: _Account) -> None:
+    def _turn(self, account: _PoolState) -> None:
         """Wake the calls that the stock can serve, and draw if that is due."""
         stock, asked = account.stock, None
         with self._mutex:
@@ -254,7 +270,9 @@ class Limits:
         if asked is not None:
             _send(self._client, asked).add_done_callback(partial(self._answered, account, asked))
 
-    def _answered(self, account: _Account, asked: Draw, done: asyncio.Future[Any]) -> None:
+    def _answered(
+        self, account: _PoolState, asked: BorrowPermits, done: asyncio.Future[Any]
+    ) -> None:
         with self._mutex:
             for call in account.stock.answered(
                 asked, done.exception() or done.result(), boottime()
@@ -283,7 +301,7 @@ class Limits:
                         call.wake()
         await self._send_last_draws(self._client)
 
-    def _close(self, account: _Account) -> None:
+    def _close(self, account: _PoolState) -> None:
         """Remove an account; call this under the mutex."""
         del self._accounts[account.terms]
         asked = account.stock.last_draw(boottime())
@@ -296,7 +314,7 @@ class Limits:
             draws = [*self._last_draws]
         if draws:
             sent = asyncio.gather(*(_send(client, each) for each in draws), return_exceptions=True)
-            await asyncio.wait([sent], timeout=GIVE_BACK_S)
+            await asyncio.wait([sent], timeout=RETURN_TIMEOUT_S)
             with self._mutex:
                 self._last_draws.difference_update(draws)
 
@@ -323,7 +341,7 @@ class Limits:
             lambda _: background().loop.call_later(SHORT_IDLE_S, self._look_at_loop)
         )
 
-    def _with_unused(self) -> list[_Account]:
+    def _with_unused(self) -> list[_PoolState]:
         """The accounts with permits that may be left over; call this under the mutex."""
         is_over = self._loop.is_closed()  # then no call that waits will return
         return [
@@ -349,7 +367,7 @@ class Limits:
             await client.close()
 
 
-def _send(client: AsyncClient, asked: Draw) -> asyncio.Future[Any]:
+def _send(client: AsyncClient, asked: BorrowPermits) -> asyncio.Future[Any]:
     try:
         done: asyncio.Future[Any] = client.begin(asked).done
     except errors.RayconsError as error:
@@ -358,26 +376,27 @@ def _send(client: AsyncClient, asked: Draw) -> asyncio.Future[Any]:
     return done
 
 
-async def close_limits(client: AsyncClient, lost: errors.ClusterLost | None) -> None:
-    """End the calls of a client that closes, and give back its stocks, for `GIVE_BACK_S` at most.
+async def close_permit_pools(client: AsyncClient, lost: errors.ClusterLost | None) -> None:
+    """End the calls of a client that closes, and give back its stocks, for `RETURN_TIMEOUT_S` at
+    most.
 
     `lost`: why there is no cluster any more.
     """
-    limits: Limits | None = client.companions.get(Limits)
+    limits: PermitPools | None = client.companions.get(PermitPools)
     if limits is not None:
         await limits.end(lost or errors.Closed("the handle was closed; no permit was taken"))
 
 
-def _timed_out(request: Request) -> bool:
+def _timed_out(request: PermitRequest) -> bool:
     if request.waits or request.timeout:
         return False
     raise errors.Unavailable.timed_out(
-        f"the cluster did not answer within {ANSWER_S:g} s whether permits are free; none were"
-        " taken: a majority of the members may be down"
+        f"the cluster did not answer within {REPLY_TIMEOUT_S:g} s whether permits are free; none "
+        "were taken: a majority of the members may be down"
     ) from None
 
 
-_all: weakref.WeakSet[Limits] = weakref.WeakSet()
+_all: weakref.WeakSet[PermitPools] = weakref.WeakSet()
 
 
 def _forget_after_fork() -> None:
@@ -390,13 +409,13 @@ os.register_at_fork(after_in_child=_forget_after_fork)
 
 
 @cache  # once in each process
-def _before_child_ends(pid: int) -> None:
+def _before_child_exits(pid: int) -> None:
     """A forked child of `multiprocessing` ends without the handlers of `atexit`."""
     if multiprocessing.parent_process() is not None:
-        multiprocessing.util.Finalize(None, give_back_stocks, exitpriority=0)
+        multiprocessing.util.Finalize(None, return_unused_permits, exitpriority=0)
 
 
-def give_back_stocks() -> None:
+def return_unused_permits() -> None:
     """Give back what this process has in stock before it ends; otherwise that counts as used."""
     ending = [each.give_back() for each in [*_all]]
-    concurrent.futures.wait([each for each in ending if each], timeout=2 * GIVE_BACK_S)
+    concurrent.futures.wait([each for each in ending if each], timeout=2 * RETURN_TIMEOUT_S)

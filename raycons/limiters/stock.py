@@ -21,19 +21,19 @@ from heapq import nlargest
 from itertools import islice, pairwise
 
 from raycons import errors
-from raycons.client.claims.leases import is_passing
-from raycons.client.names import name_of
+from raycons.client.claims.leases import is_transient
+from raycons.client.names import decode_name
 from raycons.client.requests import outcome
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.rate_limits.messages import (
-    LONGEST_LOAN_US,
-    MOST_PERMITS,
-    MOST_PLACES,
-    Draw,
-    Drawn,
-    Place,
-    Postponed,
-    Rule,
+    MAX_LOAN_US,
+    MAX_PERMITS,
+    MAX_WAITER_GROUPS,
+    BorrowPermits,
+    BorrowPostponed,
+    PermitsLent,
+    RateRule,
+    WaiterGroup,
 )
 
 LOAN_S = 1.0  # or several round trips, if those take long
@@ -49,10 +49,10 @@ POSTPONED_S = 0.005
 
 _TRIPS = 4  # in a loan, at least
 _MEMORY_S = 0.5  # of the estimate of demand. The stock is meant to last for twice as long
-_MOST_CALLS = 4096  # that one draw asks for
+_MAX_CALLS = 4096  # that one draw asks for
 
 
-class Call:
+class PermitWaiter:
     """A call that waits for permits."""
 
     __slots__ = ("number", "patient", "permits", "refusal", "since", "wake")
@@ -67,18 +67,18 @@ class Call:
 
 
 @dataclass(slots=True)
-class Receipt:
-    """What a correction needs to find the permits of a call; see `Correct`."""
+class PermitReceipt:
+    """What a correction needs to find the permits of a call; see `CorrectUsage`."""
 
     taker: int = 0
     used: int = 0
     lent_us: int = 0
 
 
-class Stock:
+class PermitPool:
     """What one process has and wants of a rate limit; `taker` is a random number."""
 
-    def __init__(self, name: bytes, rules: tuple[Rule, ...], taker: int) -> None:
+    def __init__(self, name: bytes, rules: tuple[RateRule, ...], taker: int) -> None:
         self._name = name
         self._rules = rules
         self._taker = taker
@@ -90,7 +90,7 @@ class Stock:
         self._low = 0  # when `_used` reaches this, it is time to draw
         self._used_at = -math.inf
         self._repeats = False  # whether the last two calls were less than IDLE_S apart
-        self._waiting: OrderedDict[Call, None] = OrderedDict()
+        self._waiting: OrderedDict[PermitWaiter, None] = OrderedDict()
         self._wanted = 0  # by the calls that wait
         self._joined = 0  # calls, ever
         # The last draw:
@@ -99,9 +99,9 @@ class Stock:
         self._reported = 0  # `_used` then
         self._last_call = 0  # `_joined` then
         self._demand = 0.0  # the permits that were used recently, the older with less weight
-        self._first: Call | None = None  # the first call that it asked for, and did not get
+        self._first: PermitWaiter | None = None  # the first call that it asked for, and did not get
         self._changed = False  # whether calls have come or left since
-        self._unanswered: Draw | None = None
+        self._unanswered: BorrowPermits | None = None
         # Its outcome:
         self._settled = True  # the cluster has neither a loan nor a place for this taker
         self._lent_us = 0
@@ -136,14 +136,14 @@ class Stock:
         """Whether the cluster has just said that so many permits are not free."""
         return permits >= self._lacking[0] and now < self._lacking[1]
 
-    def join(self, call: Call) -> None:
+    def join(self, call: PermitWaiter) -> None:
         """Let a call wait; `leave` must follow."""
         self._joined = call.number = self._joined + 1
         self._waiting[call] = None
         self._wanted += call.permits
         self._changed = True
 
-    def claim(self, call: Call, now: float) -> bool:
+    def claim(self, call: PermitWaiter, now: float) -> bool:
         """Use permits for a call that waits, if there are enough for earlier ones, too."""
         before = 0
         for earlier in self._waiting:
@@ -157,7 +157,7 @@ class Stock:
         self.leave(call)
         return True
 
-    def leave(self, call: Call) -> None:
+    def leave(self, call: PermitWaiter) -> None:
         """The call waits no more, if it did."""
         if call in self._waiting:
             del self._waiting[call]
@@ -172,12 +172,12 @@ class Stock:
         self._used += permits
         return True
 
-    def fill_in(self, receipt: Receipt) -> None:
+    def fill_in(self, receipt: PermitReceipt) -> None:
         """Note the call that has just used permits."""
         self._has_receipts = True
         receipt.taker, receipt.used, receipt.lent_us = self._taker, self._used, self._lent_us
 
-    def report(self, receipt: Receipt) -> None:
+    def report(self, receipt: PermitReceipt) -> None:
         """Make a draw due, unless one has reported the permits of this receipt."""
         if receipt.taker == self._taker and receipt.used > self._reported:
             self._again_at = -math.inf
@@ -190,7 +190,7 @@ class Stock:
         if not self._settled and (permits > 0 or self._waiting):
             self._again_at = -math.inf
 
-    def served(self, now: float) -> list[Call]:
+    def served(self, now: float) -> list[PermitWaiter]:
         """The first calls that wait, as far as the stock has permits for them: wake them."""
         calls, left = [], self._left(now)
         for call in self._waiting:
@@ -228,7 +228,7 @@ class Stock:
             return math.inf
         return max(self._used_at + IDLE_S, self._lacking[1])
 
-    def draw(self, now: float) -> Draw:
+    def draw(self, now: float) -> BorrowPermits:
         """The next operation. Pass its outcome to `answered`, or make a later draw."""
         self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
         self._demand += self._used - self._reported
@@ -242,11 +242,11 @@ class Stock:
         self._first = calls[0] if calls else None
         return self._draw(now, kept, calls, spare)
 
-    def last_draw(self, now: float) -> Draw | None:
+    def last_draw(self, now: float) -> BorrowPermits | None:
         """An operation that gives everything back, if there is anything."""
         return None if self._settled else self._draw(now, 0, [], 0)
 
-    def _draw(self, now: float, kept: int, calls: list[Call], spare: int) -> Draw:
+    def _draw(self, now: float, kept: int, calls: list[PermitWaiter], spare: int) -> BorrowPermits:
         self._allowed = self._used + kept
         self._number += 1
         self._drawn_at, self._reported, self._last_call = now, self._used, self._joined
@@ -254,7 +254,7 @@ class Stock:
         # A refund looks for its permits from the time of their loan on, so do not date them back.
         may_date_back = self._used and not self._has_receipts
         idle_s = (now - self._used_at) * SLOWEST - RETURN_S if may_date_back else 0.0
-        self._unanswered = Draw(
+        self._unanswered = BorrowPermits(
             self._name,
             self._rules,
             self._taker,
@@ -264,15 +264,15 @@ class Stock:
             kept,
             int(self._loan_s * 1e6),
             calls[0].permits if calls else 0,
-            _places(calls, now),
+            _waiter_groups(calls, now),
             spare,
         )
         return self._unanswered
 
-    def _first_calls(self, served: int) -> list[Call]:
+    def _first_calls(self, served: int) -> list[PermitWaiter]:
         """The calls without permits, as far as one window can serve them."""
         calls, room = [], min(rule.limit for rule in self._rules)
-        for call in islice(self._waiting, served, served + _MOST_CALLS):
+        for call in islice(self._waiting, served, served + _MAX_CALLS):
             if room <= 0:
                 break
             calls.append(call)
@@ -284,48 +284,48 @@ class Stock:
         idle_s = IDLE_S if self._waiting else self._idle_s
         if now >= self._used_at + idle_s or not (self._repeats or self._waiting):
             return 0
-        return min(math.ceil(2 * self._demand), MOST_PERMITS)
+        return min(math.ceil(2 * self._demand), MAX_PERMITS)
 
-    def answered(self, asked: Draw, result: object, now: float) -> list[Call]:
+    def answered(self, asked: BorrowPermits, result: object, now: float) -> list[PermitWaiter]:
         """Take the outcome of a draw, which may be an exception; returns the refused calls."""
         if asked is not self._unanswered:
             return []
         self._unanswered = None
-        if isinstance(result, Drawn):
+        if isinstance(result, PermitsLent):
             return self._lent(asked, result, now)
         self._again_at = now
-        if isinstance(result, Postponed):
+        if isinstance(result, BorrowPostponed):
             self._not_before = now + POSTPONED_S
             return []
-        if is_passing(result) and not isinstance(result, errors.Unreachable):
+        if is_transient(result) and not isinstance(result, errors.Unreachable):
             self._not_before = now + RETRY_S
             return []
         assert isinstance(result, Failed | Exception)
-        if isinstance(result, Failed) and result.reason is Failure.CAPACITY:
+        if isinstance(result, Failed) and result.reason is FailureCode.CAPACITY:
             calls = [call for call in self._waiting if call.permits > result.bound]
             return self._refuse(calls, self._above_limit(asked.need, result.bound))
-        return self.fail(outcome.raised(result))
+        return self.fail(outcome.to_exception(result))
 
     def _above_limit(self, permits: int, limit: int) -> errors.BadArgument:
         return errors.BadArgument(
-            f"{permits} permits of {name_of(self._name)!r} are never free at once while another"
+            f"{permits} permits of {decode_name(self._name)!r} are never free at once while another"
             f" limit or burst of {limit} holds for this name, until a window after its last use;"
             " take them in parts, or use another name"
         )
 
-    def fail(self, error: Exception) -> list[Call]:
+    def fail(self, error: Exception) -> list[PermitWaiter]:
         """Refuse all calls, and leave the loan to end by itself; returns the calls."""
         self._allowed, self._reported = self._used, self._used
         self._settled, self._again_at, self._first, self._unanswered = True, math.inf, None, None
         return self._refuse([*self._waiting], error)
 
-    def _lent(self, asked: Draw, drawn: Drawn, now: float) -> list[Call]:
+    def _lent(self, asked: BorrowPermits, drawn: PermitsLent, now: float) -> list[PermitWaiter]:
         loan_s = asked.loan_us / 1e6
         self._allowed = asked.used + drawn.lent
         self._ends = self._drawn_at + loan_s * SLOWEST
         # It doubles at most: one slow answer, as after a pause, says little of the next.
         trips_s = _TRIPS * (now - self._drawn_at)
-        self._loan_s = min(max(LOAN_S, trips_s), 2 * loan_s, LONGEST_LOAN_US / 1e6)
+        self._loan_s = min(max(LOAN_S, trips_s), 2 * loan_s, MAX_LOAN_US / 1e6)
         self._crowded, self._lent_us = drawn.crowded, drawn.time_us
         if not drawn.again_us:
             self._first = None
@@ -340,27 +340,29 @@ class Stock:
         if drawn.again_us:
             self._lacking = asked.need, min(self._again_at, now + CROWDED_S)
         # Calls that do not wait for permits have their answer, unless they came after the draw.
-        calls = islice(self._waiting, len(self.served(now)), _MOST_CALLS)
+        calls = islice(self._waiting, len(self.served(now)), _MAX_CALLS)
         hasty = [call for call in calls if not call.patient and call.number <= self._last_call]
         return self._refuse(hasty, True)
 
-    def _refuse(self, calls: list[Call], refusal: Exception | bool) -> list[Call]:
+    def _refuse(self, calls: list[PermitWaiter], refusal: Exception | bool) -> list[PermitWaiter]:
         for call in calls:
             call.refusal = refusal
             self.leave(call)
         return calls
 
 
-def _places(calls: list[Call], now: float) -> tuple[Place, ...]:
+def _waiter_groups(calls: list[PermitWaiter], now: float) -> tuple[WaiterGroup, ...]:
     """The calls in a few groups, which are parted where most time passed between two of them."""
     if not calls:
         return ()
     starts = nlargest(
-        MOST_PLACES - 1, range(1, len(calls)), key=lambda at: calls[at].since - calls[at - 1].since
+        MAX_WAITER_GROUPS - 1,
+        range(1, len(calls)),
+        key=lambda at: calls[at].since - calls[at - 1].since,
     )
     groups = (calls[first:end] for first, end in pairwise((0, *sorted(starts), len(calls))))
     return tuple(
-        Place(
+        WaiterGroup(
             sum(call.permits for call in group), int((now - group[0].since) * 1e6), group[0].number
         )
         for group in groups

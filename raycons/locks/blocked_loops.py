@@ -12,21 +12,21 @@ import warnings
 import weakref
 from typing import Any
 
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 
 
-class _Holders(threading.local):
+class _HoldingTasks(threading.local):
     """The tasks of this thread's event loop that have acquired locks, and which."""
 
     def __init__(self) -> None:
-        self.tasks: weakref.WeakKeyDictionary[asyncio.Task[Any], list[Wanted]]
+        self.tasks: weakref.WeakKeyDictionary[asyncio.Task[Any], list[ClaimRequest]]
         self.tasks = weakref.WeakKeyDictionary()
 
 
-_holders = _Holders()
+_holders = _HoldingTasks()
 
 
-def check_wait(name: str, wants: Wanted) -> None:
+def warn_if_blocking_loop(name: str, wants: ClaimRequest) -> None:
     """Warn if this thread is about to wait for the lock `name`, because other tasks of its event
     loop hold it.
     """
@@ -46,13 +46,13 @@ def check_wait(name: str, wants: Wanted) -> None:
         )
 
 
-def note_acquired(wants: Wanted) -> None:
+def note_acquired(wants: ClaimRequest) -> None:
     """The present task, if there is one, has this lock now."""
     if (task := _task()) is not None:
         _holders.tasks.setdefault(task, []).append(wants)
 
 
-def note_released(wants: Wanted) -> None:
+def note_released(wants: ClaimRequest) -> None:
     """The present task, if there is one, has given this lock up."""
     if (task := _task()) is not None and wants in (held := _holders.tasks.get(task, [])):
         held.remove(wants)

@@ -4,7 +4,7 @@ Each method waits for the asyncio method of the same name (`raycons.locks.handle
 inherits these objects, but no locks or leases: the parent still holds them.
 """
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from types import TracebackType
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from raycons import errors
-from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.forwarding import forward
-from raycons.client.interrupts import Acquisition, Surrender, starts_uninterrupted
+from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import AsyncLease, Claimed
-from raycons.locks.blocked_loops import check_wait, note_acquired, note_released
+from raycons.kv.fencing import AsyncLease, HeldClaim
+from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
 from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock
 
@@ -36,20 +36,20 @@ T = TypeVar("T")
 Make = Callable[[AsyncClient, OnLost], M]  # creates the asyncio object
 
 
-class _Entered(threading.local):
+class _EnteredBlocks(threading.local):
     """What the present thread entered in `with` blocks."""
 
-    last: _Block | None = None
+    last: _WithBlock | None = None
 
 
-class _Block(NamedTuple):
+class _WithBlock(NamedTuple):
     """A `with` block: how to leave it, and the block around it."""
 
-    leaving: Surrender
-    outer: _Block | None
+    leaving: PreparedRelease
+    outer: _WithBlock | None
 
 
-class _Losable(NotPicklable, Generic[M]):
+class _LeaseBacked(NotPicklable, Generic[M]):
     """A lock or lease of this process; `lost` is set if the process loses it."""
 
     def __init__(self, client: BlockingClient, make: Make[M], on_lost: OnLost | None) -> None:
@@ -80,7 +80,7 @@ class _Losable(NotPicklable, Generic[M]):
 
         return self._client.acquisition(partial(self._call, call), undo)
 
-    def _surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> Surrender:
+    def _surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
         """Prepare a call that will give up what is about to be acquired."""
         return self._client.surrender(
             lambda client, *how: self._call(lambda inner: call(inner, *how), client)
@@ -109,18 +109,20 @@ class _Losable(NotPicklable, Generic[M]):
         self.lost.set()
         if self._on_lost is not None:
             # In a thread of its own: the callback may use blocking handles, which need this loop.
-            threading.Thread(target=_call, args=(self._on_lost, reason), daemon=True).start()
+            threading.Thread(
+                target=_run_callback, args=(self._on_lost, reason), daemon=True
+            ).start()
 
 
-def _call(on_lost: OnLost, reason: str) -> None:
+def _run_callback(on_lost: OnLost, reason: str) -> None:
     """Call a user's callback, which may be a coroutine function."""
     returned = on_lost(reason)
     if inspect.iscoroutine(returned):
         asyncio.run(returned)
 
 
-@documented_like(AsyncLock)
-class Lock(_Losable[AsyncLock]):
+@inherit_docstrings(AsyncLock)
+class Lock(_LeaseBacked[AsyncLock]):
     """Held by one program at a time; made by `cluster.lock(name)`.
 
     It behaves like `threading.Lock`, except that it can be lost. Then `lost` is set, `on_lost` is
@@ -131,7 +133,7 @@ class Lock(_Losable[AsyncLock]):
     _kind: type[AsyncLock] = AsyncLock
 
     def __init__(
-        self, client: BlockingClient, name: str, wants: Wanted, on_lost: OnLost | None
+        self, client: BlockingClient, name: str, wants: ClaimRequest, on_lost: OnLost | None
     ) -> None:
         kind = self._kind
         super().__init__(
@@ -141,7 +143,7 @@ class Lock(_Losable[AsyncLock]):
         )
         self.name = name
         self._wants = wants
-        self._entered = _Entered()
+        self._entered = _EnteredBlocks()
 
     @property
     def token(self) -> int:
@@ -152,7 +154,7 @@ class Lock(_Losable[AsyncLock]):
         return self._mine().token
 
     @property
-    def claim(self) -> Claimed:
+    def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
         return self._mine().claim
 
@@ -163,7 +165,7 @@ class Lock(_Losable[AsyncLock]):
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
         if blocking and seconds != 0:
-            check_wait(self.name, self._wants)
+            warn_if_blocking_loop(self.name, self._wants)
         acquisition = self._acquisition(
             lambda lock: lock.claim_one(blocking, seconds),
             lambda lock, holder: None if holder is None else lock.give_up(holder),
@@ -186,12 +188,12 @@ class Lock(_Losable[AsyncLock]):
     claimants = forward(AsyncLock.claimants)
 
     def __enter__(self) -> Self:
-        check_wait(self.name, self._wants)
+        warn_if_blocking_loop(self.name, self._wants)
         thread = threading.get_ident()
         entry = self._acquisition(
             lambda lock: lock.enter(thread), lambda lock, _: lock.leave(thread)
         )
-        block = _Block(
+        block = _WithBlock(
             self._surrender(lambda lock, error: lock.leave(thread, error)), self._entered.last
         )
         try:
@@ -230,7 +232,7 @@ class Lock(_Losable[AsyncLock]):
         return inner
 
 
-@documented_like(AsyncElection)
+@inherit_docstrings(AsyncElection)
 class Election(Lock):
     """A lock whose holder is the leader; made by `cluster.election(name)`."""
 
@@ -257,8 +259,8 @@ class RwLock:
         return self._side(EVERYTHING)
 
 
-@documented_like(AsyncLease)
-class Lease(_Losable[AsyncLease]):
+@inherit_docstrings(AsyncLease)
+class Lease(_LeaseBacked[AsyncLease]):
     """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
 
     It ends with its `with` block, or with this process. If it ends earlier, `lost` is set, and

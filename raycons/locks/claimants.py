@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.client.claims.coordinator import Owner
-from raycons.client.names import name_of
-from raycons.machines.kv.coordination import Claimant as Told
-from raycons.machines.kv.coordination import Claimants
+from raycons.client.claims.coordinator import LeaseOwner
+from raycons.client.names import decode_name
+from raycons.machines.kv.coordination import ClaimRow as Told
+from raycons.machines.kv.coordination import ClaimsListed
 
-_UNKNOWN = Owner("", 0, "")
+_UNKNOWN = LeaseOwner("", 0, "")
 
 
 class Claimant(NamedTuple):
@@ -33,15 +33,15 @@ class Claimant(NamedTuple):
         return self.token > 0
 
 
-def claimants(answer: Claimants) -> tuple[Claimant, ...]:
+def decode_claimants(answer: ClaimsListed) -> tuple[Claimant, ...]:
     """The cluster's answer in readable form."""
     return tuple(_claimant(each, answer.time_us) for each in answer.claims)
 
 
 def _claimant(claim: Told, time_us: int) -> Claimant:
-    kind, _, name = name_of(claim.name).partition("/")
+    kind, _, name = decode_name(claim.name).partition("/")
     try:
-        owner = msgspec.msgpack.decode(claim.owner, type=Owner)
+        owner = msgspec.msgpack.decode(claim.owner, type=LeaseOwner)
     except msgspec.DecodeError:  # written by another release
         owner = _UNKNOWN
     seconds = max(0, time_us - claim.since_us) / 1e6

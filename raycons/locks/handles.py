@@ -20,24 +20,24 @@ from typing import Any, Self
 
 from raycons import errors
 from raycons.client.claims import acquiring
-from raycons.client.claims.acquiring import ANSWER_S, OnLost
-from raycons.client.claims.leases import RETRY_S, is_passing
-from raycons.client.claims.presence import Holder, Presence
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
+from raycons.client.claims.leases import RETRY_S, is_transient
+from raycons.client.claims.presence import ClaimHandle, ClaimSession
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import name_bytes
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
 from raycons.errors import BadArgument
 from raycons.kv.builder import timeout_seconds
-from raycons.kv.fencing import Claimed, OnOneLoop, answered
-from raycons.locks.claimants import Claimant, claimants
-from raycons.machines.kv.coordination import Claimants, Who
+from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
+from raycons.locks.claimants import Claimant, decode_claimants
+from raycons.machines.kv.coordination import ClaimsListed, ListClaims
 from raycons.numeric import real_number, whole_number
 
 EVERYTHING = 2**31  # the units that a writer takes of a read-write lock; a reader takes 1
 
 
-class AsyncLock(NotPicklable, OnOneLoop):
+class AsyncLock(NotPicklable, LoopBound):
     """Held by one program at a time; made by `cluster.lock(name)`.
 
     It is not reentrant. Unlike a `threading.Lock`, it can be lost. Then `lost` is set, `on_lost` is
@@ -48,7 +48,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
     def __init__(
-        self, presence: Presence, name: str, wanted: Wanted, on_lost: OnLost | None = None
+        self, presence: ClaimSession, name: str, wanted: ClaimRequest, on_lost: OnLost | None = None
     ) -> None:
         super().__init__()
         self.name = name
@@ -56,10 +56,12 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self._presence = presence
         self._wanted = wanted
         self._on_lost = on_lost
-        self._held: list[Holder] = []  # a semaphore can have several
-        self._entered: dict[object, list[Holder]] = {}  # by the tasks or threads in `with` blocks
+        self._held: list[ClaimHandle] = []  # a semaphore can have several
+        self._entered: dict[
+            object, list[ClaimHandle]
+        ] = {}  # by the tasks or threads in `with` blocks
         self._reason = ""  # why the last one was lost
-        self._last_lost: Holder | None = None
+        self._last_lost: ClaimHandle | None = None
         self._ending: asyncio.Future[Any] | None = None  # a release whose caller did not wait
         self._resuming = asyncio.Lock()
 
@@ -72,9 +74,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
         return self._last().token
 
     @property
-    def claim(self) -> Claimed:
+    def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return Claimed(self._last().claim, self.name, self._presence.cluster)
+        return HeldClaim(self._last().claim, self.name, self._presence.cluster)
 
     async def acquire(self, *, blocking: bool = True, timeout: float | None = None) -> bool:
         """Acquire the lock, or wait for it; first come, first served.
@@ -86,7 +88,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
         """
         return await self.claim_one(blocking, timeout) is not None
 
-    async def claim_one(self, blocking: bool = True, timeout: float | None = None) -> Holder | None:
+    async def claim_one(
+        self, blocking: bool = True, timeout: float | None = None
+    ) -> ClaimHandle | None:
         """Like `acquire`; returns the claim, which `give_up` releases."""
         self.check_loop()
         timeout = timeout_seconds(
@@ -135,13 +139,13 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if self._last_lost is not None and not self._held:
             await self._resume(self._last_lost)
 
-    async def _resume(self, lost: Holder) -> None:
+    async def _resume(self, lost: ClaimHandle) -> None:
         self.check_loop()
         async with self._resuming:
             if lost not in self._held:  # another task may have resumed it
                 await self._claim_again(lost)
 
-    async def _claim_again(self, lost: Holder) -> None:
+    async def _claim_again(self, lost: ClaimHandle) -> None:
         # If it was given up, it could not be resumed before.
         is_held = not lost.given_up and await acquiring.resume(self._presence, lost)
         if self._last_lost is lost:
@@ -151,7 +155,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self.lost.clear()
         self._held.append(lost)
 
-    async def give_up(self, holder: Holder, *, timeout: float | None = None) -> None:
+    async def give_up(self, holder: ClaimHandle, *, timeout: float | None = None) -> None:
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
         self._held.remove(holder)
@@ -161,7 +165,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
         """Wait for a release, which goes on if the caller does not wait for its end."""
         self._ending = None
         try:
-            released = await answered(asyncio.shield(ending), timeout, f"{self.name!r} is released")
+            released = await await_outcome(
+                asyncio.shield(ending), timeout, f"{self.name!r} is released"
+            )
         finally:
             if not ending.done():
                 self._ending = ending
@@ -170,7 +176,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         if not released:
             raise errors.LockLost(f"{self.name!r} was lost while it was being released")
 
-    async def _let_go_lost(self, lost: Holder) -> Any:
+    async def _let_go_lost(self, lost: ClaimHandle) -> Any:
         """As `acquiring.release`, for a claim that has to be resumed first."""
         try:
             await self._resume(lost)
@@ -179,11 +185,11 @@ class AsyncLock(NotPicklable, OnOneLoop):
         self._held.remove(lost)
         return await acquiring.release(self._presence, lost)
 
-    async def locked(self, *, timeout: float = ANSWER_S) -> bool:
+    async def locked(self, *, timeout: float = REPLY_TIMEOUT_S) -> bool:
         """Whether any program holds it now; raises the same as `claimants`."""
         return any(each.holds for each in await self.claimants(timeout=timeout))
 
-    async def claimants(self, *, timeout: float = ANSWER_S) -> tuple[Claimant, ...]:
+    async def claimants(self, *, timeout: float = REPLY_TIMEOUT_S) -> tuple[Claimant, ...]:
         """The programs that hold it, then those that wait for it, in the order of the queue.
 
         Raises Unavailable if the cluster does not answer within `timeout` seconds.
@@ -193,7 +199,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
         try:
             async with asyncio.timeout(seconds):
                 result = await self._ask_who()
-                while is_passing(result) and not isinstance(result, errors.Unreachable):
+                while is_transient(result) and not isinstance(result, errors.Unreachable):
                     await asyncio.sleep(RETRY_S)  # a question has a timeout of its own
                     result = await self._ask_who()
         except TimeoutError:
@@ -201,9 +207,9 @@ class AsyncLock(NotPicklable, OnOneLoop):
                 f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
                 " majority of the members may be down"
             ) from None
-        if not isinstance(result, Claimants):
-            raise outcome.raised(result)
-        return tuple(each for each in claimants(result) if each.name == self.name)
+        if not isinstance(result, ClaimsListed):
+            raise outcome.to_exception(result)
+        return tuple(each for each in decode_claimants(result) if each.name == self.name)
 
     def _ask_who(self) -> asyncio.Future[Any]:
         answer: asyncio.Future[Any] = self._loop.create_future()
@@ -212,7 +218,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
             if not answer.done():
                 answer.set_result(result)
 
-        self._presence.ask(Who(self._wanted.name), tell)
+        self._presence.ask(ListClaims(self._wanted.name), tell)
         return answer
 
     async def enter(self, who: object) -> None:
@@ -235,7 +241,7 @@ class AsyncLock(NotPicklable, OnOneLoop):
             if holder is None or holder.given_up:  # the block released the lock itself
                 await self.release()
             elif holder in self._held:
-                await self.give_up(holder, timeout=None if error is None else ANSWER_S)
+                await self.give_up(holder, timeout=None if error is None else REPLY_TIMEOUT_S)
             elif error is None:
                 await self._resume(holder)
                 await self.give_up(holder)
@@ -257,14 +263,14 @@ class AsyncLock(NotPicklable, OnOneLoop):
     ) -> None:
         await self.leave(asyncio.current_task(), error)
 
-    def _last(self) -> Holder:
+    def _last(self) -> ClaimHandle:
         if self._held:
             return self._held[-1]
         if self.lost.is_set():
             raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
         raise errors.NotHeld(f"{self.name!r} is not held through this object: acquire it first")
 
-    def _lose(self, holder: Holder, reason: str) -> None:
+    def _lose(self, holder: ClaimHandle, reason: str) -> None:
         self._held.remove(holder)
         self._last_lost, self._reason = holder, reason
         self.lost.set()
@@ -274,18 +280,20 @@ class AsyncLock(NotPicklable, OnOneLoop):
 class AsyncElection(AsyncLock):
     """A lock whose holder is the leader; made by `cluster.election(name)`."""
 
-    async def leader(self, *, timeout: float = ANSWER_S) -> Claimant | None:
+    async def leader(self, *, timeout: float = REPLY_TIMEOUT_S) -> Claimant | None:
         """The program that is the leader now, or None; raises the same as `claimants`."""
         return next((each for each in await self.claimants(timeout=timeout) if each.holds), None)
 
 
-def wanted(kind: str, name: Any, units: int, capacity: Any, at_most: Any) -> Wanted:
+def lock_claim_request(
+    kind: str, name: Any, units: int, capacity: Any, at_most: Any
+) -> ClaimRequest:
     """The claim for a lock of this kind; each kind has its own namespace."""
     label = label_of(kind, name)
     count = whole_number(capacity)
     if count is None or not 0 < count <= EVERYTHING:
         raise BadArgument(f"capacity is {capacity!r}; give a whole number from 1 to {EVERYTHING}")
-    return Wanted(label, units, count, at_most_s=checked_at_most(kind, at_most))
+    return ClaimRequest(label, units, count, at_most_s=checked_at_most(kind, at_most))
 
 
 def label_of(kind: str, name: Any) -> bytes:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from raycons.machines.contract import Client, Command, Live, Table, Tell, Ticket
+from raycons.machines.contract import Client, Command, Live, Notify, Table, Ticket
 
 
-class Bystander:
+class NullMachine:
     """Ignores every command; implements `machines.contract.Machine`."""
 
     @property
@@ -22,7 +22,7 @@ class Bystander:
         """See Machine: there is no work."""
         return False
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """See Machine: no client waits for this answer."""
         return b""
 
@@ -67,8 +67,8 @@ class Bystander:
 
     def liveness(self) -> Live:
         """See Machine."""
-        return _nothing
+        return _never_live
 
 
-def _nothing(table: Table, key: bytes, value: bytes) -> bool:
+def _never_live(table: Table, key: bytes, value: bytes) -> bool:
     return False

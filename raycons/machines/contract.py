@@ -73,7 +73,7 @@ class State(Protocol):
 
 
 Live = Callable[[Table, bytes, bytes], bool]
-Tell = Callable[[bytes], None]
+Notify = Callable[[bytes], None]
 Ticket = int  # identifies a question that waits; the caller chooses it
 Client = int  # identifies a connection of a client; the caller chooses it
 
@@ -95,7 +95,7 @@ class Machine(Protocol):
         commands, and has no effect on their result.
         """
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """Carry out a committed command and return its answer.
 
         If the answer to a long command is certain before the work is done, the machine may call

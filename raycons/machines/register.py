@@ -12,10 +12,10 @@ to clients. A request that arrives again, through any member, gets the same answ
 Session numbers increase: a new session has a higher number than all forgotten sessions that its
 member has seen. If a request comes from an unknown session that is not above `forgotten`, an
 earlier copy of it may have been carried out. The register refuses it and does nothing
-(`Failure.FORGOTTEN`), and the client continues with a new session. A register that no acceptor has
-may have been erased, so its `forgotten` is the highest session of all erased registers.
+(`FailureCode.FORGOTTEN`), and the client continues with a new session. A register that no acceptor
+has may have been erased, so its `forgotten` is the highest session of all erased registers.
 
-This module is pure and independent of the protocol: `Registry` is a transition for
+This module is pure and independent of the protocol: `RegisterMachine` is a transition for
 `consensus.paxos.caspaxos`.
 """
 
@@ -30,10 +30,11 @@ from raycons.config import RegisterSettings
 from raycons.machines.kv.commands import (
     FORGOTTEN,
     Append,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Operation,
     Put,
@@ -41,10 +42,14 @@ from raycons.machines.kv.commands import (
     Range,
     RangeDone,
     Result,
-    Swap,
     SwapDone,
 )
-from raycons.machines.kv.settings import KeyValueSettings, joined, refused_pair, refused_span
+from raycons.machines.kv.settings import (
+    KeyValueSettings,
+    appended_value,
+    validate_pair,
+    validate_span,
+)
 
 REMEDY = (
     'protocol="caspaxos" keeps each key by itself, without a log; start the cluster with '
@@ -52,7 +57,7 @@ REMEDY = (
 )
 
 
-class Remembered(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class CachedResult(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An answer that the client may request again."""
 
     number: int  # the number of the client's frame
@@ -65,10 +70,10 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
 
     id: int
     mark: int  # the client never retries lower numbers
-    answers: tuple[Remembered, ...]
+    answers: tuple[CachedResult, ...]
 
 
-class Record(msgspec.Struct, frozen=True, array_like=True):
+class RegisterRecord(msgspec.Struct, frozen=True, array_like=True):
     """The content of a register."""
 
     value: bytes | None = None  # None: the key is absent
@@ -90,7 +95,7 @@ class Request(NamedTuple):
     token: Any = None  # identifies the caller; the register ignores it
 
 
-class Settle(NamedTuple):
+class Quiesce(NamedTuple):
     """Prepare the register for its erasure, or for a change of the members.
 
     This does not change its value. `token` identifies the caller; the register ignores it.
@@ -99,28 +104,28 @@ class Settle(NamedTuple):
     token: str
 
 
-class Settled(NamedTuple):
-    """The result of `Settle`; see `consensus.paxos.caspaxos.collection`."""
+class Quiesced(NamedTuple):
+    """The result of `Quiesce`; see `consensus.paxos.caspaxos.collection`."""
 
     deleted: bool
     stamp: int
     round: int
 
 
-class Changed(NamedTuple):
+class RegisterUpdate(NamedTuple):
     """A register's new bytes, and the answers to send once these bytes are chosen."""
 
     value: bytes
     deleted: bool
-    outcomes: Sequence[Result | Settled]
+    outcomes: Sequence[Result | Quiesced]
 
 
-_decode = msgspec.msgpack.Decoder(Record).decode
+_decode = msgspec.msgpack.Decoder(RegisterRecord).decode
 _decode_result: Callable[[bytes], Result] = msgspec.msgpack.Decoder(Result).decode
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Registry:
+class RegisterMachine:
     """Carries out operations on a register's bytes. `highest` is the highest stamp seen."""
 
     def __init__(self, settings: KeyValueSettings, bounds: RegisterSettings) -> None:
@@ -129,17 +134,17 @@ class Registry:
         self.highest = 0
 
     def change(
-        self, value: bytes, erased: int, round: int, requests: Sequence[Request | Settle]
-    ) -> Changed:
+        self, value: bytes, erased: int, round: int, requests: Sequence[Request | Quiesce]
+    ) -> RegisterUpdate:
         """Carry out `requests`, in order, on the register `value` (empty: unknown).
 
         `erased` is the highest stamp of all erased registers. `round` is the round of the ballot;
         those of all earlier changes of this key are lower.
         """
-        draft = _Draft(_decode(value) if value else Record(forgotten=erased), round)
-        outcomes: list[Result | Settled] = []
+        draft = _MutableRecord(_decode(value) if value else RegisterRecord(forgotten=erased), round)
+        outcomes: list[Result | Quiesced] = []
         for request in requests:
-            if isinstance(request, Settle):
+            if isinstance(request, Quiesce):
                 outcomes.append(draft.settled())
             elif request.session == 0:
                 outcomes.append(draft.read(request.operation))
@@ -147,11 +152,11 @@ class Registry:
                 outcomes.append(self._once(draft, request))
         draft.forget(self._bounds)
         self.highest = max(self.highest, draft.forgotten)
-        return Changed(draft.encode(), draft.value is None, outcomes)
+        return RegisterUpdate(draft.encode(), draft.value is None, outcomes)
 
     def look(self, value: bytes, requests: Sequence[Request]) -> Sequence[Result]:
         """The results of reads of the register `value`."""
-        draft = _Draft(_decode(value) if value else Record(), 0)
+        draft = _MutableRecord(_decode(value) if value else RegisterRecord(), 0)
         return [draft.read(request.operation) for request in requests]
 
     def refusal(self, operation: Operation) -> Failed | None:
@@ -162,17 +167,17 @@ class Registry:
                     return _unsupported("a range of keys")
                 if revision:
                     return _unsupported("a read at an older revision")
-                return refused_span(operation.key, None)
-            case Put(key, value) | Append(key, value) | Swap(key, _, value):
-                return refused_pair(self._settings, key, value)
+                return validate_span(operation.key, None)
+            case Put(key, value) | Append(key, value) | CompareAndSwap(key, _, value):
+                return validate_pair(self._settings, key, value)
             case Delete(key, end):
                 if end is not None:
                     return _unsupported("the deletion of a range of keys")
-                return refused_span(key, None)
+                return validate_span(key, None)
             case _:
                 return _unsupported(_NAMES.get(type(operation).__name__, "this operation"))
 
-    def _once(self, draft: _Draft, request: Request) -> Result:
+    def _once(self, draft: _MutableRecord, request: Request) -> Result:
         """Carry out the request, unless it was or may have been carried out before."""
         mark, answers = draft.sessions.get(request.session, (0, {}))
         known = answers.get((request.number, request.place))
@@ -185,10 +190,10 @@ class Registry:
         return result
 
 
-class _Draft:
+class _MutableRecord:
     """A record that is being changed."""
 
-    def __init__(self, record: Record, round: int) -> None:
+    def __init__(self, record: RegisterRecord, round: int) -> None:
         self.value = record.value
         self.revision = record.revision
         self.created = record.created
@@ -209,12 +214,12 @@ class _Draft:
                 self._set(value)
                 return PutDone(self.revision)
             case Append():
-                longer = joined(settings, operation, self.value)
+                longer = appended_value(settings, operation, self.value)
                 if isinstance(longer, Failed):
                     return longer
                 self._set(longer)
                 return PutDone(self.revision)
-            case Swap(_, expect, value):
+            case CompareAndSwap(_, expect, value):
                 if self.value != expect:
                     return SwapDone(self.revision, False)
                 self._set(value)
@@ -266,9 +271,9 @@ class _Draft:
             size -= sizes[id]
             self.forgotten = max(self.forgotten, id)
 
-    def settled(self) -> Settled:
+    def settled(self) -> Quiesced:
         stamp = max(self.forgotten, *self.sessions) if self.sessions else self.forgotten
-        return Settled(self.value is None, stamp, self.revision)
+        return Quiesced(self.value is None, stamp, self.revision)
 
     def encode(self) -> bytes:
         sessions = tuple(
@@ -276,13 +281,13 @@ class _Draft:
                 id,
                 mark,
                 tuple(
-                    Remembered(number, place, msgspec.Raw(answer))
+                    CachedResult(number, place, msgspec.Raw(answer))
                     for (number, place), answer in answers.items()
                 ),
             )
             for id, (mark, answers) in sorted(self.sessions.items())
         )
-        record = Record(
+        record = RegisterRecord(
             self.value, self.revision, self.created, self.version, sessions, self.forgotten
         )
         return _encode(record)
@@ -292,4 +297,4 @@ _NAMES = {"Txn": "a transaction", "Compact": "a compaction", "Sweep": "a compact
 
 
 def _unsupported(what: str) -> Failed:
-    return Failed(Failure.UNSUPPORTED, 0, f"{what} is not possible in this cluster: {REMEDY}")
+    return Failed(FailureCode.UNSUPPORTED, 0, f"{what} is not possible in this cluster: {REMEDY}")

@@ -10,8 +10,8 @@ import struct
 from collections.abc import Iterable, Iterator
 
 from raycons.machines.kv.keys import REVISIONS, SWEEP
-from raycons.machines.kv.rate_limits.table import CLOCK, without_leader
-from raycons.machines.sessions.records import is_of_session
+from raycons.machines.kv.rate_limits.table import CLOCK, clock_for_restore
+from raycons.machines.sessions.records import is_session_key
 
 # Programs and other systems may remember revisions and fencing tokens from after the backup, and
 # the new ones must be higher.
@@ -25,7 +25,7 @@ Pair = tuple[bytes, bytes]
 _REVISIONS = struct.Struct(">QQ")  # the revision, and the oldest readable one: see `kv.versions`
 
 
-def restored(pairs: Iterable[Pair]) -> Iterator[Pair]:
+def restored_records(pairs: Iterable[Pair]) -> Iterator[Pair]:
     """The records of the new cluster's state, for those of a backup."""
     for key, value in pairs:
         if key == REVISIONS:
@@ -33,8 +33,8 @@ def restored(pairs: Iterable[Pair]) -> Iterator[Pair]:
             revision += SKIPPED_REVISIONS
             yield key, _REVISIONS.pack(revision, revision)  # the backup has no earlier revisions
         elif key == CLOCK:
-            yield key, without_leader(value)
-        elif key != SWEEP and not is_of_session(key):
+            yield key, clock_for_restore(value)
+        elif key != SWEEP and not is_session_key(key):
             yield key, value
 
 

@@ -5,12 +5,12 @@ stores.
 from __future__ import annotations
 
 from raycons.consensus.configuration import Configuration
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.transport.contract import Greeting
 
 
-def refusal(
-    own: Greeting, configuration: Configuration, book: PeerBook, greeting: Greeting
+def rejection_reason(
+    own: Greeting, configuration: Configuration, book: PeerTable, greeting: Greeting
 ) -> str | None:
     """The reason why member `own` refuses the sender of `greeting`; None if it accepts it.
 

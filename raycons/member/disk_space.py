@@ -24,16 +24,29 @@ import msgspec
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import State
-from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.commands import Append, Put, Swap, Txn
-from raycons.machines.kv.coordination import Add, Attach, Deferring, Expiring, Holding, Push
+from raycons.machines.kv.additions import PushDeduplicated
+from raycons.machines.kv.commands import Append, CompareAndSwap, Put, Txn
+from raycons.machines.kv.coordination import (
+    DeferredWrite,
+    FencedWrite,
+    Increment,
+    Push,
+    PutAttached,
+    WriteWithTtl,
+)
 from raycons.machines.kv.deletion_size import deleted_bytes
-from raycons.machines.kv.etcd.messages import Set, Transact
+from raycons.machines.kv.etcd.messages import EtcdPut, EtcdTxn
 from raycons.machines.kv.formats import AnyOperations
-from raycons.machines.kv.queues.messages import Enqueue, Finish, SetSchedule, Tick, Together
+from raycons.machines.kv.queues.messages import (
+    Enqueue,
+    FinishItems,
+    QueueTransaction,
+    SetSchedule,
+    Tick,
+)
 from raycons.machines.kv.reading import MALFORMED
-from raycons.machines.sessions import Do, SessionCommand
-from raycons.member.protocol import Code, Cramped, Submit
+from raycons.machines.sessions import Execute, SessionCommand
+from raycons.member.protocol import DiskFull, RefusalCode, Submit
 from raycons.store.room import MIB
 
 HEARD_S = 3.0  # how long a notification is valid
@@ -50,32 +63,32 @@ TOO_MUCH = (
 UNLIMITED = 2**62
 LARGE_DELETION_BYTES = 256 * MIB  # larger than commands may reasonably delete
 
-_WRAPPERS = (Holding, Deferring, Expiring)
+_WRAPPERS = (FencedWrite, DeferredWrite, WriteWithTtl)
 _decode_command = msgspec.msgpack.Decoder(SessionCommand).decode
 _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
 
 
-class Freeing(Txn, tag=Txn.__struct_config__.tag, frozen=True):
+class SpaceFreeingTxn(Txn, tag=Txn.__struct_config__.tag, frozen=True):
     """In a client: a transaction that frees space or locks. It is encoded like any other."""
 
 
-class GroupRoom:
+class GroupDiskSpace:
     """The members of a group with room, as far as one of them knows."""
 
     def __init__(self) -> None:
         self.full = False  # whether to refuse commands that add data
         self.guarded = False  # whether to ask `refusal` before each command
         # the members without room, and until when their notifications are valid
-        self._cramped: dict[ReplicaId, tuple[float, Cramped]] = {}
+        self._cramped: dict[ReplicaId, tuple[float, DiskFull]] = {}
         self._deletable_bytes = UNLIMITED  # by one command
         self._left_bytes = UNLIMITED  # of it, until the next check of the disks
         self._freeing = False
 
-    def heard(self, member: ReplicaId, message: Cramped, now: float) -> None:
+    def heard(self, member: ReplicaId, message: DiskFull, now: float) -> None:
         """A member, possibly this one, has no room."""
         self._cramped[member] = now + HEARD_S, message
 
-    def look(self, configuration: Configuration, now: float, own: Cramped | None = None) -> None:
+    def look(self, configuration: Configuration, now: float, own: DiskFull | None = None) -> None:
         """Update the fields. `own` is what this member's disk has room for, unless `heard` knows.
 
         One disk without room stops nobody, so it then does not limit deletions either.
@@ -105,57 +118,65 @@ class GroupRoom:
         self._left_bytes -= deleted_bytes
         return True
 
-    def refusal(self, message: Submit, state: State | None) -> tuple[Code, str] | None:
+    def refusal(self, message: Submit, state: State | None) -> tuple[RefusalCode, str] | None:
         """Why to refuse a client's command now; `state`: the data, if this member has them."""
         operations = _operations(message.payload)
         freeing = frozenset(message.freeing)
         if self.full and any(
-            operation_adds(operation, place in freeing)
-            for place, operation in enumerate(operations)
+            adds_data(operation, place in freeing) for place, operation in enumerate(operations)
         ):
-            return Code.NO_ROOM, NO_ROOM
+            return RefusalCode.NO_ROOM, NO_ROOM
         if state is None:
             return None
         needed_bytes = deleted_bytes(state, operations, self._deletable_bytes + 1)
         if self.take(needed_bytes):
             return None
         if self._freeing or needed_bytes <= self._deletable_bytes:
-            return Code.OVERLOADED, FREEING
-        return Code.NO_ROOM, TOO_MUCH.format(mib=self._deletable_bytes / MIB)
+            return RefusalCode.OVERLOADED, FREEING
+        return RefusalCode.NO_ROOM, TOO_MUCH.format(mib=self._deletable_bytes / MIB)
 
 
 def _operations(payload: bytes) -> AnyOperations:
     """The operations in a client's command. Invalid ones are left to the state machine's answer."""
     try:
         command = _decode_command(payload)
-        return _decode_operations(command.body) if type(command) is Do else ()
+        return _decode_operations(command.body) if type(command) is Execute else ()
     except MALFORMED:
         return ()
 
 
-def is_freeing(operation: Any) -> bool:
+def frees_space(operation: Any) -> bool:
     """Whether a client has marked this operation, for `Submit.freeing`."""
     if type(operation) in _WRAPPERS:
-        return is_freeing(operation.operation)
-    return type(operation) is Freeing
+        return frees_space(operation.operation)
+    return type(operation) is SpaceFreeingTxn
 
 
-def operation_adds(operation: Any, freeing: bool = False) -> bool:
+def adds_data(operation: Any, freeing: bool = False) -> bool:
     """Whether one operation may store a value, besides the small records of a `freeing` one."""
     if type(operation) in _WRAPPERS:
-        return operation_adds(operation.operation, freeing)
-    if isinstance(operation, Txn | Transact):
+        return adds_data(operation.operation, freeing)
+    if isinstance(operation, Txn | EtcdTxn):
         steps = (*operation.then, *operation.otherwise)
-        return any(operation_adds(step) for step in steps if not (freeing and _small(step)))
-    if type(operation) is Together:
+        return any(adds_data(step) for step in steps if not (freeing and _is_small(step)))
+    if type(operation) is QueueTransaction:
         parts = (operation.operation, *operation.then, *operation.otherwise)
-        return any(map(operation_adds, parts))
-    if isinstance(operation, Finish):  # workers must be able to empty a queue
+        return any(map(adds_data, parts))
+    if isinstance(operation, FinishItems):  # workers must be able to empty a queue
         return any(len(result or b"") > RECORD_BYTES for result in operation.results)
     if isinstance(operation, Enqueue | SetSchedule | Tick):
         return True
-    return type(operation) in (Put, Append, Swap, Add, Attach, Push, PushOnce, Set)
+    return type(operation) in (
+        Put,
+        Append,
+        CompareAndSwap,
+        Increment,
+        PutAttached,
+        Push,
+        PushDeduplicated,
+        EtcdPut,
+    )
 
 
-def _small(step: Any) -> bool:
+def _is_small(step: Any) -> bool:
     return type(step) is Put and len(step.value) <= RECORD_BYTES

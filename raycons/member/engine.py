@@ -54,21 +54,21 @@ from raycons.consensus.contract import (
     WriteNumber,
 )
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.machines.bystander import Bystander
+from raycons.machines.bystander import NullMachine
 from raycons.machines.contract import VERSION, Machine, State
 from raycons.member.contract import Addresses
-from raycons.member.monitoring.report import RoleChange, RoleHistory, describe
-from raycons.member.ports import Ports
+from raycons.member.monitoring.report import RoleChange, RoleHistory, replica_status
+from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
-    Inspected,
+    StatusReply,
 )
 from raycons.member.protocols import ANSWERS, PROTOCOLS
 from raycons.member.serving.applier import MACHINE, Applier, OutdatedRelease
-from raycons.member.serving.requests import Requests
+from raycons.member.serving.requests import PendingRequests
 from raycons.member.serving.separate_roles import PeersAsClients, ProposerService, ReplicaService
-from raycons.member.serving.service import Service
-from raycons.member.serving.streams import Streams
-from raycons.member.storage.layout import bootstrap, identity_of
+from raycons.member.serving.service import ClientService
+from raycons.member.serving.streams import StateStreams
+from raycons.member.storage.layout import bootstrap, read_identity
 from raycons.store.contract import Store
 from raycons.transport.contract import ClientId
 
@@ -91,7 +91,7 @@ class Engine:
         group: int,
         store: Store,
         make_machine: Callable[[State], Machine],
-        ports: Ports,
+        ports: EnginePorts,
         raft: RaftSettings,
         member: MemberSettings,
         random: Random,
@@ -109,7 +109,7 @@ class Engine:
         self.settings = member
         self._store = store
         self._ports = ports
-        self.identity = identity_of(store, group)
+        self.identity = read_identity(store, group)
         protocol = PROTOCOLS[self.identity.protocol]
         self._peer_messages = protocol.messages
         self._ledger = protocol.ledger(store, group, member)
@@ -118,18 +118,18 @@ class Engine:
             raise OutdatedRelease(configuration.version, version)
         self.state = self._ledger.state
         duty = self.identity.duty
-        self._machine = make_machine(self.state) if duty.applies else Bystander()
+        self._machine = make_machine(self.state) if duty.applies else NullMachine()
         self._machine.load()
         self.replica = protocol.replica(
             self.identity.id, self._ledger.start, raft, random, now, version
         )
 
-        make_service: Callable[..., Service] = Service
+        make_service: Callable[..., ClientService] = ClientService
         if duty == Duty.REPLICA:
             make_service = partial(ReplicaService, random=random)
         elif duty != Duty.ALL:
             make_service, ports = ProposerService, PeersAsClients(ports)
-        self._requests = Requests(ports)
+        self._requests = PendingRequests(ports)
         self._held: deque[Send] = deque()  # messages that wait for the disk, in the order of writes
         self._persisted: WriteNumber = 0  # the newest write with a requested sync
         self._staged_bytes = 0  # of a snapshot, since the last sync for it
@@ -143,7 +143,7 @@ class Engine:
         self._roles = RoleHistory()
         self.snapshots_installed = 0
         self.messages_ignored = 0  # known messages that this sender should not send
-        self._streams = Streams(
+        self._streams = StateStreams(
             self.replica, self.state, self._machine, ports, random, member.snapshot_chunk_bytes
         )
         self._service = make_service(
@@ -405,7 +405,7 @@ class Engine:
             status["digest"] = task.digest.hexdigest()
             status["digest_at"] = task.applied
             status["digest_records"] = task.digest.counted
-            self._ports.respond(task.client, Inspected(task.request, _encode(status)))
+            self._ports.respond(task.client, StatusReply(task.request, _encode(status)))
 
     # --- commands of the state machine ------------------------------------------------------------
 
@@ -461,7 +461,7 @@ class Engine:
     def status(self, now: float) -> dict[str, Any]:
         """See GroupEngine; a leader includes its followers."""
         return {
-            **describe(self.replica, now),
+            **replica_status(self.replica, now),
             "applied": self.state.applied[0],
             "applied_in_store": self.state.applied_in_store[0],
             "log_bytes": self._ledger.log_bytes,

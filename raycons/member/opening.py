@@ -14,9 +14,9 @@ from raycons.member.caspaxos.engine import RegisterEngine
 from raycons.member.caspaxos.ledger import bootstrap as bootstrap_registers
 from raycons.member.contract import GroupEngine
 from raycons.member.engine import Engine
-from raycons.member.ports import Ports
+from raycons.member.ports import EnginePorts
 from raycons.member.proxy_engine import ProxyEngine
-from raycons.member.storage.layout import EMPTY, LogBase, identity_of
+from raycons.member.storage.layout import EMPTY, LogBase, read_identity
 from raycons.member.storage.layout import bootstrap as bootstrap_log
 from raycons.store.contract import Store
 
@@ -50,7 +50,7 @@ def open_engine(
     group: int,
     store: Store,
     make_machine: Callable[[State], Machine],
-    ports: Ports,
+    ports: EnginePorts,
     raft: RaftSettings,
     member: MemberSettings,
     random: Random,
@@ -63,7 +63,7 @@ def open_engine(
     Raises StoreCorrupt if the records are inconsistent, and OutdatedRelease if the group uses a
     newer format.
     """
-    identity = identity_of(store, group)
+    identity = read_identity(store, group)
     if identity.duty == Duty.PROXY:
         return ProxyEngine(group=group, store=store, ports=ports)
     if identity.protocol == "caspaxos":
@@ -71,7 +71,7 @@ def open_engine(
             group=group,
             store=store,
             ports=ports,
-            key_value=key_value_bounds(member),
+            key_value=key_value_limits(member),
             registers=RegisterSettings(),
             random=random,
             now=now,
@@ -88,7 +88,7 @@ def open_engine(
     )
 
 
-def key_value_bounds(member: MemberSettings) -> KeyValueSettings:
+def key_value_limits(member: MemberSettings) -> KeyValueSettings:
     """The size limits for keys, values and answers.
 
     An answer must fit into one message, and into the session's record of it. Its maximum size is

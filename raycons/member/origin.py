@@ -8,13 +8,13 @@ from __future__ import annotations
 import msgspec
 
 from raycons.consensus.configuration import Configuration
-from raycons.member.caspaxos.ledger import Ledger
+from raycons.member.caspaxos.ledger import RegisterStorage
 from raycons.member.protocol import GROUP
-from raycons.member.storage.layout import Keys, header_of, identity_of
+from raycons.member.storage.layout import GroupKeys, read_identity, read_state_header
 from raycons.store.contract import Space, Store
 
 
-class Origin(msgspec.Struct, frozen=True):
+class StoreOrigin(msgspec.Struct, frozen=True):
     """The protocol and the members of a cluster, according to one store."""
 
     protocol: str
@@ -22,13 +22,13 @@ class Origin(msgspec.Struct, frozen=True):
     configuration: Configuration  # without peers if the replica has not learned it yet
 
 
-def origin_of(store: Store) -> Origin | None:
+def read_origin(store: Store) -> StoreOrigin | None:
     """The origin of a store; None if its replica never started. Raises StoreCorrupt."""
-    if store.get(Space.META, Keys(GROUP).identity) is None:
+    if store.get(Space.META, GroupKeys(GROUP).identity) is None:
         return None
-    protocol = identity_of(store, GROUP).protocol
+    protocol = read_identity(store, GROUP).protocol
     if protocol == "caspaxos":
-        known = Ledger(store, GROUP).known
-        return Origin(protocol, known.epoch, known.configuration)
-    header = header_of(store, GROUP)
-    return Origin(protocol, header.configuration_index, header.configuration)
+        known = RegisterStorage(store, GROUP).known
+        return StoreOrigin(protocol, known.epoch, known.configuration)
+    header = read_state_header(store, GROUP)
+    return StoreOrigin(protocol, header.configuration_index, header.configuration)

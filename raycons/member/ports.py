@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from raycons.transport.contract import ClientId, PeerId
 
 
-class Ports(Protocol):
+class EnginePorts(Protocol):
     """The engine's environment, apart from its store."""
 
     def send(self, to: PeerId, message: Any) -> None:

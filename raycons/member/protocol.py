@@ -37,7 +37,7 @@ class ReadLevel(enum.IntEnum):
 
 
 AWAITED = 2  # in place of a level: the leader answers once there is news (`watches`)
-HOLD_S = 30.0  # the longest that such a question waits for news
+LONG_POLL_S = 30.0  # the longest that such a question waits for news
 # In place of a level, for session reads: the result includes `revision`, and everything that was
 # acknowledged more than `max_lag_s` ago (`bounded`). Members that do not know this level answer as
 # if it were LINEARIZABLE.
@@ -84,14 +84,14 @@ class Answer(_Message, frozen=True):
     lag_s: float = 0.0
 
 
-class Holds(_Message, frozen=True):
+class HeldLeases(_Message, frozen=True):
     """What the client holds in all, for the state machine (`Machine.holds`); without an answer."""
 
     machine: int
     payload: bytes
 
 
-class Placed(_Message, frozen=True):
+class IndexAssigned(_Message, frozen=True):
     """Leader to a replica that forwarded a command: the index that the command was assigned."""
 
     request: int
@@ -99,7 +99,7 @@ class Placed(_Message, frozen=True):
     term: int
 
 
-class Code(enum.IntEnum):
+class RefusalCode(enum.IntEnum):
     """The reason why a member refused a request."""
 
     NOT_LEADER = 0  # this attempt had no effect; `leader` may be the leader
@@ -124,14 +124,14 @@ class Refused(_Message, frozen=True):
     message: str = ""
 
 
-class Cramped(_Message, frozen=True):
+class DiskFull(_Message, frozen=True):
     """Sent to all other members, repeatedly: the sender's disk has no room for more data."""
 
     deletable_bytes: int = 2**62  # but room to delete values of this size
     freeing: bool = False  # and soon for more, because it is freeing the space of earlier deletions
 
 
-class Leader(_Message, frozen=True):
+class LeaderHint(_Message, frozen=True):
     """The leader, as far as this member knows, and the addresses of all members.
 
     Term 0 means that the group has no leaders, and `leader` is any member.
@@ -146,11 +146,11 @@ class Leader(_Message, frozen=True):
 # --- management -----------------------------------------------------------------------------------
 
 
-class Reserve(_Message, tag=1, frozen=True):
+class ReserveId(_Message, tag=1, frozen=True):
     """Reserve the next replica id, for a new store."""
 
 
-class Add(_Message, tag=2, frozen=True):
+class AddLearner(_Message, tag=2, frozen=True):
     """Add a replica as a learner.
 
     With `voter` it becomes a voter once it has caught up, and takes the place of `replaces`.
@@ -163,22 +163,22 @@ class Add(_Message, tag=2, frozen=True):
     replaces: PeerId = 0
 
 
-class Remove(_Message, tag=3, frozen=True):
+class RemoveReplica(_Message, tag=3, frozen=True):
     """Remove a replica from the configuration."""
 
     id: PeerId
 
 
-class Transfer(_Message, tag=4, frozen=True):
+class TransferLeadership(_Message, tag=4, frozen=True):
     """Transfer leadership to `to` (0: the voter with the longest log)."""
 
     to: PeerId
 
 
-Action = Reserve | Add | Remove | Transfer
+Action = ReserveId | AddLearner | RemoveReplica | TransferLeadership
 
 
-class Manage(_Message, frozen=True):
+class ChangeMembership(_Message, frozen=True):
     """Change the members, unless the configuration has changed since index `based_on`."""
 
     request: int
@@ -186,7 +186,7 @@ class Manage(_Message, frozen=True):
     action: Action
 
 
-class Managed(_Message, frozen=True):
+class MembershipChanged(_Message, frozen=True):
     """The change is committed. `value` is the reserved id, or the new leader after a transfer."""
 
     request: int
@@ -262,7 +262,7 @@ ArchiveRequest = ReadLog | ArchiveReport | AwaitArchived | AwaitSync
 # --- status, and copies ---------------------------------------------------------------------------
 
 
-class Inspect(_Message, frozen=True):
+class GetStatus(_Message, frozen=True):
     """Ask for a member's status, and with `digest` for a digest of its state, which is slow.
 
     With `copy`, a number that the client chose, ask for a piece of a copy of the state instead: for
@@ -280,14 +280,14 @@ class Inspect(_Message, frozen=True):
     archive: ArchiveRequest | None = None
 
 
-class Inspected(_Message, frozen=True):
+class StatusReply(_Message, frozen=True):
     """A member's status; see `raycons.cluster.status`."""
 
     request: int
-    status: bytes  # a map in msgpack; for a copy, a `Copied`
+    status: bytes  # a map in msgpack; for a copy, a `BackupChunk`
 
 
-class Copied(msgspec.Struct, frozen=True):
+class BackupChunk(msgspec.Struct, frozen=True):
     """A piece of a copy of the member's state."""
 
     copy: int
@@ -305,18 +305,18 @@ CODES: dict[type[msgspec.Struct], int] = {
     Read: 65,
     Answer: 66,
     Refused: 67,
-    Leader: 68,
-    Manage: 69,
-    Managed: 70,
-    Inspect: 71,
-    Inspected: 72,
-    Placed: 73,
-    Cramped: 74,
-    Holds: 75,
+    LeaderHint: 68,
+    ChangeMembership: 69,
+    MembershipChanged: 70,
+    GetStatus: 71,
+    StatusReply: 72,
+    IndexAssigned: 73,
+    DiskFull: 74,
+    HeldLeases: 75,
     ArchiveNews: 76,
 }
 
 
-def addresses(leader: Leader) -> dict[PeerId, Address]:
+def addresses(leader: LeaderHint) -> dict[PeerId, Address]:
     """The addresses of a Leader message as a mapping."""
     return {id: Address(host, port) for id, host, port in leader.addresses}

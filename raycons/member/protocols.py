@@ -13,34 +13,34 @@ from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import ReplicaId
 from raycons.consensus.raft import messages as raft
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.member.storage.ledger import Ledger
-from raycons.member.storage.raft_ledger import RaftLedger
-from raycons.member.storage.slot_ledger import SlotLedger
+from raycons.member.storage.ledger import ReplicaStorage
+from raycons.member.storage.raft_ledger import RaftStorage
+from raycons.member.storage.slot_ledger import MultiPaxosStorage
 from raycons.store.contract import Store
 
 MakeReplica = Callable[[ReplicaId, Any, RaftSettings, Random, float, int], Replica]
 
 
-class Protocol(NamedTuple):
+class ProtocolParts(NamedTuple):
     """The parts of a member that depend on the protocol."""
 
     messages: frozenset[type]  # the messages between replicas
     answers: frozenset[type]  # the answers of followers, after which `end_of_turn` may be needless
-    ledger: Callable[[Store, int, MemberSettings], Ledger]
+    ledger: Callable[[Store, int, MemberSettings], ReplicaStorage]
     replica: MakeReplica
 
 
-PROTOCOLS: dict[str, Protocol] = {
-    "raft": Protocol(
+PROTOCOLS: dict[str, ProtocolParts] = {
+    "raft": ProtocolParts(
         frozenset(raft.CODES),
         frozenset({raft.Appended, raft.HeartbeatReply}),
-        RaftLedger,
+        RaftStorage,
         RaftReplica,
     ),
-    "multipaxos": Protocol(
+    "multipaxos": ProtocolParts(
         frozenset(multipaxos.CODES),
         frozenset({multipaxos.Accepted, multipaxos.HeartbeatReply}),
-        SlotLedger,
+        MultiPaxosStorage,
         MultiPaxosReplica,
     ),
 }

@@ -17,10 +17,10 @@ from raycons.consensus.paxos.multipaxos.proxy import ProxyLeader
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import VERSION
 from raycons.member.contract import Addresses
-from raycons.member.ports import Ports
-from raycons.member.protocol import Inspect, Inspected, Leader
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import GetStatus, LeaderHint, StatusReply
 from raycons.member.serving.separate_roles import Redirector
-from raycons.member.storage.layout import Keys, identity_of, restore_slots
+from raycons.member.storage.layout import GroupKeys, read_identity, restore_slots
 from raycons.store.contract import Batch, Space, Store
 from raycons.transport.contract import ClientId
 
@@ -31,18 +31,20 @@ _HEARD = frozenset({Relay, Accepted, Heartbeat})
 class ProxyEngine:
     """The engine of a proxy leader; implements `member.contract.GroupEngine`."""
 
-    def __init__(self, *, group: int, store: Store, ports: Ports, version: int = VERSION) -> None:
+    def __init__(
+        self, *, group: int, store: Store, ports: EnginePorts, version: int = VERSION
+    ) -> None:
         """Open the proxy in `store`, which `bootstrap` created.
 
         Raises StoreCorrupt if the records are inconsistent.
         """
-        self.identity = identity_of(store, group)
+        self.identity = read_identity(store, group)
         self.state = None
         self.messages_ignored = 0
         self._store = store
         self._ports = ports
         self._redirector = Redirector(ports)
-        self._state_key = Keys(group).state
+        self._state_key = GroupKeys(group).state
         self._header = restore_slots(store, group).header
         self._writes = 0
         self._clients: set[ClientId] = set()
@@ -61,7 +63,7 @@ class ProxyEngine:
     def client_connected(self, client: ClientId) -> None:
         """See GroupEngine: clients learn from other members which ones to use."""
         self._clients.add(client)
-        self._ports.respond(client, Leader(0, 0, ()))
+        self._ports.respond(client, LeaderHint(0, 0, ()))
 
     def client_gone(self, client: ClientId, died: bool = False) -> None:
         """See GroupEngine."""
@@ -69,8 +71,8 @@ class ProxyEngine:
 
     def client(self, client: ClientId, message: Any, now: float) -> None:
         """See GroupEngine: it only answers requests for its status."""
-        if type(message) is Inspect:
-            self._ports.respond(client, Inspected(message.request, _encode(self.status(now))))
+        if type(message) is GetStatus:
+            self._ports.respond(client, StatusReply(message.request, _encode(self.status(now))))
         elif hasattr(message, "request"):
             self._redirector.refuse(client, message.request, self.configuration)
         else:

@@ -23,20 +23,20 @@ import msgspec
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.machines.contract import Machine, State
-from raycons.member.admission import refusal
+from raycons.member.admission import rejection_reason
 from raycons.member.clock import boottime
 from raycons.member.contract import GroupEngine
-from raycons.member.disk_space import GroupRoom
-from raycons.member.monitoring.metrics import Exporter, Meter
+from raycons.member.disk_space import GroupDiskSpace
+from raycons.member.monitoring.metrics import MetricCounters, MetricsExporter
 from raycons.member.monitoring.trace_recorder import TraceRecorder
 from raycons.member.opening import open_engine
-from raycons.member.protocol import GROUP, Answer, Cramped, Inspect, Inspected, Refused, Submit
+from raycons.member.protocol import GROUP, Answer, DiskFull, GetStatus, Refused, StatusReply, Submit
 from raycons.member.serving.archiving import Archiving
 from raycons.member.storage.kernel_syncer import make_syncer
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.member.storage.syncer import Syncer
 from raycons.store.contract import Store
-from raycons.store.room import Left, Room
+from raycons.store.room import FreeSpace, SpaceLevel
 from raycons.transport.contract import Address, ClientId, Greeting, MemberTransport, PeerId
 
 log = logging.getLogger(__name__)
@@ -53,8 +53,10 @@ FAR_S = 0.03  # more than the time that a follower defers applying
 FAR_GRAIN_S = 0.0015
 
 
-class Shell:
-    """One serving replica: implements the engine's `Ports` and the transport's `MemberHandler`."""
+class EngineRunner:
+    """One serving replica: implements the engine's `EnginePorts` and the transport's
+    `MemberHandler`.
+    """
 
     def __init__(
         self,
@@ -81,7 +83,7 @@ class Shell:
         self._failed = failed
         self._retired = retired
         self._loop = asyncio.get_running_loop()
-        self._peers = PeerBook(store)
+        self._peers = PeerTable(store)
         self._transport: MemberTransport | None = None
         self._connected: set[PeerId] = set()
         self._last_contact: dict[PeerId, float] = {}
@@ -96,8 +98,8 @@ class Shell:
         self._asked_sync = 0  # the newest write with a requested sync
         # the command whose latency is measured: its client, its request, and when it arrived
         self._probe: tuple[ClientId, int, float] | None = None
-        self.meter = Meter()
-        self._room = GroupRoom()
+        self.meter = MetricCounters()
+        self._room = GroupDiskSpace()
         self.archiving = Archiving(self)
         self._recorder: TraceRecorder | None = None  # records events for a tracing tool
         self.engine: GroupEngine = open_engine(
@@ -197,7 +199,7 @@ class Shell:
 
     def admit(self, greeting: Greeting) -> str | None:
         """The reason to refuse a peer or client, or None."""
-        return refusal(self._greeting, self.engine.configuration, self._peers, greeting)
+        return rejection_reason(self._greeting, self.engine.configuration, self._peers, greeting)
 
     def connected(self, peer: PeerId, greeting: Greeting) -> None:
         """A connection to `peer` is open."""
@@ -223,7 +225,7 @@ class Shell:
 
     def received(self, sender: PeerId, group: int, message: Any) -> None:
         """A message from a peer."""
-        if type(message) is Cramped:
+        if type(message) is DiskFull:
             self._room.heard(sender, message, boottime())
         elif group == GROUP and not self._stopped:
             if self._recorder is not None:
@@ -246,10 +248,10 @@ class Shell:
             return
         self._turn_owed = True
         now = boottime()
-        if type(message) is Inspect and message == Inspect(message.request):
+        if type(message) is GetStatus and message == GetStatus(message.request):
             # The engine does not know the process, and Ray may not be there to ask it.
             status = msgspec.msgpack.encode(self.status())
-            self.respond(client, Inspected(message.request, status))
+            self.respond(client, StatusReply(message.request, status))
             return
         if self.archiving.link is not None and self.archiving.takes(client, message, now):
             return
@@ -378,19 +380,19 @@ class Shell:
             self._stopped = True
             self._failed(error)
 
-    def has_room(self, left: Left) -> None:
+    def has_room(self, left: FreeSpace) -> None:
         """Handle the free space on this member's disk, which is reported several times a second."""
         if self._stopped:
             return
         now, configuration, before = boottime(), self.engine.configuration, self._room.full
         sharing = configuration.on_host_of(self._greeting.id)
-        own = Cramped(left.deletable_bytes // max(1, sharing), left.freeing)
-        if left.room is Room.NONE:
+        own = DiskFull(left.deletable_bytes // max(1, sharing), left.freeing)
+        if left.room is SpaceLevel.NONE:
             self._room.heard(self._greeting.id, own, now)
             for peer in configuration.ids - {self._greeting.id}:
                 self.send(peer, own)
-        self._room.look(configuration, now, None if left.room is Room.NONE else own)
-        self.engine.press(scarce=left.room is not Room.ENOUGH)
+        self._room.look(configuration, now, None if left.room is SpaceLevel.NONE else own)
+        self.engine.press(scarce=left.room is not SpaceLevel.ENOUGH)
         if self._room.full != before:
             data = "refused" if self._room.full else "taken"
             log.warning("event=room replica=%d data=%s", self._greeting.id, data)
@@ -463,7 +465,7 @@ class Shell:
         """Record events with `recorder`; None: stop recording."""
         self._recorder = recorder
 
-    def publish_metrics(self, exporter: Exporter) -> None:
+    def publish_metrics(self, exporter: MetricsExporter) -> None:
         """Publish the metrics in Ray; called about once a second."""
         if not self._stopped:
             self.meter.synced(self._syncer.take_durations())

@@ -48,7 +48,7 @@ class MemberSpec(msgspec.Struct, frozen=True, kw_only=True):
     settings: bytes  # the cluster's settings, encoded; members only store them
 
 
-class Introduction(msgspec.Struct, frozen=True, kw_only=True):
+class MemberInfo(msgspec.Struct, frozen=True, kw_only=True):
     """A member's identity, state and address, for processes that found its actor by name."""
 
     uuid: str
@@ -68,7 +68,7 @@ class Introduction(msgspec.Struct, frozen=True, kw_only=True):
     settings: bytes
 
 
-class Witnessed(msgspec.Struct, frozen=True):
+class TraceEvents(msgspec.Struct, frozen=True):
     """The events at a member since the last request."""
 
     began_s: float  # when its process started, in seconds since 1970, like all times here

@@ -3,7 +3,7 @@
 Each method waits for the asyncio method of the same name (`raycons.queues`).
 """
 
-# ruff: noqa: D102 - `documented_like` gives the methods the docstrings of their asyncio models
+# ruff: noqa: D102 - `inherit_docstrings` gives the methods the docstrings of their asyncio models
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, overload
 
-from raycons.client.blocking import BlockingClient, documented_like
+from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import Claimed
+from raycons.kv.fencing import HeldClaim
 from raycons.queues import (
     AsyncItem,
     AsyncItems,
@@ -31,13 +31,13 @@ from raycons.queues import (
     Queued,  # noqa: F401
     Schedule,  # noqa: F401
 )
-from raycons.queues.builder import Identified, QueueBuilder, id_of  # noqa: F401
+from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of  # noqa: F401
 from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
-from raycons.queues.sigterm import Aborted, Sigterm
+from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.queues.steps import QueueSteps
-from raycons.queues.tickets import Receipt
-from raycons.queues.worker import Worker
+from raycons.queues.tickets import BaseTicket
+from raycons.queues.worker import QueueWorker
 from raycons.serialization.codecs import ValueCodec
 
 A = TypeVar("A", bound=AsyncItem[Any] | AsyncItems[Any])
@@ -45,7 +45,7 @@ T = TypeVar("T")
 V = TypeVar("V")
 
 
-@documented_like(AsyncItem)
+@inherit_docstrings(AsyncItem)
 class Item(NotPicklable, Generic[V]):
     """An item that this program has taken; made by `Queue.take`.
 
@@ -69,7 +69,7 @@ class Item(NotPicklable, Generic[V]):
         self._leaving = self._client.surrender(lambda _, *how: item.__aexit__(*how))
 
     @property
-    def claim(self) -> Claimed:
+    def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
         return self.asynchronous.claim
 
@@ -94,7 +94,7 @@ class Item(NotPicklable, Generic[V]):
     ) -> Item[V]:
         item = self.asynchronous
         face: type[Item[V]] = Item
-        return _acquired(
+        return _acquire_items(
             self._client,
             lambda _, lost: item.next(result, blocking=blocking, timeout=timeout, on_lost=lost),
             face,
@@ -119,7 +119,7 @@ class Item(NotPicklable, Generic[V]):
         self._leaving.wait()
 
 
-class _OneOfMany(Item[V]):
+class _BatchedItem(Item[V]):
     """Few of these get a `with` block of their own, so its end is prepared when it begins.
 
     After an interrupt in between, the block of all the items returns this one.
@@ -133,7 +133,7 @@ class _OneOfMany(Item[V]):
         return self
 
 
-@documented_like(AsyncItems)
+@inherit_docstrings(AsyncItems)
 class Items(NotPicklable, Sequence[Item[V]]):
     """Items that this program has taken together; made by `Queue.take_many`.
 
@@ -145,7 +145,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
     def __init__(self, client: BlockingClient, items: AsyncItems[V], lost: threading.Event) -> None:
         self._client = client
         self._taken = items
-        self._items = [_OneOfMany(client, item, lost) for item in items]
+        self._items = [_BatchedItem(client, item, lost) for item in items]
         self._leaving = client.surrender(lambda _, *how: items.__aexit__(*how))
 
     @overload
@@ -173,7 +173,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
         timeout: float | None = None,
     ) -> Items[V]:
         items, given = self._taken, None if results is None else [*results]
-        return _acquired(
+        return _acquire_items(
             self._client,
             lambda _, lost: items.next(given, blocking=blocking, timeout=timeout, on_lost=lost),
             type(self),
@@ -198,7 +198,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
         self._leaving.wait()
 
 
-def _acquired(
+def _acquire_items(
     client: BlockingClient,
     take: Callable[[AsyncClient, OnLost], Coroutine[Any, Any, A]],
     face: Callable[[BlockingClient, A, threading.Event], T],
@@ -215,8 +215,8 @@ def _acquired(
         raise
 
 
-@documented_like(AsyncTicket)
-class Ticket(Receipt):
+@inherit_docstrings(AsyncTicket)
+class Ticket(BaseTicket):
     """Stands for an item that was put; made by `Queue.put`.
 
     It can be passed to tasks and actors. Other programs make it from its `id`: `queue.ticket(id)`.
@@ -235,7 +235,7 @@ class Ticket(Receipt):
         )
 
 
-@documented_like(AsyncQueue)
+@inherit_docstrings(AsyncQueue)
 class Queue(NotPicklable, Generic[V]):
     """A queue that programs share; made by `cluster.queue(name)`.
 
@@ -243,7 +243,7 @@ class Queue(NotPicklable, Generic[V]):
     may need several requests, and apply their `timeout` to each.
     """
 
-    def __init__(self, client: BlockingClient, builder: QueueBuilder[V]) -> None:
+    def __init__(self, client: BlockingClient, builder: QueueOperationBuilder[V]) -> None:
         self.name = builder.name
         self.op = QueueSteps(builder)
         self._client = client
@@ -269,14 +269,14 @@ class Queue(NotPicklable, Generic[V]):
     put_all = forward(AsyncQueue[V].put_all)
 
     def ticket(self, id: int) -> Ticket:
-        return Ticket(self._client, self.name, id_of(id), self._builder.codec)
+        return Ticket(self._client, self.name, item_id_of(id), self._builder.codec)
 
     def take(self, *, blocking: bool = True, timeout: float | None = None) -> Item[V]:
         async def take(client: AsyncClient, on_lost: OnLost) -> AsyncItem[V]:
             queue = AsyncQueue(client, self._builder)
             return await queue.take(blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return _acquired(self._client, take, Item)
+        return _acquire_items(self._client, take, Item)
 
     def take_many(
         self, most: int, *, blocking: bool = True, timeout: float | None = None
@@ -285,7 +285,7 @@ class Queue(NotPicklable, Generic[V]):
             queue = AsyncQueue(client, self._builder)
             return await queue.take_many(most, blocking=blocking, timeout=timeout, on_lost=on_lost)
 
-        return _acquired(self._client, take, Items)
+        return _acquire_items(self._client, take, Items)
 
     def work(
         self,
@@ -295,8 +295,11 @@ class Queue(NotPicklable, Generic[V]):
         batch_size: int | None = None,
         timeout: float | None = None,
     ) -> int:
-        worker, calls = Worker(self._builder, timeout, concurrency, batch_size), Calls(function)
-        sigterm = Sigterm(worker.stop, worker.abort)
+        worker, calls = (
+            QueueWorker(self._builder, timeout, concurrency, batch_size),
+            Calls(function),
+        )
+        sigterm = SigtermStop(worker.stop, worker.abort)
         leaving = self._client.surrender(lambda _, error: worker.leave(error))
         try:
             sigterm.listen()

@@ -12,13 +12,13 @@ from raycons.errors import BadArgument
 from raycons.legible import brief, shortened
 from raycons.locks.handles import checked_at_most, label_of
 from raycons.machines.kv.queues.messages import (
-    LONGEST_US,
-    MOST_DELAYS,
-    MOST_ERROR_LENGTH,
-    MOST_ITEMS,
-    MOST_PRIORITY,
+    MAX_DELAYS,
+    MAX_ERROR_LENGTH,
+    MAX_ITEMS,
+    MAX_PRIORITY,
+    MAX_US,
     Enqueue,
-    Terms,
+    EnqueueOptions,
 )
 from raycons.numeric import real_number, whole_number
 from raycons.queues.claims import ItemClaim
@@ -31,7 +31,7 @@ KEEP_S = 3600.0  # how long the result of an item is kept, unless the queue's ha
 Delay = float | Sequence[float]
 
 
-class Identified(Protocol):
+class HasItemId(Protocol):
     """A ticket, or an item in a listing."""
 
     @property
@@ -39,7 +39,7 @@ class Identified(Protocol):
         """The number of the item."""
 
 
-class QueueBuilder(Generic[V]):
+class QueueOperationBuilder(Generic[V]):
     """The options of a queue's handle; see `cluster.queue`. `cluster` is its uuid, if known."""
 
     def __init__(
@@ -65,13 +65,15 @@ class QueueBuilder(Generic[V]):
         self.keep_us = microseconds("keep", keep, "for which results are kept")
         self._settings = settings
 
-    def terms(self, priority: Any, after: Any, expires: Any, *, kept: bool = True) -> Terms:
+    def terms(
+        self, priority: Any, after: Any, expires: Any, *, kept: bool = True
+    ) -> EnqueueOptions:
         """The terms of an item; `kept`: whether anybody can ask for its result."""
         whole = whole_number(priority)
-        if whole is None or abs(whole) > MOST_PRIORITY:
+        if whole is None or abs(whole) > MAX_PRIORITY:
             raise BadArgument(
-                f"priority is {brief(priority)}; give a whole number from -{MOST_PRIORITY} to"
-                f" {MOST_PRIORITY}: a higher one goes first"
+                f"priority is {brief(priority)}; give a whole number from -{MAX_PRIORITY} to"
+                f" {MAX_PRIORITY}: a higher one goes first"
             )
         after_us = microseconds("after", after, "until the item is free")
         expires_us = 0
@@ -82,14 +84,14 @@ class QueueBuilder(Generic[V]):
                     f"expires is {expires!r}, so the item would expire before anybody can take it;"
                     f" give more seconds than after={after!r}, or None for never"
                 )
-        return Terms(whole, after_us, expires_us, self.keep_us if kept else 0)
+        return EnqueueOptions(whole, after_us, expires_us, self.keep_us if kept else 0)
 
-    def put(self, value: V, key: str | None, terms: Terms) -> Enqueue:
+    def put(self, value: V, key: str | None, terms: EnqueueOptions) -> Enqueue:
         """The operation that puts one item."""
         keys = () if key is None else (key_bytes(key),)
         return Enqueue(self.label, (self.encoded(value),), keys, terms)
 
-    def puts(self, items: Iterable[tuple[V, bytes]], terms: Terms) -> Iterator[Enqueue]:
+    def puts(self, items: Iterable[tuple[V, bytes]], terms: EnqueueOptions) -> Iterator[Enqueue]:
         """Operations that put these values with their keys (b"": none), each for about a frame."""
         values: list[bytes] = []
         keys: list[bytes] = []
@@ -99,7 +101,7 @@ class QueueBuilder(Generic[V]):
             if key:
                 keys.append(key)
             size_bytes += len(values[-1]) + len(key)
-            if len(values) == MOST_ITEMS or size_bytes >= self._settings.max_frame_bytes:
+            if len(values) == MAX_ITEMS or size_bytes >= self._settings.max_frame_bytes:
                 yield Enqueue(self.label, tuple(values), tuple(keys), terms)
                 values, keys, size_bytes = [], [], 0
         if values:
@@ -124,8 +126,8 @@ class QueueBuilder(Generic[V]):
 def checked_count(name: str, count: Any) -> int:
     """The number of items to take at once, given as argument `name`; raises BadArgument."""
     whole = whole_number(count)
-    if whole is None or not 0 < whole <= MOST_ITEMS:
-        raise BadArgument(f"{name} is {count!r}; give a whole number from 1 to {MOST_ITEMS}")
+    if whole is None or not 0 < whole <= MAX_ITEMS:
+        raise BadArgument(f"{name} is {count!r}; give a whole number from 1 to {MAX_ITEMS}")
     return whole
 
 
@@ -141,15 +143,15 @@ def checked_delays_us(delay: Any) -> tuple[int, ...]:
     """The argument `delay` of a queue or a map: one after each attempt. Raises BadArgument."""
     is_several = isinstance(delay, Sequence) and not isinstance(delay, str | bytes)
     delays = delay if is_several or getattr(delay, "ndim", 0) == 1 else [delay]  # or an array
-    if len(delays) > MOST_DELAYS:
-        raise BadArgument(f"there are {len(delays)} delays; give {MOST_DELAYS}: the last repeats")
+    if len(delays) > MAX_DELAYS:
+        raise BadArgument(f"there are {len(delays)} delays; give {MAX_DELAYS}: the last repeats")
     return tuple(microseconds("delay", each, "between two attempts") for each in delays)
 
 
 def microseconds(name: str, seconds: Any, meaning: str) -> int:
     """A span of time that the user gave as argument `name`; raises BadArgument."""
     number = real_number(seconds)
-    if number is None or not 0 <= number <= LONGEST_US // 10**6:
+    if number is None or not 0 <= number <= MAX_US // 10**6:
         raise BadArgument(f"{name} is {brief(seconds)}; give the seconds {meaning}, 0 or more")
     return round(number * 1e6)
 
@@ -171,7 +173,7 @@ def key_bytes(key: Any) -> bytes:
     return text_bytes("the key of an item", key)
 
 
-def id_of(item: Identified | int) -> int:
+def item_id_of(item: HasItemId | int) -> int:
     """The id of an item; raises BadArgument."""
     id = whole_number(getattr(item, "id", item))
     if id is None or not 0 <= id < 2**63:
@@ -190,4 +192,4 @@ def error_text(error: BaseException | str | None) -> str:
     if isinstance(error, BaseException):
         error = "".join(traceback.format_exception_only(error)).strip()
     text = "" if error is None else str(error).encode("utf-8", "backslashreplace").decode()
-    return shortened(text, MOST_ERROR_LENGTH)
+    return shortened(text, MAX_ERROR_LENGTH)

@@ -10,17 +10,17 @@ from typing import Any, NamedTuple, Self
 
 from msgspec.structs import replace
 
-from raycons.client.claims.presence import ClaimRelease, Holder
-from raycons.machines.kv.additions import TakeBeside
+from raycons.client.claims.presence import ClaimHandle, ClaimRelease
+from raycons.machines.kv.additions import TakeAnother
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.coordination import Claimed, Decline, Item, Release, Take
+from raycons.machines.kv.coordination import CancelTake, ClaimState, Item, Release, Take
 from raycons.machines.kv.formats import Coordination
 from raycons.machines.kv.queues.messages import (
     ClaimedMany,
-    Ending,
-    Finish,
-    Finished,
-    Reject,
+    Disposition,
+    FinishItems,
+    ItemsFinished,
+    RejectItems,
     TakeMany,
 )
 
@@ -28,15 +28,19 @@ from raycons.machines.kv.queues.messages import (
 class ItemEnd(NamedTuple):
     """What becomes of an item when its claim is released."""
 
-    ending: Ending
+    ending: Disposition
     error: str = ""
     is_final: bool = False  # another attempt would fail, too
 
 
-DONE, FAILED, DECLINED = ItemEnd(Ending.DONE), ItemEnd(Ending.FAILED), ItemEnd(Ending.DECLINED)
+DONE, FAILED, DECLINED = (
+    ItemEnd(Disposition.DONE),
+    ItemEnd(Disposition.FAILED),
+    ItemEnd(Disposition.DECLINED),
+)
 
 
-class ItemClaim(Holder):
+class ItemClaim(ClaimHandle):
     """A claim on the next item of a queue, from the request to the release.
 
     Its `end` is DECLINED until a program has seen the item. After an outage, the cluster gets the
@@ -48,7 +52,7 @@ class ItemClaim(Holder):
 
     item: Item  # once it is granted
 
-    def __init__(self, request: Take | TakeBeside, waits: bool, at_most_s: float) -> None:
+    def __init__(self, request: Take | TakeAnother, waits: bool, at_most_s: float) -> None:
         super().__init__(request, waits, at_most_s)
         self.end = DECLINED
         self.result: bytes | None = None  # of an item that is done
@@ -72,12 +76,12 @@ class ItemClaim(Holder):
         claim.count = most
         return claim
 
-    def note(self, answer: Claimed) -> None:
+    def note(self, answer: ClaimState) -> None:
         """See Holder."""
         if isinstance(answer, ClaimedMany):
             self._offer = answer
 
-    def accept(self, answer: Claimed) -> Sequence[ItemClaim]:
+    def accept(self, answer: ClaimState) -> Sequence[ItemClaim]:
         """See Holder."""
         assert answer.item is not None
         self.item = answer.item
@@ -113,18 +117,18 @@ class ClaimBeside(ItemClaim):
 
     def __init__(self, label: bytes, first: ItemClaim) -> None:
         at_most_s = first.at_most_s
-        super().__init__(TakeBeside(0, 0, label, 0, round(at_most_s * 1e6)), False, at_most_s)
+        super().__init__(TakeAnother(0, 0, label, 0, round(at_most_s * 1e6)), False, at_most_s)
         self._first = first
 
     def operation(self, claim: ClaimId) -> Coordination:
         """See Holder."""
         operation, (lease, number) = super().operation(claim), self._first.claim
-        is_beside = isinstance(operation, TakeBeside) and lease == claim[0]
+        is_beside = isinstance(operation, TakeAnother) and lease == claim[0]
         return replace(operation, beside=number) if is_beside else operation
 
 
 class ItemRelease(ClaimRelease, frozen=True):
-    """The end of claims on items; see `Finish`."""
+    """The end of claims on items; see `FinishItems`."""
 
     end: ItemEnd = FAILED
     results: tuple[bytes | None, ...] = ()
@@ -133,22 +137,22 @@ class ItemRelease(ClaimRelease, frozen=True):
         """See ClaimRelease."""
         numbers, (ending, error, is_final) = self.numbers, self.end
         if self._needs_finish:
-            finish = Reject if is_final else Finish
+            finish = RejectItems if is_final else FinishItems
             return finish(lease, numbers, ending, self.results, error, settled, late)
-        kind = Decline if ending is Ending.DECLINED else Release
-        return kind(lease, numbers[0], settled, bool(late), ending is Ending.DONE)
+        kind = CancelTake if ending is Disposition.DECLINED else Release
+        return kind(lease, numbers[0], settled, bool(late), ending is Disposition.DONE)
 
     def fallback(self) -> Sequence[ItemRelease]:
         """See ClaimRelease."""
         if self.end.is_final:
-            return [ItemRelease(self.numbers, ItemEnd(Ending.FAILED, self.end.error))]
+            return [ItemRelease(self.numbers, ItemEnd(Disposition.FAILED, self.end.error))]
         if self._needs_finish:
             return [ItemRelease((number,), ItemEnd(self.end.ending)) for number in self.numbers]
         return [ItemRelease(self.numbers, FAILED)] if self.end == DECLINED else []
 
     def missing(self, result: Any) -> Container[int]:
         """See ClaimRelease."""
-        return {*result.missing} if isinstance(result, Finished) else super().missing(result)
+        return {*result.missing} if isinstance(result, ItemsFinished) else super().missing(result)
 
     @property
     def _needs_finish(self) -> bool:

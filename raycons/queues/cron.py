@@ -46,22 +46,22 @@ _FIELDS = (
 )
 
 
-def without_zone(expression: str) -> tuple[str, str | None]:
+def split_time_zone(expression: str) -> tuple[str, str | None]:
     """An expression without its prefix for the time zone, and that zone.
 
-    >>> without_zone("CRON_TZ=Europe/Berlin 0 6 * * *")
+    >>> split_time_zone("CRON_TZ=Europe/Berlin 0 6 * * *")
     ('0 6 * * *', 'Europe/Berlin')
     """
     found = re.fullmatch(r"(?:CRON_)?TZ=(\S*) (.*)", expression)
     return (found[2], found[1]) if found else (expression, None)
 
 
-def plain(expression: str) -> str:
+def normalize(expression: str) -> str:
     """The plain form; raises ValueError with the cause if the meaning is unclear.
 
     Expressions that are plain already stay as they are. `cronsim` finds the remaining errors.
 
-    >>> plain("@daily"), plain("0 22-1 ? * Saturday-sun")
+    >>> normalize("@daily"), normalize("0 22-1 ? * Saturday-sun")
     ('0 0 * * *', '0 22,23,0,1 * * 6,0')
     """
     if expression.startswith("@"):
@@ -81,12 +81,12 @@ def plain(expression: str) -> str:
     if len(texts) == 6 and texts[3] == "?" and re.search(r"(?:^|[,-])\d", texts[5]):
         raise ValueError("Quartz and cron number the days of the week differently, so name them")
     return " ".join(
-        "*" if text == "?" else ",".join(_plain_term(field, term) for term in text.split(","))
+        "*" if text == "?" else ",".join(_normalize_term(field, term) for term in text.split(","))
         for field, text in zip(fields, texts, strict=True)
     )
 
 
-def _plain_term(field: _Field, term: str) -> str:
+def _normalize_term(field: _Field, term: str) -> str:
     """The plain form of a value or range, with its step."""
 
     def abbreviated(word: re.Match[str]) -> str:
@@ -115,10 +115,10 @@ def _plain_term(field: _Field, term: str) -> str:
     return ",".join(map(str, rotated[: rotated.index(last) + 1 : step]))
 
 
-def of_interval(seconds: float) -> str | None:
+def from_interval(seconds: float) -> str | None:
     """The expression that ticks at the multiples of an interval since midnight, if there is one.
 
-    >>> of_interval(86_400), of_interval(7200), of_interval(1800), of_interval(5400)
+    >>> from_interval(86_400), from_interval(7200), from_interval(1800), from_interval(5400)
     ('0 0 * * *', '0 */2 * * *', '*/30 * * * *', None)
     """
     if seconds == 86_400:

@@ -13,37 +13,43 @@ from typing import Any, Generic, TypeVar
 
 from raycons import errors
 from raycons.client.claims.acquiring import OnLost
-from raycons.client.names import name_bytes, name_of
-from raycons.client.not_picklable import NotPicklable, Origin
+from raycons.client.names import decode_name, name_bytes
+from raycons.client.not_picklable import HandleOrigin, NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
-from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.coordination import Ended, Push, Pushed, Settle, Settled
+from raycons.machines.kv.additions import PushDeduplicated
+from raycons.machines.kv.coordination import (
+    Push,
+    Pushed,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+    Revoked,
+)
 from raycons.machines.kv.queues.messages import (
-    MOST_ITEMS,
+    MAX_ITEMS,
     Enqueue,
     Enqueued,
-    Replaced,
+    ListSchedules,
     ReplaceSchedule,
     ResumeSchedule,
-    Scheduled,
-    Schedules,
-    SchedulesDone,
+    RetryOrDiscard,
+    ScheduleReplaced,
+    ScheduleRow,
+    SchedulesListed,
+    ScheduleState,
     SetSchedule,
-    SettleSome,
-    Ticked,
     Unschedule,
 )
 from raycons.numeric import whole_number
 from raycons.queues import listings
-from raycons.queues.builder import Identified, QueueBuilder, id_of, key_bytes
-from raycons.queues.items import AsyncItem, AsyncItems, Source, take
+from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of, key_bytes
+from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, take
 from raycons.queues.listings import FailedItem, Length, Queued
-from raycons.queues.rules import Missed, Rule, Schedule, default_name
+from raycons.queues.rules import Missed, Schedule, ScheduleRule, default_name
 from raycons.queues.steps import QueueSteps, first_id
 from raycons.queues.ticker import wall_us
 from raycons.queues.tickets import AsyncTicket
-from raycons.queues.worker import Worker
+from raycons.queues.worker import QueueWorker
 from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
@@ -57,7 +63,10 @@ class AsyncQueue(NotPicklable, Generic[V]):
     """
 
     def __init__(
-        self, client: AsyncClient, builder: QueueBuilder[V], holder: Origin | None = None
+        self,
+        client: AsyncClient,
+        builder: QueueOperationBuilder[V],
+        holder: HandleOrigin | None = None,
     ) -> None:
         """`holder`: the cluster's handle, which would close the client if nothing held it."""
         self.name = builder.name
@@ -67,8 +76,8 @@ class AsyncQueue(NotPicklable, Generic[V]):
         self._holder = holder
 
     @property
-    def _source(self) -> Source[V]:
-        return Source(self._client, self._builder, self._holder)
+    def _source(self) -> ItemSource[V]:
+        return ItemSource(self._client, self._builder, self._holder)
 
     # --- putting ----------------------------------------------------------------------------------
 
@@ -129,7 +138,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         else:
             return first_id(enqueued)
         pushes = (
-            PushOnce(name, value, keys[at]) if keys else Push(name, value)
+            PushDeduplicated(name, value, keys[at]) if keys else Push(name, value)
             for at, value in enumerate(asked.values)
         )
         pushed: list[Pushed] = await asyncio.gather(
@@ -140,7 +149,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
     def ticket(self, id: int) -> AsyncTicket:
         """The ticket of the item with this `id`, which any program may have put."""
         codec = self._builder.codec
-        return AsyncTicket(lambda: self._client, self.name, id_of(id), codec, self._holder)
+        return AsyncTicket(lambda: self._client, self.name, item_id_of(id), codec, self._holder)
 
     # --- taking -----------------------------------------------------------------------------------
 
@@ -205,7 +214,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         Raises:
             BadArgument: the codec can decode none of several items.
         """
-        worker = Worker(self._builder, timeout, concurrency, batch_size)
+        worker = QueueWorker(self._builder, timeout, concurrency, batch_size)
         return await worker.run(self._client, function)
 
     # --- the items in the queue -------------------------------------------------------------------
@@ -223,26 +232,28 @@ class AsyncQueue(NotPicklable, Generic[V]):
         if most is None or most < 0:
             raise errors.BadArgument(f"limit is {limit!r}; give a number of items, or 0 for all")
         found: list[Queued[V]] = []
-        items = listings.listed(
+        items = listings.list_items(
             self._client, self._builder.label, only_aside=False, timeout=timeout
         )
         async with aclosing(items):
             async for item in items:
-                found.append(listings.queued(item, self._builder.codec))
+                found.append(listings.decode_queued_item(item, self._builder.codec))
                 if len(found) == most:
                     break
         return found
 
     async def failed(self, *, timeout: float | None = None) -> list[FailedItem[V]]:
         """The items without attempts left (dead letters), each with its last `error`."""
-        items = listings.listed(self._client, self._builder.label, only_aside=True, timeout=timeout)
-        return [listings.failed(item, self._builder.codec) async for item in items]
+        items = listings.list_items(
+            self._client, self._builder.label, only_aside=True, timeout=timeout
+        )
+        return [listings.decode_failed_item(item, self._builder.codec) async for item in items]
 
     aside = failed
     """@private The former name."""
 
     async def retry(
-        self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
+        self, items: Iterable[HasItemId | int] | None = None, *, timeout: float | None = None
     ) -> int:
         """Put the failed items back in their old places; returns their number.
 
@@ -251,7 +262,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         return await self._settle(items, True, timeout)
 
     async def discard(
-        self, items: Iterable[Identified | int] | None = None, *, timeout: float | None = None
+        self, items: Iterable[HasItemId | int] | None = None, *, timeout: float | None = None
     ) -> int:
         """Delete the failed items; returns their number.
 
@@ -260,19 +271,21 @@ class AsyncQueue(NotPicklable, Generic[V]):
         return await self._settle(items, False, timeout)
 
     async def _settle(
-        self, items: Iterable[Identified | int] | None, retry: bool, timeout: float | None
+        self, items: Iterable[HasItemId | int] | None, retry: bool, timeout: float | None
     ) -> int:
         label, total = self._builder.label, 0
-        settled: Settled
+        settled: RetriedOrDiscarded
         if items is None:
-            while (settled := await self._client.submit(Settle(label, retry), timeout)).items:
+            while (
+                settled := await self._client.submit(RetryOrDiscardAll(label, retry), timeout)
+            ).items:
                 total += settled.items
             return total
         is_one = hasattr(items, "id") or not isinstance(items, Iterable)
         chosen: Any = [items] if is_one else items  # an item of a listing is a tuple itself
-        ids = tuple(map(id_of, chosen))
-        for first in range(0, len(ids), MOST_ITEMS):
-            some = SettleSome(label, ids[first : first + MOST_ITEMS], retry)
+        ids = tuple(map(item_id_of, chosen))
+        for first in range(0, len(ids), MAX_ITEMS):
+            some = RetryOrDiscard(label, ids[first : first + MAX_ITEMS], retry)
             settled = await self._client.submit(some, timeout)
             total += settled.items
         return total
@@ -306,18 +319,18 @@ class AsyncQueue(NotPicklable, Generic[V]):
             expires: as for `put`; from when the item enters the queue.
             timeout: the seconds to wait for the cluster.
         """
-        builder, rule = self._builder, Rule.of(when, zone, missed)
+        builder, rule = self._builder, ScheduleRule.of(when, zone, missed)
         is_named = name is not None
         name = default_name(when) if name is None else name
         terms = builder.terms(priority, 0.0, expires, kept=False)
         named, data = name_bytes("a schedule", name), builder.encoded(value)
         fields = builder.label, named, rule.stored(), wall_us(), data, terms
         try:
-            ticked: Ticked = await self._client.submit(ReplaceSchedule(*fields), timeout)
+            ticked: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
         except errors.Unsupported:  # by a member of an earlier release
             ticked = await self._client.submit(SetSchedule(*fields), timeout)
-        if isinstance(ticked, Replaced) and not is_named:
-            if change := _change(ticked, rule, data, builder.codec):
+        if isinstance(ticked, ScheduleReplaced) and not is_named:
+            if change := _describe_change(ticked, rule, data, builder.codec):
                 warnings.warn(
                     f"schedule {name!r} of queue {self.name!r} has replaced one with {change},"
                     " which ticks no more; to keep both, give each its own name=",
@@ -333,25 +346,25 @@ class AsyncQueue(NotPicklable, Generic[V]):
     async def resume(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
         """Let a paused schedule tick from now on; returns whether it was paused."""
         resume = ResumeSchedule(self._builder.label, _schedule_name(name), wall_us())
-        resumed: Ended = await self._client.submit(resume, timeout)
+        resumed: Revoked = await self._client.submit(resume, timeout)
         return resumed.ended
 
     async def unschedule(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
         """Cancel a schedule; returns whether it existed. Its items stay in the queue."""
         unschedule = Unschedule(self._builder.label, _schedule_name(name))
-        ended: Ended = await self._client.submit(unschedule, timeout)
+        ended: Revoked = await self._client.submit(unschedule, timeout)
         return ended.ended
 
 
 async def schedules(client: AsyncClient, timeout: float | None = None) -> list[Schedule]:
     """The schedules of all queues."""
-    listing: SchedulesDone = await client.ask(Schedules(), timeout)
+    listing: SchedulesListed = await client.ask(ListSchedules(), timeout)
     return [_schedule(each) for each in listing.schedules]
 
 
-def _schedule(listed: Scheduled) -> Schedule:
-    queue, name = listings.queue_name(listed.queue), name_of(listed.name)
-    schedule = Rule.read(listed.rule).schedule(queue, name, listed.last_us)
+def _schedule(listed: ScheduleRow) -> Schedule:
+    queue, name = listings.queue_name(listed.queue), decode_name(listed.name)
+    schedule = ScheduleRule.read(listed.rule).schedule(queue, name, listed.last_us)
     if listed.paused:
         schedule = schedule._replace(next=None)
         schedule.paused = True
@@ -362,7 +375,9 @@ def _schedule_name(name: Schedule | str) -> bytes:
     return name_bytes("a schedule", name.name if isinstance(name, Schedule) else name)
 
 
-def _change(old: Replaced, rule: Rule, data: bytes, codec: ValueCodec[Any]) -> str:
+def _describe_change(
+    old: ScheduleReplaced, rule: ScheduleRule, data: bytes, codec: ValueCodec[Any]
+) -> str:
     """The value or zone of a replaced schedule in words, if the new one has another; else ""."""
     try:
         if old.value is not None:
@@ -370,7 +385,7 @@ def _change(old: Replaced, rule: Rule, data: bytes, codec: ValueCodec[Any]) -> s
             # Equal values may have different pickles, and some values are equal only as pickles.
             if codec.encode(value) != data and value != codec.decode(data):
                 return f"the value {brief(value)}"
-        zone = Rule.read(old.rule).zone
+        zone = ScheduleRule.read(old.rule).zone
     except Exception:  # noqa: BLE001 - a codec or a comparison may raise anything
         return "another value or zone"
     return "" if zone == rule.zone else f"the zone {zone!r}"

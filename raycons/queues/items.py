@@ -17,18 +17,18 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overl
 
 from raycons import errors
 from raycons.client.claims import acquiring
-from raycons.client.claims.acquiring import ANSWER_S, OnLost
-from raycons.client.claims.leases import Then
-from raycons.client.claims.presence import Holder, Presence, ignore
+from raycons.client.claims.acquiring import REPLY_TIMEOUT_S, OnLost
+from raycons.client.claims.leases import Callback
+from raycons.client.claims.presence import ClaimHandle, ClaimSession, ignore
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
-from raycons.kv.fencing import Claimed, OnOneLoop, answered
-from raycons.machines.kv.queues.messages import Ending
+from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
+from raycons.machines.kv.queues.messages import Disposition
 from raycons.member.clock import boottime
-from raycons.queues.builder import QueueBuilder, checked_count, checked_timeout, error_text
+from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.claims import DECLINED, DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
-from raycons.queues.rules import time_of
+from raycons.queues.rules import tick_time
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -38,15 +38,15 @@ V = TypeVar("V")
 _RESULTS_BYTES = 512 * 1024  # an operation ends with the result that reaches this
 
 
-class Source(NamedTuple, Generic[V]):
+class ItemSource(NamedTuple, Generic[V]):
     """The queue that items are taken from."""
 
     client: AsyncClient
-    builder: QueueBuilder[V]
+    builder: QueueOperationBuilder[V]
     holder: object = None  # the cluster's handle, which must live as long as the items do
 
 
-class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
+class AsyncItem(NotPicklable, LoopBound, Generic[V]):
     """An item that this program has taken; made by `AsyncQueue.take`.
 
     Leaving its `async with` block calls `done`, or `give_back` after an exception, unless the block
@@ -58,8 +58,8 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
 
     def __init__(
         self,
-        source: Source[V],
-        presence: Presence,
+        source: ItemSource[V],
+        presence: ClaimSession,
         claim: ItemClaim,
         on_lost: OnLost | None,
     ) -> None:
@@ -68,7 +68,7 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
         self.id = item.place  # as in its ticket
         self.deliveries = item.deliveries + 1  # including this one
         # The tick of a schedule that has put it, in UTC.
-        self.tick: datetime | None = time_of(item.tick_us) if item.tick_us else None
+        self.tick: datetime | None = tick_time(item.tick_us) if item.tick_us else None
         self.finished = False  # whether `done` or `give_back` was called
         self.in_doubt = False  # whether that call ended before the cluster had answered
         self._source = source
@@ -94,9 +94,9 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
         return asyncio.Lock()
 
     @property
-    def claim(self) -> Claimed:
+    def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return Claimed(self._held().claim, self._source.builder.name, self._presence.cluster)
+        return HeldClaim(self._held().claim, self._source.builder.name, self._presence.cluster)
 
     @property
     def token(self) -> int:
@@ -136,7 +136,7 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the item to the queue, which keeps `error` with it; raises the same as `done`."""
-        await finish([self], failure(error), (), checked_timeout(timeout))
+        await finish([self], failure_outcome(error), (), checked_timeout(timeout))
 
     async def decline(self, *, timeout: float | None = None) -> None:
         """Return the item without counting an attempt, as when its worker stops; see `done`."""
@@ -154,7 +154,9 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
 
         After QueueEmpty, this item is done. `timeout` limits only the wait for the next item.
         """
-        return (await _next(self._source, [self], [result], 1, blocking, timeout, on_lost))[0]
+        return (
+            await _finish_and_take(self._source, [self], [result], 1, blocking, timeout, on_lost)
+        )[0]
 
     async def __aenter__(self) -> Self:
         return self
@@ -165,7 +167,7 @@ class AsyncItem(NotPicklable, OnOneLoop, Generic[V]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        await _leave([self], error)
+        await _exit_block([self], error)
 
     def _held(self) -> ItemClaim:
         if self._is_held:
@@ -248,7 +250,9 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
         """Return the items to the queue, which keeps `error` with them; raises as `done`."""
-        await finish(self._open_items(None)[0], failure(error), (), checked_timeout(timeout))
+        await finish(
+            self._open_items(None)[0], failure_outcome(error), (), checked_timeout(timeout)
+        )
 
     async def decline(self, *, timeout: float | None = None) -> None:
         """Return the items without counting an attempt; raises as `done`."""
@@ -268,7 +272,7 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         """
         (items, chosen), source, most = self._open_items(results), self[0]._source, self._most
         return AsyncItems(
-            await _next(source, items, chosen, most, blocking, timeout, on_lost), most
+            await _finish_and_take(source, items, chosen, most, blocking, timeout, on_lost), most
         )
 
     def _open_items(self, results: Iterable[Any] | None) -> tuple[list[AsyncItem[V]], list[Any]]:
@@ -293,14 +297,14 @@ class AsyncItems(NotPicklable, Sequence[AsyncItem[V]]):
         error: BaseException | None,
         at: TracebackType | None,
     ) -> None:
-        await _leave(self._items, error)
+        await _exit_block(self._items, error)
 
 
 # --- taking ---------------------------------------------------------------------------------------
 
 
 async def take(
-    source: Source[V], most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
+    source: ItemSource[V], most: int, blocking: bool, timeout: float | None, on_lost: OnLost | None
 ) -> list[AsyncItem[V]]:
     """Take 1 to `most` items; see `AsyncQueue.take_many`."""
     timeout, most = checked_timeout(timeout), checked_count("most", most)
@@ -315,12 +319,16 @@ async def take(
     held = filter(presence.is_held, claims)
     items = [AsyncItem(source, presence, claim, on_lost) for claim in held]
     if not items:
-        raise _lost(builder.name, "its lease ended when it was granted")
+        raise _lost_error(builder.name, "its lease ended when it was granted")
     return await _decoded(items, builder)
 
 
 async def _claim(
-    presence: Presence, builder: QueueBuilder[V], most: int, blocking: bool, timeout: float | None
+    presence: ClaimSession,
+    builder: QueueOperationBuilder[V],
+    most: int,
+    blocking: bool,
+    timeout: float | None,
 ) -> list[ItemClaim]:
     first = builder.take(most, waits=blocking and timeout != 0)
     if not await acquiring.acquire(presence, first, builder.name, timeout):
@@ -330,7 +338,7 @@ async def _claim(
 
 
 async def _claim_one_by_one(
-    presence: Presence, builder: QueueBuilder[V], claims: list[ItemClaim], most: int
+    presence: ClaimSession, builder: QueueOperationBuilder[V], claims: list[ItemClaim], most: int
 ) -> None:
     """Add claims to the first, each by an operation of its own; all leave in one frame."""
 
@@ -349,7 +357,9 @@ async def _claim_one_by_one(
         raise
 
 
-async def _decoded(items: Sequence[AsyncItem[V]], builder: QueueBuilder[V]) -> list[AsyncItem[V]]:
+async def _decoded(
+    items: Sequence[AsyncItem[V]], builder: QueueOperationBuilder[V]
+) -> list[AsyncItem[V]]:
     """The items that the codec can decode; the others return. Raises if there are none."""
     readable: list[AsyncItem[V]] = []
     failures: list[Exception] = []
@@ -359,15 +369,15 @@ async def _decoded(items: Sequence[AsyncItem[V]], builder: QueueBuilder[V]) -> l
             readable.append(item)
         except Exception as error:  # noqa: BLE001 - a codec may raise anything
             failures.append(error)
-            begin_finish([item], failure(error))
+            begin_finish([item], failure_outcome(error))
     if not readable:
-        await _finished(items, None)
+        await _await_finish(items, None)
         raise failures[0]
     return readable
 
 
-async def _next(
-    source: Source[V],
+async def _finish_and_take(
+    source: ItemSource[V],
     items: Sequence[AsyncItem[V]],
     results: Sequence[Any],
     most: int,
@@ -384,14 +394,14 @@ async def _next(
     try:
         taken = await take(source, most, False, timeout, on_lost)
     except Exception as error:
-        await _finished(items, None)
+        await _await_finish(items, None)
         is_early = isinstance(error, errors.QueueEmpty | errors.Unavailable)
         left_s = None if timeout is None else timeout - (boottime() - begun)
         if not (blocking and is_early) or (left_s is not None and left_s <= 0):
             raise
     else:
         try:
-            await _finished(items, None)
+            await _await_finish(items, None)
         except BaseException:
             begin_finish(taken, DECLINED)
             raise
@@ -402,17 +412,19 @@ async def _next(
 # --- finishing ------------------------------------------------------------------------------------
 
 
-def failure(error: BaseException | str | None) -> ItemEnd:
+def failure_outcome(error: BaseException | str | None) -> ItemEnd:
     """The end of an item whose attempt has failed with this error."""
-    return ItemEnd(Ending.FAILED, error_text(error), isinstance(error, errors.GiveUp))
+    return ItemEnd(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
 
 
-def stored_result(item: AsyncItem[V], result: Any, builder: QueueBuilder[Any]) -> bytes | None:
+def stored_result(
+    item: AsyncItem[V], result: Any, builder: QueueOperationBuilder[Any]
+) -> bytes | None:
     """The bytes of a result, with the codec of the values; None if the queue keeps none."""
     return None if result is None or not item._claim.item.keeps_result else builder.encoded(result)
 
 
-def is_from(item: object, builder: QueueBuilder[V]) -> bool:
+def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:
     """Whether this is an item of the builder's queue."""
     return isinstance(item, AsyncItem) and item._source.builder.label == builder.label
 
@@ -438,7 +450,7 @@ async def finish(
     Raises LockLost if another program has had an item, and OutcomeUnknown after `timeout`.
     """
     begin_finish(items, end, results)
-    await _finished(items, timeout)
+    await _await_finish(items, timeout)
 
 
 def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[Any] = ()) -> None:
@@ -451,7 +463,7 @@ def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[
     first, pairs = items[0], zip(items, results, strict=False)
     encoded = iter([stored_result(item, each, item._source.builder) for item, each in pairs])
     first.check_loop()
-    releases: list[tuple[Holder, Then]] = []
+    releases: list[tuple[ClaimHandle, Callback]] = []
     size_bytes = 0
     for item in items:
         if size_bytes >= _RESULTS_BYTES:
@@ -469,19 +481,19 @@ def begin_finish(items: Sequence[AsyncItem[V]], end: ItemEnd, results: Sequence[
     first._presence.release_all(releases)
 
 
-async def _finished(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
+async def _await_finish(items: Sequence[AsyncItem[V]], timeout: float | None) -> None:
     """Wait for all that `begin_finish` has begun, and then raise the first error."""
     if not items:
         return
     endings = [item._ending for item in items if item._ending is not None]
     name = items[0]._source.builder.name
     if not all(ending.done() for ending in endings):
-        await answered(_all_of(endings), timeout, f"{name!r} is released")
+        await await_outcome(_all_of(endings), timeout, f"{name!r} is released")
     failed = next((each.result() for each in endings if each.result() is not True), None)
     for item in items:
         item._ending, item.in_doubt = None, isinstance(failed, errors.OutcomeUnknown)
     if failed is False or isinstance(failed, errors.LockLost):
-        raise _lost(name, failed or f"{name!r} was lost while it was being released")
+        raise _lost_error(name, failed or f"{name!r} was lost while it was being released")
     if failed is not None:
         raise failed
 
@@ -493,17 +505,17 @@ async def _all_of(endings: Sequence[asyncio.Future[Any]]) -> None:
             await asyncio.shield(ending)
 
 
-async def _leave(items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
+async def _exit_block(items: Sequence[AsyncItem[V]], error: BaseException | None) -> None:
     """Finish the items of a `with` block; raises only if the block did not: `error`."""
     unfinished = [item for item in items if not item.finished]
     if error is None:
         await finish(unfinished, DONE, (), None)
         return
     with suppress(errors.LockLost, errors.OutcomeUnknown):
-        await finish(unfinished, failure(error), (), ANSWER_S)
+        await finish(unfinished, failure_outcome(error), (), REPLY_TIMEOUT_S)
 
 
-def _lost(name: str, reason: object) -> errors.LockLost:
+def _lost_error(name: str, reason: object) -> errors.LockLost:
     return errors.LockLost(
         f"an item of queue {name!r} was lost before its work was done ({reason}):"
         " another program may have taken it"

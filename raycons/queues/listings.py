@@ -8,11 +8,16 @@ from collections.abc import AsyncGenerator
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raycons import errors
-from raycons.client.names import name_of
+from raycons.client.names import decode_name
 from raycons.client.shell import AsyncClient
 from raycons.compatibility.constructors import former_class
-from raycons.machines.kv.coordination import Aside, AsideDone, Lengths, LengthsDone
-from raycons.machines.kv.queues.messages import Contents, ContentsDone, Listed, Stage
+from raycons.machines.kv.coordination import (
+    DeadLetters,
+    GetQueueLengths,
+    ListDeadLetters,
+    QueueLengths,
+)
+from raycons.machines.kv.queues.messages import ItemRow, ItemsListed, ItemState, ListItems
 from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
@@ -90,7 +95,7 @@ async def lengths(
     client: AsyncClient, prefix: bytes = b"queue/", *, timeout: float | None = None
 ) -> list[Length]:
     """The queues that have items, by name."""
-    answer: LengthsDone = await client.ask(Lengths(prefix), timeout)
+    answer: QueueLengths = await client.ask(GetQueueLengths(prefix), timeout)
     found = []
     for each in answer.queues:
         found.append(Length(queue_name(each.name), each.free, each.taken, each.aside))
@@ -98,45 +103,51 @@ async def lengths(
     return found
 
 
-async def listed(
+async def list_items(
     client: AsyncClient, label: bytes, *, only_aside: bool, timeout: float | None
-) -> AsyncGenerator[Listed, None]:
+) -> AsyncGenerator[ItemRow, None]:
     """The items of a queue in the order in which they were put, read a part at a time."""
     after = 0
-    while part := await _part(client, Contents(label, after, only_aside), timeout):
+    while part := await _read_page(client, ListItems(label, after, only_aside), timeout):
         for item in part:
             yield item
         after = part[-1].place
 
 
-async def _part(client: AsyncClient, asked: Contents, timeout: float | None) -> tuple[Listed, ...]:
+async def _read_page(
+    client: AsyncClient, asked: ListItems, timeout: float | None
+) -> tuple[ItemRow, ...]:
     try:
-        contents: ContentsDone = await client.ask(asked, timeout)
+        contents: ItemsListed = await client.ask(asked, timeout)
     except errors.Unsupported:  # by a member of an earlier release
         if not asked.only_aside:
             raise
     else:
         return contents.items
-    aside: AsideDone = await client.ask(Aside(asked.name, asked.after), timeout)
+    aside: DeadLetters = await client.ask(ListDeadLetters(asked.name, asked.after), timeout)
     return tuple(
-        Listed(each.place, Stage.ASIDE, each.deliveries, each.value, b"", 0, "")
+        ItemRow(each.place, ItemState.ASIDE, each.deliveries, each.value, b"", 0, "")
         for each in aside.items
     )
 
 
-def failed(item: Listed, codec: ValueCodec[V]) -> FailedItem[V]:
+def decode_failed_item(item: ItemRow, codec: ValueCodec[V]) -> FailedItem[V]:
     """A failed item in readable form."""
     made = FailedItem(codec.decode(item.value), item.deliveries)
     made.id, made.error = item.place, item.error
     return made
 
 
-def queued(item: Listed, codec: ValueCodec[V]) -> Queued[V]:
+def decode_queued_item(item: ItemRow, codec: ValueCodec[V]) -> Queued[V]:
     """An item in readable form."""
-    state, value, key = item.stage.name.lower(), codec.decode(item.value), name_of(item.key) or None
+    state, value, key = (
+        item.stage.name.lower(),
+        codec.decode(item.value),
+        decode_name(item.key) or None,
+    )
     return Queued(item.place, state, value, item.priority, key, item.deliveries, item.error)
 
 
 def queue_name(label: bytes) -> str:
     """The name of the queue with this label."""
-    return name_of(label).removeprefix("queue/")
+    return decode_name(label).removeprefix("queue/")

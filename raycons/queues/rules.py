@@ -17,14 +17,14 @@ import msgspec
 
 from raycons.errors import BadArgument
 from raycons.legible import brief
-from raycons.machines.kv.queues.messages import MOST_ITEMS
+from raycons.machines.kv.queues.messages import MAX_ITEMS
 from raycons.numeric import real_number
 from raycons.queues import cron
 
 Missed = Literal["latest", "all", "skip"]
 
 LATE_US = 10_000_000  # a tick that could not enter for so long is missed
-_SHORTEST_S, _LONGEST_S = 0.01, 1e9  # of an interval
+_MIN_S, _MAX_S = 0.01, 1e9  # of an interval
 _MINUTE_US = 60_000_000
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _WINTER_AND_SUMMER = datetime(2026, 1, 1, tzinfo=UTC), datetime(2026, 7, 1, tzinfo=UTC)
@@ -54,7 +54,7 @@ class Schedule(_Schedule):
         return f"{plain[:-1]}, paused=True)" if self.paused else plain
 
 
-class Rule(msgspec.Struct, frozen=True):
+class ScheduleRule(msgspec.Struct, frozen=True):
     """When a schedule ticks: by a cron expression, or at the multiples of an interval."""
 
     cron: str
@@ -63,7 +63,7 @@ class Rule(msgspec.Struct, frozen=True):
     missed: Missed
 
     @classmethod
-    def of(cls, when: Any, zone: Any, missed: Any) -> Rule:
+    def of(cls, when: Any, zone: Any, missed: Any) -> ScheduleRule:
         """The rule for the arguments of `every`; raises BadArgument."""
         if missed not in get_args(Missed):
             raise BadArgument(f'missed is {brief(missed)}; give "latest", "all" or "skip"')
@@ -71,32 +71,32 @@ class Rule(msgspec.Struct, frozen=True):
         if isinstance(when, str):
             return cls._of_expression(" ".join(when.split()), zone, missed)
         seconds = _seconds(when)
-        if seconds is None or not _SHORTEST_S <= seconds <= _LONGEST_S:
+        if seconds is None or not _MIN_S <= seconds <= _MAX_S:
             raise BadArgument(
                 f"a schedule cannot tick every {brief(when)}; give a cron expression such as"
-                f' "*/5 * * * *", or seconds from {_SHORTEST_S:g} on'
+                f' "*/5 * * * *", or seconds from {_MIN_S:g} on'
             )
         return cls("", round(seconds * 1e6), zone, missed).checked()._in_zone()
 
     @classmethod
-    def _of_expression(cls, typed: str, zone: Any, missed: Missed) -> Rule:
-        expression, own_zone = cron.without_zone(typed)
+    def _of_expression(cls, typed: str, zone: Any, missed: Missed) -> ScheduleRule:
+        expression, own_zone = cron.split_time_zone(typed)
         if own_zone is not None and zone not in ("UTC", own_zone):
             raise BadArgument(f"{brief(typed)} has another time zone than zone={brief(zone)}")
         try:
-            expression = cron.plain(expression)
+            expression = cron.normalize(expression)
         except ValueError as error:
             raise _bad_expression(typed, str(error)) from None
         return cls(expression, 0, zone if own_zone is None else own_zone, missed).checked()
 
-    def _in_zone(self) -> Rule:
+    def _in_zone(self) -> ScheduleRule:
         """This interval by the clocks of its zone: a cron expression, if its ticks differ."""
         offsets = (day.astimezone(ZoneInfo(self.zone)).utcoffset() for day in _WINTER_AND_SUMMER)
         if not any(offset and offset // _MICROSECOND % self.interval_us for offset in offsets):
             return self
         seconds = self.interval_us / 1e6
-        if expression := cron.of_interval(seconds):
-            return Rule(expression, 0, self.zone, self.missed)
+        if expression := cron.from_interval(seconds):
+            return ScheduleRule(expression, 0, self.zone, self.missed)
         if seconds < 3600:  # it has no fixed times of day that anybody could rely on
             return self
         raise BadArgument(
@@ -106,14 +106,14 @@ class Rule(msgspec.Struct, frozen=True):
         )
 
     @classmethod
-    def read(cls, stored: bytes) -> Rule:
+    def read(cls, stored: bytes) -> ScheduleRule:
         """A stored rule; raises BadArgument if this release or this host cannot follow it."""
         try:
             return msgspec.json.decode(stored, type=cls).checked()
         except msgspec.DecodeError as error:
             raise BadArgument(f"this release cannot read the rule of a schedule: {error}") from None
 
-    def checked(self) -> Rule:
+    def checked(self) -> ScheduleRule:
         """This rule, if it has ticks; raises BadArgument."""
         from cronsim import CronSimError
 
@@ -143,13 +143,13 @@ class Rule(msgspec.Struct, frozen=True):
     def schedule(self, queue: str, name: str, last_us: int) -> Schedule:
         """The schedule with this rule in readable form, if its last tick was `last_us`."""
         next_us = next(self.ticks(last_us), None)
-        first = None if next_us is None else time_of(next_us).astimezone(ZoneInfo(self.zone))
+        first = None if next_us is None else tick_time(next_us).astimezone(ZoneInfo(self.zone))
         return Schedule(queue, name, self.when, self.zone, self.missed, first)
 
     def ticks(self, after_us: int) -> Iterator[int]:
         """All ticks after a time, in order.
 
-        >>> [*islice(Rule.of(2, "UTC", "all").ticks(3_000_000), 2)]
+        >>> [*islice(ScheduleRule.of(2, "UTC", "all").ticks(3_000_000), 2)]
         [4000000, 6000000]
         """
         if self.interval_us > 0:
@@ -158,7 +158,7 @@ class Rule(msgspec.Struct, frozen=True):
 
         # CronSim follows Debian only with five fields, so it gets these, and seconds are added.
         seconds = sorted(CronSim(self.cron, _EPOCH).seconds)
-        start = time_of(after_us - _MINUTE_US).astimezone(ZoneInfo(self.zone))
+        start = tick_time(after_us - _MINUTE_US).astimezone(ZoneInfo(self.zone))
         minutes = CronSim(" ".join(self.cron.split()[-5:]), start)
         ticks = ((at - _EPOCH) // _MICROSECOND + s * 10**6 for at in minutes for s in seconds)
         return (tick_us for tick_us in ticks if tick_us > after_us)
@@ -166,9 +166,9 @@ class Rule(msgspec.Struct, frozen=True):
     def due(self, last_us: int, now_us: int) -> list[int]:
         """The first ticks that should enter at `now_us`, after the tick `last_us`."""
         if self.missed == "all":
-            return [*islice(self._between(last_us, now_us), MOST_ITEMS)]
+            return [*islice(self._between(last_us, now_us), MAX_ITEMS)]
         span_us = LATE_US
-        ticks = [*islice(self._between(max(last_us, now_us - span_us), now_us), MOST_ITEMS)]
+        ticks = [*islice(self._between(max(last_us, now_us - span_us), now_us), MAX_ITEMS)]
         while self.missed == "latest" and not ticks and now_us - span_us > last_us:
             span_us *= 2  # search backwards, because millions may be missed
             ticks = [*self._between(max(last_us, now_us - span_us), now_us)][-1:]
@@ -196,6 +196,6 @@ def _bad_expression(expression: str, problem: str) -> BadArgument:
     )
 
 
-def time_of(tick_us: int) -> datetime:
+def tick_time(tick_us: int) -> datetime:
     """The time of a tick, in UTC."""
     return _EPOCH + tick_us * _MICROSECOND

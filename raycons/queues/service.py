@@ -10,13 +10,13 @@ import asyncio
 import logging
 
 from raycons.client.shell import AsyncClient
-from raycons.queues.ticker import Ticker
+from raycons.queues.ticker import ScheduleTicker
 
 log = logging.getLogger(__name__)
 
 
-class Ticking:
-    """Runs a `Ticker` with the supervisor's client, until that is closed."""
+class TickerService:
+    """Runs a `ScheduleTicker` with the supervisor's client, until that is closed."""
 
     def __init__(self) -> None:
         self._client: AsyncClient | None = None
@@ -30,6 +30,6 @@ class Ticking:
 
 async def _run(client: AsyncClient) -> None:
     try:
-        await Ticker(client).run()
+        await ScheduleTicker(client).run()
     except Exception:
         log.exception("event=ticking-failed")  # the next `follow` begins again

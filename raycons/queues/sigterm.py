@@ -28,7 +28,7 @@ class Aborted(KeyboardInterrupt):
     """
 
 
-class Sigterm:
+class SigtermStop:
     """The signals of one loop: the first calls `stop`, and later ones also `abort`.
 
     Both run in a signal handler.
@@ -74,7 +74,7 @@ class _Handler:
     """The handler of this process."""
 
     def __init__(self) -> None:
-        self._loops: list[Sigterm] = []
+        self._loops: list[SigtermStop] = []
         self._installed: Callable[[int, FrameType | None], None] | None = None
         self._former: Any = None  # the handler that it replaces
         self._calls_former = False
@@ -82,13 +82,13 @@ class _Handler:
         self._deferred: BaseException | None = None  # what the former handler has raised
         self._is_terminated = False  # a signal has come that would have ended the program
 
-    def add(self, loop: Sigterm) -> None:
+    def add(self, loop: SigtermStop) -> None:
         if loop.in_main_thread and self._installed is None:
             self._install()
         self._loops.append(loop)
         loop.notify(self._count)
 
-    def remove(self, loop: Sigterm) -> None:
+    def remove(self, loop: SigtermStop) -> None:
         if loop in self._loops:
             self._loops.remove(loop)
         if loop.in_main_thread and not [each for each in [*self._loops] if each.in_main_thread]:

@@ -5,15 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from raycons.errors import BadArgument
-from raycons.kv.queue_steps import ItemStep
+from raycons.kv.queue_steps import QueueTxnStep
 from raycons.legible import brief
-from raycons.machines.kv.queues.messages import Ending, Enqueued, Finish, QueueStep, SettleSome
-from raycons.queues.builder import Identified, QueueBuilder, id_of
+from raycons.machines.kv.queues.messages import (
+    Disposition,
+    Enqueued,
+    FinishItems,
+    QueueStep,
+    RetryOrDiscard,
+)
+from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of
 from raycons.queues.items import (
     AsyncItem,
     begin_finish,
     cluster_of,
-    failure,
+    failure_outcome,
     finished_elsewhere,
     is_from,
     stored_result,
@@ -28,7 +34,7 @@ V = TypeVar("V")
 class QueueSteps(Generic[V]):
     """Builds steps for `kv.txn()`; the arguments are those of the methods of a queue or an item."""
 
-    def __init__(self, builder: QueueBuilder[V]) -> None:
+    def __init__(self, builder: QueueOperationBuilder[V]) -> None:
         self._builder = builder
 
     def put(
@@ -39,13 +45,13 @@ class QueueSteps(Generic[V]):
         priority: int = 0,
         after: float = 0.0,
         expires: float | None = None,
-    ) -> ItemStep:
+    ) -> QueueTxnStep:
         """Add an item; its result is the item's id, for `queue.ticket`."""
         builder = self._builder
         put = builder.put(value, key, builder.terms(priority, after, expires))
-        return ItemStep(put, builder.cluster, first_id)
+        return QueueTxnStep(put, builder.cluster, first_id)
 
-    def done(self, item: AsyncItem[V] | Item[V], result: Any = None) -> ItemStep:
+    def done(self, item: AsyncItem[V] | Item[V], result: Any = None) -> QueueTxnStep:
         """Remove an item that this program has taken; its result is None.
 
         The transaction raises LockLost, and changes nothing, if another program has had the item.
@@ -53,23 +59,23 @@ class QueueSteps(Generic[V]):
         taken: Any = getattr(item, "asynchronous", item)
         if not is_from(taken, self._builder):
             raise BadArgument(f"{brief(item)} was not taken from queue {self._builder.name!r}")
-        return _Done(taken, stored_result(taken, result, self._builder))
+        return _FinishStep(taken, stored_result(taken, result, self._builder))
 
-    def discard(self, item: Identified | int) -> ItemStep:
+    def discard(self, item: HasItemId | int) -> QueueTxnStep:
         """Delete an item that nobody has taken; its result is the number of deleted items."""
-        discard = SettleSome(self._builder.label, (id_of(item),), retry=False)
-        return ItemStep(discard, self._builder.cluster, lambda settled: int(settled.items))
+        discard = RetryOrDiscard(self._builder.label, (item_id_of(item),), retry=False)
+        return QueueTxnStep(discard, self._builder.cluster, lambda settled: int(settled.items))
 
 
-class _Done(ItemStep):
+class _FinishStep(QueueTxnStep):
     """Finishes an item, whose claim is known only at the commit: it may be resumed then."""
 
     def __init__(self, item: AsyncItem[Any], result: bytes | None) -> None:
         self._item, self._result = item, result
         super().__init__(self._finish(0, 0), cluster_of(item), lambda finished: None)
 
-    def _finish(self, lease: int, number: int) -> Finish:
-        return Finish(lease, (number,), Ending.DONE, (self._result,))
+    def _finish(self, lease: int, number: int) -> FinishItems:
+        return FinishItems(lease, (number,), Disposition.DONE, (self._result,))
 
     async def prepare(self) -> QueueStep:
         self._item.check_loop()
@@ -83,7 +89,7 @@ class _Done(ItemStep):
         # The end of a `with` block must not remove the item without the keys' changes.
         if not self._item.finished:
             error = "the outcome of the transaction that finished it was unknown"
-            begin_finish([self._item], failure(error))
+            begin_finish([self._item], failure_outcome(error))
 
 
 def first_id(enqueued: Enqueued) -> int:

@@ -12,22 +12,22 @@ import math
 from collections.abc import Callable
 
 from raycons import errors
-from raycons.client.names import name_of
+from raycons.client.names import decode_name
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.machines.kv.queues.messages import (
-    Scheduled,
-    Schedules,
-    SchedulesDone,
+    ListSchedules,
+    ScheduleRow,
+    SchedulesListed,
+    ScheduleState,
     StartSchedule,
     Tick,
-    Ticked,
 )
 from raycons.member.clock import time_of_day
-from raycons.queues.rules import LATE_US, Rule
+from raycons.queues.rules import LATE_US, ScheduleRule
 
 _log = logging.getLogger(__name__)
 
-LOOK_S = 1.0  # the longest time between two looks at the wall clock, which may be set
+POLL_S = 1.0  # the longest time between two looks at the wall clock, which may be set
 RETRY_S = 0.5
 MAX_SKEW_US = 1_000_000  # a provisional start stays if it is so close to this host's clock
 
@@ -37,12 +37,12 @@ def wall_us() -> int:
     return int(time_of_day() * 1e6)
 
 
-class _Followed:
+class _TrackedSchedule:
     """One schedule, as far as this proposer knows."""
 
-    def __init__(self, scheduled: Scheduled) -> None:
+    def __init__(self, scheduled: ScheduleRow) -> None:
         self.scheduled = scheduled
-        self.rule = Rule.read(scheduled.rule)
+        self.rule = ScheduleRule.read(scheduled.rule)
         self.passed(scheduled.last_us)
         self.set_us = scheduled.set_us  # None: its start is not provisional
         if self.set_us is not None:
@@ -59,31 +59,31 @@ class _Followed:
         return Tick(scheduled.queue, scheduled.name, scheduled.id, tuple(ticks_us), until_us)
 
 
-class Ticker:
+class ScheduleTicker:
     """A proposer; `now_us` is its wall clock."""
 
     def __init__(self, client: AsyncClient, now_us: Callable[[], int] = wall_us) -> None:
         self._client = client
         self._now_us = now_us
-        self._followed: dict[int, _Followed | None] = {}  # by id; None: paused or unreadable
+        self._followed: dict[int, _TrackedSchedule | None] = {}  # by id; None: paused or unreadable
 
     async def run(self) -> None:
         """Propose ticks until the client is closed."""
         while not self._client.closed:
             try:
-                await self._until_changed(await self._client.ask(Schedules()))
+                await self._until_changed(await self._client.ask(ListSchedules()))
             except errors.RayconsError as error:  # also while some members run an earlier release
                 _log.debug("event=ticks-postponed error=%s", error)
                 await asyncio.sleep(RETRY_S)
 
-    async def _until_changed(self, listing: SchedulesDone) -> None:
+    async def _until_changed(self, listing: SchedulesListed) -> None:
         known = self._followed
         self._followed = {
-            each.id: known[each.id] if each.id in known else _follow(each)
+            each.id: known[each.id] if each.id in known else _track(each)
             for each in listing.schedules
         }
         followed = [*filter(None, self._followed.values())]
-        question = Schedules(tuple(self._followed))
+        question = ListSchedules(tuple(self._followed))
         changed = asyncio.ensure_future(self._client.ask(question, QUESTION_S))
         try:
             while not changed.done():
@@ -92,52 +92,52 @@ class Ticker:
                 for error in filter(None, await asyncio.gather(*due, return_exceptions=True)):
                     raise error
                 next_us = min((each.next_us for each in followed), default=math.inf)
-                left_s = min((next_us - self._now_us()) / 1e6, LOOK_S) if followed else None
+                left_s = min((next_us - self._now_us()) / 1e6, POLL_S) if followed else None
                 await asyncio.wait([changed], timeout=left_s)
         finally:
             changed.cancel()
             await asyncio.gather(changed, return_exceptions=True)
 
-    async def _propose(self, followed: _Followed) -> None:
+    async def _propose(self, followed: _TrackedSchedule) -> None:
         if followed.set_us is not None:
             await self._start(followed, followed.set_us)
             return
         until_us = 0
         if followed.rule.missed == "skip":
             # If this process is paused after it has read its clock, the ticks must not enter late.
-            before: Ticked = await self._client.submit(followed.tick([]))
+            before: ScheduleState = await self._client.submit(followed.tick([]))
             until_us = before.time_us + LATE_US
         now_us = self._now_us()
         ticks_us = followed.rule.due(followed.last_us, now_us)
         if not ticks_us:
             followed.passed(max(followed.last_us, now_us))
             return
-        ticked: Ticked = await self._client.submit(followed.tick(ticks_us, until_us))
+        ticked: ScheduleState = await self._client.submit(followed.tick(ticks_us, until_us))
         if ticked.id == followed.scheduled.id:
             followed.passed(max(followed.last_us, ticked.last_us))
         else:  # it was changed or cancelled, and the next listing follows
             followed.next_us = math.inf
 
-    async def _start(self, followed: _Followed, set_us: int) -> None:
+    async def _start(self, followed: _TrackedSchedule, set_us: int) -> None:
         """Start a schedule at the time that this host's clock showed when the schedule was set."""
         scheduled = followed.scheduled
-        present: Ticked = await self._client.submit(followed.tick([]))
+        present: ScheduleState = await self._client.submit(followed.tick([]))
         since_us = self._now_us() - (present.time_us - set_us)
         if abs(since_us - scheduled.last_us) <= MAX_SKEW_US:
             since_us = scheduled.last_us  # keep the first tick that `every` has returned
         start = StartSchedule(scheduled.queue, scheduled.name, scheduled.id, since_us)
-        started: Ticked = await self._client.submit(start)
+        started: ScheduleState = await self._client.submit(start)
         followed.set_us = None
         followed.passed(started.last_us)
         if started.id != scheduled.id:
             followed.next_us = math.inf
 
 
-def _follow(scheduled: Scheduled) -> _Followed | None:
+def _track(scheduled: ScheduleRow) -> _TrackedSchedule | None:
     if scheduled.paused:
         return None
     try:
-        return _Followed(scheduled)
+        return _TrackedSchedule(scheduled)
     except (errors.BadArgument, OverflowError) as error:
-        _log.error("event=schedule-unreadable name=%r error=%s", name_of(scheduled.name), error)
+        _log.error("event=schedule-unreadable name=%r error=%s", decode_name(scheduled.name), error)
         return None

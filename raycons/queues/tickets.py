@@ -9,25 +9,27 @@ from collections.abc import Callable
 from typing import Any
 
 from raycons import errors
-from raycons.client.claims.leases import RETRY_S, is_passing
-from raycons.client.not_picklable import BY_NAME, Origin, refusal
+from raycons.client.claims.leases import RETRY_S, is_transient
+from raycons.client.not_picklable import BY_NAME, HandleOrigin, not_picklable_error
 from raycons.client.shell import QUESTION_S, AsyncClient
 from raycons.locks.handles import label_of
-from raycons.machines.kv.queues.messages import Stage, Track, Tracked
+from raycons.machines.kv.queues.messages import GetItemState, ItemState, ItemStatus
 from raycons.queues.builder import checked_timeout
 from raycons.serialization.codecs import ValueCodec
 
 _FAILURES = {
-    Stage.ASIDE: "has failed",
-    Stage.EXPIRED: "has expired",
-    Stage.DISCARDED: "was discarded",
+    ItemState.ASIDE: "has failed",
+    ItemState.EXPIRED: "has expired",
+    ItemState.DISCARDED: "was discarded",
 }
 
 
-class Receipt:
+class BaseTicket:
     """What the tickets of both faces have: the name of the `queue`, and the item's `id`."""
 
-    def __init__(self, queue: str, id: int, codec: ValueCodec[Any], origin: Origin | None) -> None:
+    def __init__(
+        self, queue: str, id: int, codec: ValueCodec[Any], origin: HandleOrigin | None
+    ) -> None:
         self.queue = queue
         self.id = id
         self._codec = codec
@@ -37,19 +39,19 @@ class Receipt:
         return f"<ticket {self.id} of queue {self.queue!r}>"
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Receipt) and (self.queue, self.id) == (other.queue, other.id)
+        return isinstance(other, BaseTicket) and (self.queue, self.id) == (other.queue, other.id)
 
     def __hash__(self) -> int:
         return hash((self.queue, self.id))
 
     def __reduce__(self) -> tuple[Any, ...]:
         if self._origin is None:
-            raise refusal(self, BY_NAME)
+            raise not_picklable_error(self, BY_NAME)
         blocking = not isinstance(self, AsyncTicket)
         return self._origin.remade_ticket(self.queue, self.id, self._codec, blocking=blocking)
 
 
-class AsyncTicket(Receipt):
+class AsyncTicket(BaseTicket):
     """Stands for an item that was put; made by `AsyncQueue.put`.
 
     It can be passed to tasks and actors. Other programs make it from its `id`: `queue.ticket(id)`.
@@ -61,7 +63,7 @@ class AsyncTicket(Receipt):
         queue: str,
         id: int,
         codec: ValueCodec[Any],
-        origin: Origin | None = None,
+        origin: HandleOrigin | None = None,
     ) -> None:
         super().__init__(queue, id, codec, origin)
         self._client = client
@@ -81,15 +83,15 @@ class AsyncTicket(Receipt):
         except TimeoutError:
             if not limit.expired():
                 raise
-            tracked = Tracked(Stage.TAKEN)
+            tracked = ItemStatus(ItemState.TAKEN)
         item = f"item {self.id} of queue {self.queue!r}"
         match tracked.stage:
-            case Stage.DONE:
+            case ItemState.DONE:
                 return None if tracked.result is None else self._codec.decode(tracked.result)
-            case Stage.ASIDE | Stage.EXPIRED | Stage.DISCARDED:
+            case ItemState.ASIDE | ItemState.EXPIRED | ItemState.DISCARDED:
                 last = f"; its last error: {tracked.error}" if tracked.error else ""
                 raise errors.ItemFailed(f"{item} {_FAILURES[tracked.stage]}{last}")
-            case Stage.UNKNOWN:
+            case ItemState.UNKNOWN:
                 raise errors.ResultGone(
                     f"{item} is not in the queue, and no result of it is kept; to keep results for"
                     " longer, put items through cluster.queue(name, keep=seconds)"
@@ -106,20 +108,20 @@ class AsyncTicket(Receipt):
         """
         return (await self._track(timeout)).stage.name.lower()
 
-    async def _track(self, timeout: float | None, *, waits: bool = False) -> Tracked:
-        question = Track(label_of("queue", self.queue), self.id, waits)
-        tracked: Tracked = await self._client().ask(question, timeout)
+    async def _track(self, timeout: float | None, *, waits: bool = False) -> ItemStatus:
+        question = GetItemState(label_of("queue", self.queue), self.id, waits)
+        tracked: ItemStatus = await self._client().ask(question, timeout)
         return tracked
 
-    async def _end(self) -> Tracked:
+    async def _end(self) -> ItemStatus:
         """Wait until the item has left its queue or has failed, also while there is no leader."""
         while True:
             try:
                 tracked = await self._track(QUESTION_S, waits=True)
             except errors.NotApplied as error:
-                if not is_passing(error) or isinstance(error, errors.Unreachable):
+                if not is_transient(error) or isinstance(error, errors.Unreachable):
                     raise
                 await asyncio.sleep(RETRY_S)
                 continue
-            if tracked.stage not in (Stage.FREE, Stage.DELAYED, Stage.TAKEN):
+            if tracked.stage not in (ItemState.FREE, ItemState.DELAYED, ItemState.TAKEN):
                 return tracked

@@ -6,7 +6,7 @@ finishes the items of its last call and gets those of the next, and `call` runs 
 Rules of this file
 - A bad item fails alone, and the loop goes on: a batch whose call raises is halved.
 - A worker that stops, or that has the wrong codec, costs no item an attempt.
-- An item fails for the death of its worker only if it ran alone (`Worker.admits`).
+- An item fails for the death of its worker only if it ran alone (`QueueWorker.admits`).
 - Only one idle slot waits at the cluster, and the timeout counts only while no call runs.
 """
 
@@ -21,26 +21,26 @@ from contextlib import aclosing, suppress
 from typing import Any, Generic, TypeVar, cast
 
 from raycons import errors
-from raycons.client.claims.acquiring import ANSWER_S
+from raycons.client.claims.acquiring import REPLY_TIMEOUT_S
 from raycons.client.shell import AsyncClient
 from raycons.legible import brief
 from raycons.machines.kv.claims import LOST
-from raycons.machines.kv.queues.messages import Stage, Track, Tracked
+from raycons.machines.kv.queues.messages import GetItemState, ItemState, ItemStatus
 from raycons.numeric import whole_number
 from raycons.queues import listings
-from raycons.queues.builder import QueueBuilder, checked_count, checked_timeout, error_text
+from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.calls import Calls
 from raycons.queues.claims import DECLINED, DONE, ItemEnd
 from raycons.queues.items import (
     AsyncItem,
     AsyncItems,
-    Source,
-    failure,
+    ItemSource,
+    failure_outcome,
     finish,
     stored_result,
     take,
 )
-from raycons.queues.sigterm import Aborted, Sigterm
+from raycons.queues.sigterm import Aborted, SigtermStop
 from raycons.serialization.codecs import plain
 
 T = TypeVar("T")
@@ -56,11 +56,15 @@ MAX_CONCURRENCY = 10_000
 MAX_SAMPLED = 100  # items that are decoded to learn whether the codec is wrong
 
 
-class Worker(Generic[V]):
+class QueueWorker(Generic[V]):
     """One call of `work`; see there for the arguments."""
 
     def __init__(
-        self, builder: QueueBuilder[V], timeout: float | None, concurrency: Any, batch_size: Any
+        self,
+        builder: QueueOperationBuilder[V],
+        timeout: float | None,
+        concurrency: Any,
+        batch_size: Any,
     ) -> None:
         count = whole_number(concurrency)
         if count is None or not 0 < count <= MAX_CONCURRENCY:
@@ -72,21 +76,21 @@ class Worker(Generic[V]):
         self.builder = builder
         self.is_batched = batch_size is not None
         self.most = checked_count("batch_size", batch_size) if self.is_batched else 1
-        self.slots = [Slot(self) for _ in range(count)]
+        self.slots = [WorkerSlot(self) for _ in range(count)]
         self.is_stopping = False
         self.is_serial = False  # whether the next call must run alone
         self.has_decoded = False
-        self._undecoded = cast("QueueBuilder[bytes]", copy.copy(builder))
+        self._undecoded = cast("QueueOperationBuilder[bytes]", copy.copy(builder))
         self._undecoded.codec = plain()
         self._timeout = checked_timeout(timeout)
-        self._busy: set[Slot[V]] = set()
+        self._busy: set[WorkerSlot[V]] = set()
         self._turn = asyncio.Lock()  # of the idle slot that waits at the cluster
-        self._waiting = _Cancellable()
+        self._waiting = _CancellableWait()
         self._tasks: list[asyncio.Task[BaseException | None]] = []
 
     async def run(self, client: AsyncClient, function: Callable[[Any], Any]) -> int:
         """See `AsyncQueue.work`."""
-        sigterm, calls = Sigterm(self.stop, self.abort), Calls(function)
+        sigterm, calls = SigtermStop(self.stop, self.abort), Calls(function)
         first = self.slots[0]
 
         async def call_here(argument: Any) -> Any:
@@ -137,7 +141,7 @@ class Worker(Generic[V]):
         leaving = (slot.leave(error if slot in blamed else None) for slot in self.slots)
         await asyncio.gather(*leaving)
 
-    async def fill(self, client: AsyncClient, slot: Slot[V]) -> None:
+    async def fill(self, client: AsyncClient, slot: WorkerSlot[V]) -> None:
         """Give items to an idle slot, unless the worker stops."""
         self._rest(slot)
         async with self._turn:
@@ -164,12 +168,14 @@ class Worker(Generic[V]):
         is_suspect = False
         if len(self.slots) > 1 and items[0].deliveries == self.builder.attempts > 1:
             with suppress(errors.NotApplied, errors.Unsupported):
-                tracked: Tracked = await client.ask(Track(self.builder.label, items[0].id), None)
+                tracked: ItemStatus = await client.ask(
+                    GetItemState(self.builder.label, items[0].id), None
+                )
                 is_suspect = tracked.error == LOST
         self.is_serial = is_suspect or (self.is_serial and not is_alone)
         return is_alone or not self.is_serial
 
-    def _rest(self, slot: Slot[V]) -> None:
+    def _rest(self, slot: WorkerSlot[V]) -> None:
         if slot in self._busy:
             self._busy.remove(slot)
             if not self._busy:
@@ -179,15 +185,15 @@ class Worker(Generic[V]):
         if self.is_serial and not is_alone:
             await asyncio.Event().wait()  # until `_rest` interrupts
         timeout = self._timeout if is_alone else None
-        return await take(Source(client, self._undecoded), self.most, True, timeout, None)
+        return await take(ItemSource(client, self._undecoded), self.most, True, timeout, None)
 
 
-class Slot(Generic[V]):
+class WorkerSlot(Generic[V]):
     """Makes one call after the other."""
 
-    def __init__(self, worker: Worker[V]) -> None:
+    def __init__(self, worker: QueueWorker[V]) -> None:
         self.batches: list[Items] = []  # all items that it holds; the last are those of the call
-        self.abortable = _Cancellable()
+        self.abortable = _CancellableWait()
         self._worker = worker
         self._argument: Any = None
         self._outcome: list[Any] | Exception | None = None  # a result for each item of the call
@@ -234,7 +240,7 @@ class Slot(Generic[V]):
         """Return all items; with `error`, this counts as an attempt for those of the call."""
         while self.batches:
             items = [item for item in self.batches[-1] if not item.finished]
-            await _give_back(items, DECLINED if error is None else failure(error))
+            await _give_back(items, DECLINED if error is None else failure_outcome(error))
             self.batches.pop()
             error = None
 
@@ -272,7 +278,7 @@ class Slot(Generic[V]):
     async def _fail(self, error: Exception) -> None:
         items = self.batches[-1]
         if isinstance(error, errors.RetryAfter):
-            await _give_back(items, failure(error))
+            await _give_back(items, failure_outcome(error))
             self.batches.pop()
         elif len(items) == 1:
             await self._fail_alone(items[0], error)
@@ -283,7 +289,7 @@ class Slot(Generic[V]):
 
     async def _fail_alone(self, item: AsyncItem[bytes], error: Exception) -> None:
         self._report(item, error)
-        await _give_back([item], failure(error))
+        await _give_back([item], failure_outcome(error))
 
     async def _complete(self, client: AsyncClient, results: list[Any]) -> None:
         """Finish the items of the call; if they are the last, take the next in the same request."""
@@ -317,11 +323,11 @@ class Slot(Generic[V]):
         worker, unreadable = self._worker, 0
         if worker.has_decoded:
             return False
-        items = listings.listed(client, worker.builder.label, only_aside=False, timeout=None)
+        items = listings.list_items(client, worker.builder.label, only_aside=False, timeout=None)
         with suppress(errors.NotApplied, errors.Unsupported):
             async with aclosing(items):
                 async for item in items:
-                    if item.place == self.batches[-1][0].id or item.stage is Stage.ASIDE:
+                    if item.place == self.batches[-1][0].id or item.stage is ItemState.ASIDE:
                         continue
                     with suppress(Exception):
                         worker.builder.codec.decode(item.value)
@@ -339,7 +345,7 @@ class Slot(Generic[V]):
 
 async def _give_back(items: Items, end: ItemEnd) -> None:
     with suppress(errors.LockLost, errors.OutcomeUnknown):  # they have returned, or will
-        await finish(items, end, (), ANSWER_S)
+        await finish(items, end, (), REPLY_TIMEOUT_S)
 
 
 def _results(returned: Any, count: int) -> list[Any]:
@@ -360,7 +366,7 @@ def _results(returned: Any, count: int) -> list[Any]:
     )
 
 
-class _Cancellable:
+class _CancellableWait:
     """Waits that another thread or a signal handler can end."""
 
     def __init__(self) -> None:

@@ -14,17 +14,17 @@ from raycons.errors import PythonMismatch
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 _MARK = re.compile(rb"\n# Python (\d+\.\d+)\Z")
-_LONGEST_MARK = 20
+_MAX_MARK = 20
 
 
-def marked(pickled: bytes) -> bytes:
+def with_python_version(pickled: bytes) -> bytes:
     """The pickle with the version of this Python."""
     return pickled + f"\n# Python {PYTHON}".encode()
 
 
-def check_mark(pickled: bytes) -> None:
+def check_pickle_version(pickled: bytes) -> None:
     """Raise PythonMismatch if the pickle has the mark of another Python."""
-    if pickled[-1:] != b"." and (found := _MARK.search(pickled[-_LONGEST_MARK:])):
+    if pickled[-1:] != b"." and (found := _MARK.search(pickled[-_MAX_MARK:])):
         check_python(found[1].decode())
 
 

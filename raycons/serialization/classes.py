@@ -34,34 +34,40 @@ def needs_definition(kind: type) -> bool:
     module = module_of(kind)
     if module == MAIN:
         return True
-    return bool(kind.__flags__ & _HEAP_TYPE) and _part(module, kind.__qualname__) is not kind
+    return (
+        bool(kind.__flags__ & _HEAP_TYPE)
+        and _resolve_qualname(module, kind.__qualname__) is not kind
+    )
 
 
-def find(module: str, name: str, file: str = "") -> Any:
+def find_class(module: str, name: str, file: str = "") -> Any:
     """The class with this qualified name; for `__main__`, `file` is the main program's file."""
-    places = list(_places(module, file))
+    places = list(_module_names(module, file))
     known = _known.get(name)
     if known is not None and module_of(known) in places:
         return known
-    return next((found for place in places if (found := _part(place, name)) is not None), None)
+    return next(
+        (found for place in places if (found := _resolve_qualname(place, name)) is not None), None
+    )
 
 
-def is_of_main(kind: type) -> bool:
+def is_from_main(kind: type) -> bool:
     """Whether the class is from a main program, or from this one's file as a module."""
     module = module_of(kind)
-    return module == MAIN or is_file_of(module, home())
+    return module == MAIN or is_file_of(module, main_program_file())
 
 
-def original_of(copy: type, file: str) -> type:
-    """This program's class for one that `is_of_main` and that Ray sent; without any, the copy.
+def local_class_for(copy: type, file: str) -> type:
+    """This program's class for one that `is_from_main` and that Ray sent; without any, the copy.
 
     `file` is the main program of the sender, if it is known.
     """
     name = _name_by_methods(copy)
     if "<locals>" in name:  # each call of a function has its own
         return copy
-    # If Ray has imported the main program's file as a module, `find` may know that one's classes.
-    found = _part(MAIN, name) or find(MAIN, name, file)
+    # If Ray has imported the main program's file as a module, `find_class` may know that one's
+    # classes.
+    found = _resolve_qualname(MAIN, name) or find_class(MAIN, name, file)
     return found if isinstance(found, type) and found.__name__ == copy.__name__ else copy
 
 
@@ -75,29 +81,33 @@ class Unpickler(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         """See pickle.Unpickler."""
-        found = find(module, name) if module == MAIN or _is_at_home(module) else None
+        found = (
+            find_class(module, name) if module == MAIN or _is_main_program_file(module) else None
+        )
         return super().find_class(module, name) if found is None else found
 
 
-def home() -> str:
+def main_program_file() -> str:
     """The file of the main program, or of the one that this process works for."""
     return _sender or main_file()
 
 
-def learn(kind: type) -> None:
-    """Have `find` return this class, and those in it."""
+def register_class(kind: type) -> None:
+    """Have `find_class` return this class, and those in it."""
     _known[kind.__qualname__] = kind
     for name, part in vars(kind).items():
         if isinstance(part, type) and part.__qualname__ == f"{kind.__qualname__}.{name}":
-            learn(part)
+            register_class(part)
 
 
-def learn_from(function: Any) -> None:
-    """Have `find` return the classes of a function's module, and those around the function."""
+def register_classes_of(function: Any) -> None:
+    """Have `find_class` return the classes of a function's module, and those around the
+    function.
+    """
     if isfunction(function):
         _modules.add(module_of(function))
-    for kind in _enclosed(function):
-        learn(kind)
+    for kind in _closure_classes(function):
+        register_class(kind)
 
 
 def adopt_classes(code: Any) -> None:
@@ -118,10 +128,10 @@ def adopt_classes(code: Any) -> None:
             _adopt_class(value)
             setattr(sys.modules[MAIN], name, value)
     scope = getattr(code, "__qualname__", "").rpartition(".")[0]
-    for kind in _enclosed(code):
+    for kind in _closure_classes(code):
         if scope.endswith("<locals>"):
             _rename(kind, f"{scope}.{kind.__name__}")
-        learn(kind)
+        register_class(kind)
 
 
 def _note_sender(function: Any) -> None:
@@ -136,8 +146,8 @@ def _note_sender(function: Any) -> None:
 
 def _note_main() -> None:
     global _module
-    if home().endswith(".py"):
-        _module = Path(home()).stem.encode() + pickle.MEMOIZE
+    if main_program_file().endswith(".py"):
+        _module = Path(main_program_file()).stem.encode() + pickle.MEMOIZE
 
 
 _note_main()
@@ -146,7 +156,7 @@ _note_main()
 def _adopt_class(kind: type) -> None:
     if kind.__module__ == MAIN and "." not in kind.__qualname__:
         setattr(sys.modules[MAIN], kind.__qualname__, kind)
-    learn(kind)
+    register_class(kind)
 
 
 def _rename(kind: type, name: str) -> None:
@@ -169,7 +179,7 @@ def _name_by_methods(kind: type) -> str:
     return kind.__qualname__
 
 
-def _enclosed(function: Any) -> Iterator[type]:
+def _closure_classes(function: Any) -> Iterator[type]:
     """The classes from the functions around this one that it uses, also by other functions."""
     functions = [function]
     for each in functions:  # the loop appends to it
@@ -181,7 +191,7 @@ def _enclosed(function: Any) -> Iterator[type]:
                     functions.append(cell.cell_contents)
 
 
-def _places(module: str, file: str) -> Iterator[str]:
+def _module_names(module: str, file: str) -> Iterator[str]:
     """The names that this module may have in this process."""
     yield module
     if module == MAIN and not file:
@@ -190,16 +200,16 @@ def _places(module: str, file: str) -> Iterator[str]:
         parts = file.removesuffix(".py").split("/")
         for start in range(len(parts) - 1, 0, -1):
             yield ".".join(parts[start:])
-    elif _is_at_home(module):
+    elif _is_main_program_file(module):
         yield MAIN
 
 
-def _is_at_home(module: str) -> bool:
+def _is_main_program_file(module: str) -> bool:
     """Whether the main program is the file of this module, which has not been imported as well."""
-    return module not in sys.modules and is_file_of(module, home())
+    return module not in sys.modules and is_file_of(module, main_program_file())
 
 
-def _part(module: str, name: str) -> Any:
+def _resolve_qualname(module: str, name: str) -> Any:
     """What an imported module has under this qualified name, or None."""
     found: Any = sys.modules.get(module)
     for part in name.split("."):

@@ -29,8 +29,13 @@ import msgspec
 
 from raycons.errors import BadArgument, BadValueType, RayconsError
 from raycons.legible import brief
-from raycons.serialization.pickles import PickleTooLong, dumps_any, loads
-from raycons.serialization.round_trip import called, first_change, first_zone, innermost
+from raycons.serialization.pickles import PickleTooLong, dumps_with_references, loads
+from raycons.serialization.round_trip import (
+    describe_value,
+    first_difference,
+    first_non_utc_time,
+    innermost_failing,
+)
 
 V = TypeVar("V")
 
@@ -57,7 +62,7 @@ class ValueCodec(Protocol[V]):
         """The value; raises BadArgument if the codec did not write these bytes."""
 
 
-class Plain:
+class BytesCodec:
     """The codec for values that are bytes already."""
 
     name = "bytes"
@@ -79,7 +84,7 @@ class Plain:
         return data
 
 
-class Made(Generic[V]):
+class FunctionCodec(Generic[V]):
     """A codec made of two functions."""
 
     # Makes the same codec in another process, where msgspec's encoders cannot be sent.
@@ -126,9 +131,11 @@ class Made(Generic[V]):
                 f"codec {self.name!r} cannot encode the value: it is nested too deeply, or contains"
                 " itself"
             )
-        place, part = innermost(value, self._fails)
+        place, part = innermost_failing(value, self._fails)
         reason = str(error).partition(" when `order`")[0]  # a setting that users cannot change
-        return BadValueType(f"codec {self.name!r} cannot encode {place}, {called(part)}: {reason}")
+        return BadValueType(
+            f"codec {self.name!r} cannot encode {place}, {describe_value(part)}: {reason}"
+        )
 
     def _fails(self, value: object) -> bool:
         try:
@@ -138,20 +145,20 @@ class Made(Generic[V]):
         return False
 
 
-class Pickled(Made[Any]):
+class PickleCodec(FunctionCodec[Any]):
     """The codec for nearly every object, which stops as soon as the value is too large."""
 
     def encode(self, value: Any, most_bytes: float = math.inf) -> bytes:
         """See Made."""
         try:
-            return dumps_any(value, most_bytes)
+            return dumps_with_references(value, most_bytes)
         except PickleTooLong:
-            raise _too_large(f"more than {most_bytes}", self.name, most_bytes) from None
+            raise _too_large_error(f"more than {most_bytes}", self.name, most_bytes) from None
         except Exception as error:  # a value's own methods may raise anything
             raise self._refusal(value, error) from error
 
 
-class Exact(Made[V]):
+class LosslessCodec(FunctionCodec[V]):
     """A canonical codec that refuses a value that it would change.
 
     Args:
@@ -197,10 +204,10 @@ class Exact(Made[V]):
         """Raise BadValueType unless `data` decodes to `value`."""
         try:
             back = self._decode(data)
-            change = None if back == value else first_change(value, back)
+            change = None if back == value else first_difference(value, back)
         except Exception as error:  # a type's own __eq__ may raise anything
             raise BadValueType(
-                f"codec {self.name!r} could not read {called(value)} again: {error}"
+                f"codec {self.name!r} could not read {describe_value(value)} again: {error}"
             ) from error
         if change:
             raise BadValueType(
@@ -209,7 +216,7 @@ class Exact(Made[V]):
             )
 
 
-class MessagePack(Exact[V]):
+class MessagePackCodec(LosslessCodec[V]):
     """The codec for MessagePack, whose times have no zone: they all come back in UTC."""
 
     _TIMES = (b"\xd6\xff", b"\xd7\xff", b"\xc7\x0c\xff")  # how they begin
@@ -217,7 +224,7 @@ class MessagePack(Exact[V]):
     def _check(self, value: V, data: bytes) -> None:
         super()._check(value, data)
         # A time is equal to the same moment in another zone, so the comparison accepts it.
-        if any(mark in data for mark in self._TIMES) and (place := first_zone(value)):
+        if any(mark in data for mark in self._TIMES) and (place := first_non_utc_time(value)):
             raise BadValueType(
                 f"codec {self.name!r} would change {place}: a time comes back in UTC, as another"
                 " hour and perhaps another day; store value.astimezone(datetime.UTC)"
@@ -226,7 +233,7 @@ class MessagePack(Exact[V]):
 
 def plain() -> ValueCodec[bytes]:
     """The codec for values that are bytes."""
-    return Plain()
+    return BytesCodec()
 
 
 @overload
@@ -242,7 +249,9 @@ def msgpack(type: Any = Any) -> ValueCodec[Any]:
     # Sort the keys, because equal dicts can have different insertion orders.
     encoder = msgspec.msgpack.Encoder(order="deterministic")
     decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(type)
-    codec = MessagePack("msgpack", encoder.encode, decoder.decode, _kept(type, _MSGPACK_TYPES))
+    codec = MessagePackCodec(
+        "msgpack", encoder.encode, decoder.decode, _preserved_types(type, _MSGPACK_TYPES)
+    )
     codec.remade = msgpack, (type,)
     return codec
 
@@ -255,32 +264,36 @@ def json(type: Any = Any) -> ValueCodec[Any]:
     """The codec for JSON; with a `type`, it decodes to this type and checks it."""
     encoder = msgspec.json.Encoder(order="deterministic")
     decoder: msgspec.json.Decoder[Any] = msgspec.json.Decoder(type)
-    codec = Exact("json", encoder.encode, decoder.decode, _kept(type, _JSON_TYPES))
+    codec = LosslessCodec(
+        "json", encoder.encode, decoder.decode, _preserved_types(type, _JSON_TYPES)
+    )
     codec.remade = json, (type,)
     return codec
 
 
-def _kept(type: Any, types: frozenset[type]) -> frozenset[type]:
+def _preserved_types(type: Any, types: frozenset[type]) -> frozenset[type]:
     """Those of `types` that a decoder for `type` never changes."""
     return types if type is Any else frozenset()
 
 
 def pickled() -> ValueCodec[Any]:
     """The codec for cloudpickle, which also accepts functions and classes, and is not canonical."""
-    codec = Pickled("cloudpickle", dumps_any, loads, canonical=False)
+    codec = PickleCodec("cloudpickle", dumps_with_references, loads, canonical=False)
     codec.remade = pickled, ()
     return codec
 
 
 def encode_within(codec: ValueCodec[V], value: V, most_bytes: int) -> bytes:
     """The value's bytes; raises BadArgument if they are more than `most_bytes`."""
-    data = codec.encode(value, most_bytes) if isinstance(codec, Made) else codec.encode(value)
+    data = (
+        codec.encode(value, most_bytes) if isinstance(codec, FunctionCodec) else codec.encode(value)
+    )
     if len(data) > most_bytes:
-        raise _too_large(f"{len(data)}", codec.name, most_bytes)
+        raise _too_large_error(f"{len(data)}", codec.name, most_bytes)
     return data
 
 
-def _too_large(size_bytes: str, codec: str, most_bytes: float) -> BadArgument:
+def _too_large_error(size_bytes: str, codec: str, most_bytes: float) -> BadArgument:
     return BadArgument(
         f"the value has {size_bytes} bytes as {codec}; at most {most_bytes} are allowed;"
         " split it over several keys, or store a reference to it"

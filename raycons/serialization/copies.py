@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from raycons.serialization.classes import home, is_of_main, original_of
+from raycons.serialization.classes import is_from_main, local_class_for, main_program_file
 
 _PLAIN = frozenset({int, float, str, bytes, bool, type(None)})
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque)
@@ -27,26 +27,26 @@ def with_own_classes(value: Any, file: str = "") -> Any:
     """
     own = {
         copy: original
-        for copy in _classes_in(value, is_of_main)
-        if (original := original_of(copy, file)) is not copy
+        for copy in _classes_in(value, is_from_main)
+        if (original := local_class_for(copy, file)) is not copy
     }
     if own:
         with contextlib.suppress(Exception):  # the user's classes may raise anything
-            return _replaced(value, own)
+            return _replace_classes(value, own)
     return value
 
 
-def for_any_program(answer: Any, module: str) -> Any:
+def portable_result(answer: Any, module: str) -> Any:
     """What to give Ray, so that `with_own_classes` runs where the answer arrives.
 
     `module` is that of the actor's class, which may be the main program of a caller.
     """
-    if _classes_in(answer, lambda kind: kind.__module__ == module or is_of_main(kind)):
-        return _Sent(answer, module)
+    if _classes_in(answer, lambda kind: kind.__module__ == module or is_from_main(kind)):
+        return _PortableResult(answer, module)
     return answer
 
 
-class _Sent:
+class _PortableResult:
     """An answer on its way. Ray takes it apart if the method has several results."""
 
     def __init__(self, answer: Any, module: str) -> None:
@@ -57,7 +57,7 @@ class _Sent:
         return len(self._answer)
 
     def __iter__(self) -> Iterator[Any]:
-        return (for_any_program(part, self._module) for part in self._answer)
+        return (portable_result(part, self._module) for part in self._answer)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Ray sends a local function with its code, so the receiver may have an earlier release.
@@ -68,21 +68,21 @@ class _Sent:
                 return answer
             return with_own_classes(answer, file)
 
-        return arrive, (self._answer, home())
+        return arrive, (self._answer, main_program_file())
 
 
-class _Nowhere:
+class _NullFile:
     """A file that keeps nothing."""
 
     def write(self, data: Any, /) -> None:
         """Discard the data."""
 
 
-class _Search(pickle.Pickler):
+class _ClassScanner(pickle.Pickler):
     """Walks through containers at the speed of pickle, and into objects of wanted classes."""
 
     def __init__(self, is_wanted: Callable[[type], bool]) -> None:
-        super().__init__(_Nowhere(), pickle.HIGHEST_PROTOCOL)
+        super().__init__(_NullFile(), pickle.HIGHEST_PROTOCOL)
         self._is_wanted = is_wanted
         self.found: set[type] = set()
 
@@ -101,14 +101,16 @@ class _Search(pickle.Pickler):
 def _classes_in(value: Any, is_wanted: Callable[[type], bool]) -> set[type]:
     if type(value) in _PLAIN:
         return set()
-    search = _Search(is_wanted)
+    search = _ClassScanner(is_wanted)
     with contextlib.suppress(Exception):  # only Ray's pickler can handle the rest
         search.dump(value)
     return search.found
 
 
-def _replaced(value: Any, own: Mapping[type, type]) -> Any:
-    """A copy of the value with the `own` classes. It shares all that `_Search` does not enter."""
+def _replace_classes(value: Any, own: Mapping[type, type]) -> Any:
+    """A copy of the value with the `own` classes. It shares all that `_ClassScanner` does not
+    enter.
+    """
     shared: list[Any] = []
 
     class Writer(pickle.Pickler):
@@ -118,7 +120,7 @@ def _replaced(value: Any, own: Mapping[type, type]) -> Any:
                 return None
             if isinstance(part, type):
                 part = own.get(part, part)
-            elif is_of_main(kind):
+            elif is_from_main(kind):
                 return None
             shared.append(part)
             return len(shared) - 1

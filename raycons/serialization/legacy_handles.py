@@ -14,7 +14,7 @@ from urllib.parse import unquote
 from raycons.serialization import classes
 
 
-def may_hold(data: bytes) -> bool:
+def may_contain_handle(data: bytes) -> bool:
     """Whether there may be such a handle in a pickled value."""
     return b"DurableActor" in data and b"ActorHandle" in data
 
@@ -30,7 +30,7 @@ class _Unpickler(classes.Unpickler):
             return _RayHandle
         found = super().find_class(module, name)
         if (module, name) == ("raycons.programs.actors", "DurableActor"):  # as released
-            return functools.partial(_opened, found)
+            return functools.partial(_upgrade_handle, found)
         return found
 
 
@@ -47,7 +47,7 @@ class _RayHandle:
         return name
 
 
-def _opened(kind: Any, *stored: Any) -> Any:
+def _upgrade_handle(kind: Any, *stored: Any) -> Any:
     if len(stored) != 3:
         return kind(*stored)
     ray_name, label, methods = stored

@@ -14,7 +14,7 @@ MAIN = "__main__"
 _MAINS = frozenset({MAIN, "__mp_main__"})  # as child processes of `multiprocessing` call it
 
 
-class Origin(NamedTuple):
+class CodeOrigin(NamedTuple):
     """Where a function or class is defined."""
 
     module: str
@@ -37,10 +37,10 @@ class Origin(NamedTuple):
         return is_file_of(module, self.file) or (file != "" and file == self.file)
 
 
-def origin_of(code: Any) -> Origin:
+def origin_of(code: Any) -> CodeOrigin:
     """Where a function, class or other callable is defined."""
     named = code if hasattr(code, "__qualname__") else type(code)
-    return Origin(module_of(named), named.__qualname__, file_of(named))
+    return CodeOrigin(module_of(named), named.__qualname__, file_of(named))
 
 
 def module_of(code: Any) -> str:

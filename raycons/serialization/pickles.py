@@ -23,7 +23,7 @@ from typing import Any
 import cloudpickle  # type: ignore[import-untyped]
 
 from raycons.serialization import classes, legacy_handles
-from raycons.serialization.bytecode import check_mark, marked
+from raycons.serialization.bytecode import check_pickle_version, with_python_version
 from raycons.serialization.origins import MAIN, module_of
 
 _FILE = b"\n# of "  # precedes a file name after a definition, which `pickle` ignores there
@@ -41,29 +41,29 @@ def dumps(value: Any, definitions: Definitions | None = None) -> bytes:
         data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)  # several times faster than cloudpickle
     except Exception:  # noqa: BLE001  if cloudpickle fails too, its error says what is wrong
         return _with_definitions(value, definitions)
-    if b"_main__" in data or _may_refer(data):
+    if b"_main__" in data or _may_contain_reference(data):
         return _with_definitions(value, definitions)
     return data
 
 
-def dumps_here(value: Any) -> bytes:
+def dumps_local(value: Any) -> bytes:
     """Like `dumps`, but faster: only for processes that have the same classes in `__main__`."""
     try:
         data = pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
     except Exception:  # noqa: BLE001  as above
         return _with_definitions(value)
-    return _with_definitions(value) if _may_refer(data) else data
+    return _with_definitions(value) if _may_contain_reference(data) else data
 
 
 def loads(data: bytes) -> Any:
     """The value of these bytes; raises PythonMismatch if it needs code of another Python."""
-    check_mark(data)
+    check_pickle_version(data)
     if classes.may_be_moved(data):
         return classes.Unpickler(io.BytesIO(data)).load()
     try:
         return pickle.loads(data)
     except Exception as error:
-        if legacy_handles.may_hold(data):
+        if legacy_handles.may_contain_handle(data):
             return legacy_handles.loads(data)
         if isinstance(error, AttributeError | ImportError):  # the main program has other classes
             return classes.Unpickler(io.BytesIO(data)).load()
@@ -74,7 +74,7 @@ class PickleTooLong(Exception):
     """The pickle has more bytes than the caller can use."""
 
 
-class _Limited(io.BytesIO):
+class _LimitedBuffer(io.BytesIO):
     """Raises PickleTooLong at the first byte after `most_bytes`."""
 
     def __init__(self, most_bytes: float) -> None:
@@ -88,37 +88,37 @@ class _Limited(io.BytesIO):
         return super().write(data)
 
 
-def dumps_any(value: Any, most_bytes: float = math.inf) -> bytes:
+def dumps_with_references(value: Any, most_bytes: float = math.inf) -> bytes:
     """Like `dumps`, but also accepts references of Ray.
 
     Raises PickleTooLong for more than `most_bytes`, before it has copied a large value.
     """
-    file = _Limited(most_bytes)
+    file = _LimitedBuffer(most_bytes)
     data: bytes = _pickler(_cloudpickle().CloudPickler)(file, {}).dumps(value)
     return data
 
 
-def dumps_short(value: Any, most_bytes: int) -> bytes:
+def dumps_by_name(value: Any, most_bytes: int) -> bytes:
     """The value's bytes, with the names of its classes and functions alone.
 
     Raises PickleTooLong for more than `most_bytes`, before it has copied a large value.
     """
-    file = _Limited(most_bytes)
+    file = _LimitedBuffer(most_bytes)
     pickle.Pickler(file, pickle.HIGHEST_PROTOCOL).dump(value)
     return file.getvalue()
 
 
-def by_value(value: Any) -> bytes:
+def dumps_by_value(value: Any) -> bytes:
     """The value's bytes, with the definitions of classes and functions of the main program."""
-    return marked(_cloudpickle().dumps(value))
+    return with_python_version(_cloudpickle().dumps(value))
 
 
-def _may_refer(data: bytes) -> bool:
+def _may_contain_reference(data: bytes) -> bool:
     """Whether there may be a reference of Ray in a pickled value."""
     return b"ObjectRef" in data or b"ActorHandle" in data
 
 
-def _refuse_reference(part: Any) -> None:
+def _reject_reference(part: Any) -> None:
     ray: Any = sys.modules.get("ray")
     if ray is not None and isinstance(part, ray.ObjectRef | ray.actor.ActorHandle):
         raise pickle.PicklingError(
@@ -136,7 +136,7 @@ def _cloudpickle() -> Any:
 
 
 def _with_definitions(value: Any, definitions: Definitions | None = None) -> bytes:
-    pickler = _pickler(_cloudpickle().CloudPickler, _refuse_reference)
+    pickler = _pickler(_cloudpickle().CloudPickler, _reject_reference)
     data: bytes = pickler(io.BytesIO(), {} if definitions is None else definitions).dumps(value)
     return data
 
@@ -152,7 +152,11 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
 
         def dumps(self, value: Any) -> bytes:
             self.dump(value)
-            return marked(self.file.getvalue()) if self.has_bytecode else self.file.getvalue()
+            return (
+                with_python_version(self.file.getvalue())
+                if self.has_bytecode
+                else self.file.getvalue()
+            )
 
         def reducer_override(self, part: Any) -> Any:
             self.has_bytecode |= isinstance(part, CodeType)
@@ -163,7 +167,10 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
                 definition = self.definitions[part]
                 if module != MAIN:
                     return _class_named, (f"{module}:{name}", definition)
-                return _class_named, (name, definition + _FILE + classes.home().encode())
+                return _class_named, (
+                    name,
+                    definition + _FILE + classes.main_program_file().encode(),
+                )
             if check is not None:
                 check(part)
             return super().reducer_override(part)
@@ -174,7 +181,7 @@ def _pickler(base: Any, check: Callable[[Any], None] | None = None) -> Any:
 def _definition(kind: type) -> bytes:
     """The class by value. Any Python can load one without methods, such as most exceptions."""
     data: bytes = _cloudpickle().dumps(kind)
-    return marked(data) if b"CodeType" in data else data
+    return with_python_version(data) if b"CodeType" in data else data
 
 
 def has_definitions(data: bytes) -> bool:
@@ -186,5 +193,5 @@ def _class_named(name: str, definition: bytes) -> Any:
     """The program's class of this name, or else the one with this definition."""
     module, _, path = name.rpartition(":")
     pickled, has_file, file = definition.rpartition(_FILE)
-    found = classes.find(module or MAIN, path, file.decode() if has_file else "")
+    found = classes.find_class(module or MAIN, path, file.decode() if has_file else "")
     return found if isinstance(found, type) else loads(pickled if has_file else definition)

@@ -22,10 +22,10 @@ class _Lost:
 _LOST = _Lost()
 
 
-def first_change(value: object, back: object) -> str | None:
+def first_difference(value: object, back: object) -> str | None:
     """The first difference between `value` and `back`, its decoded copy; None if they are equal.
 
-    >>> first_change({"layers": [1, {2}]}, {"layers": [1, [2]]})
+    >>> first_difference({"layers": [1, {2}]}, {"layers": [1, [2]]})
     'value["layers"][1]: a set would come back as [2]'
     """
     pairs = [("value", value, back)]
@@ -33,17 +33,17 @@ def first_change(value: object, back: object) -> str | None:
         if was == now or (was != was and now != now):  # NaN is not equal to itself
             continue
         steps = dict(parts(was))
-        if not steps or _form(was) is not _form(now):
-            return f"{place}: {called(was)} would come back as {reprlib.repr(now)}"
+        if not steps or _comparable_type(was) is not _comparable_type(now):
+            return f"{place}: {describe_value(was)} would come back as {reprlib.repr(now)}"
         found = dict(parts(now))
         pairs += [(place + step, part, found.get(step, _LOST)) for step, part in steps.items()]
     return None
 
 
-def first_zone(value: object) -> str | None:
+def first_non_utc_time(value: object) -> str | None:
     """The place of the first time in `value` that has a zone other than UTC; None if all are UTC.
 
-    >>> first_zone([datetime.datetime.fromisoformat("2026-01-01T00:30+05:30")])
+    >>> first_non_utc_time([datetime.datetime.fromisoformat("2026-01-01T00:30+05:30")])
     'value[0]'
     """
     places = [("value", value)]
@@ -55,10 +55,10 @@ def first_zone(value: object) -> str | None:
     return None
 
 
-def innermost(value: object, fails: Callable[[object], bool]) -> tuple[str, object]:
+def innermost_failing(value: object, fails: Callable[[object], bool]) -> tuple[str, object]:
     """The smallest part of `value` that still fails, with its place.
 
-    >>> innermost({"a": [1, "x"]}, lambda part: "x" in str(part))
+    >>> innermost_failing({"a": [1, "x"]}, lambda part: "x" in str(part))
     ('value["a"][1]', 'x')
     """
     place, seen = "value", {id(value)}  # a value may contain itself
@@ -90,7 +90,7 @@ def _quoted(key: str) -> str:
     return json.dumps(key, ensure_ascii=not key.isprintable())
 
 
-def called(value: object) -> str:
+def describe_value(value: object) -> str:
     """How a message calls `value`: None and floats by their value, everything else by its type."""
     if value is None or isinstance(value, float):
         return repr(value)
@@ -98,7 +98,7 @@ def called(value: object) -> str:
     return f"{'an' if name[0] in 'aeiouAEIOU' else 'a'} {name}"
 
 
-def _form(value: object) -> type:
+def _comparable_type(value: object) -> type:
     """The type to compare: list for a tuple, and dict for its subclasses."""
     if isinstance(value, dict):
         return dict

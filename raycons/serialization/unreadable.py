@@ -25,7 +25,7 @@ class Unreadable(msgspec.Struct, frozen=True):
         return f"<Unreadable {brief(self.data)}: {self.reason}>"
 
 
-class Tolerant:
+class TolerantCodec:
     """A codec that returns an `Unreadable` for what another codec cannot read."""
 
     def __init__(self, codec: str | ValueCodec[Any]) -> None:
@@ -45,7 +45,7 @@ class Tolerant:
             return Unreadable(data, str(error))
 
 
-def decoded(codec: ValueCodec[Any], key: bytes, data: bytes) -> Any:
+def decode_value(codec: ValueCodec[Any], key: bytes, data: bytes) -> Any:
     """The value of `key`; an error names the key."""
     try:
         return codec.decode(data)

@@ -14,7 +14,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.member.protocol import Action, Add, Managed, Remove, Reserve
+from raycons.member.protocol import Action, AddLearner, MembershipChanged, RemoveReplica, ReserveId
 from raycons.simulation.clients import ClientProcess
 from raycons.simulation.disk import Disk
 from raycons.simulation.lookup import Listed
@@ -90,7 +90,7 @@ class Caretaker(ClientProcess, Generic[M]):
         """Whether a change of this configuration can be ordered."""
         raise NotImplementedError
 
-    def _based_on(self, reserved: Managed, index: Index) -> Index:
+    def _based_on(self, reserved: MembershipChanged, index: Index) -> Index:
         """The configuration number for the order that adds the replica with the reserved id."""
         raise NotImplementedError
 
@@ -113,14 +113,14 @@ class Caretaker(ClientProcess, Generic[M]):
         present = sorted(configuration.ids)
         grows = len(present) < 3 or (len(present) < MAX_MEMBERS and self.random.random() < 0.5)
         if self._lost(configuration) or grows:
-            self._order(Reserve(), index, self._reserved)
+            self._order(ReserveId(), index, self._reserved)
             return
         lone = len(configuration.voters) == 1
         removable = [id for id in present if not (lone and id in configuration.voters)]
         if removable:
             self._removal_based_on = index
             id = self.random.choice(removable)
-            self._order(Remove(id), index, partial(self._removed, id))
+            self._order(RemoveReplica(id), index, partial(self._removed, id))
 
     def lose_disk(self) -> None:
         """Destroy a voter's disk. This also destroys the voter's identity, so it never returns.
@@ -177,7 +177,7 @@ class Caretaker(ClientProcess, Generic[M]):
         self._busy = False
         self.world.tell("told", action, "->", result)
         name = type(action).__name__
-        ending = "done" if isinstance(result, Managed) else type(result).__name__
+        ending = "done" if isinstance(result, MembershipChanged) else type(result).__name__
         self.counts[f"{name} {ending}"] += 1
         # The core is still handling an event, and cannot accept another order before it returns.
         self.world.after(0.0, then, result)
@@ -186,7 +186,7 @@ class Caretaker(ClientProcess, Generic[M]):
         pass
 
     def _reserved(self, result: Any) -> None:
-        if not isinstance(result, Managed):
+        if not isinstance(result, MembershipChanged):
             return
         member = self._build_joiner(result.value)
         member.start()
@@ -195,11 +195,11 @@ class Caretaker(ClientProcess, Generic[M]):
         voter = bool(replaces) or self.random.random() < 0.8
         if voter and not replaces and configuration.voters and self.random.random() < 0.4:
             replaces = self.random.choice(sorted(configuration.voters))
-        add = Add(member.id, member.nonce, f"host-{member.id}", voter, replaces)
+        add = AddLearner(member.id, member.nonce, f"host-{member.id}", voter, replaces)
         self._order(add, self._based_on(result, index), self._finished)
 
     def _removed(self, id: ReplicaId, result: Any) -> None:
-        if isinstance(result, Managed):
+        if isinstance(result, MembershipChanged):
             # The replica runs for a while longer, and may not have learned of its removal.
             self.world.after(self.random.uniform(0.0, 3.0), self._destroy, id)
 

@@ -17,31 +17,37 @@ from itertools import accumulate
 from typing import Any, Protocol
 
 from raycons import errors
-from raycons.client.requests.calls import Pending
-from raycons.client.requests.core import ClientCore, KeepConnected, Lagging, Search, Transmit
-from raycons.client.requests.follower_reads import Bound
+from raycons.client.requests.calls import PendingOperation
+from raycons.client.requests.core import (
+    ClientCore,
+    DiscoverMembers,
+    KeepConnected,
+    StaleResult,
+    Transmit,
+)
+from raycons.client.requests.follower_reads import StalenessBound
 from raycons.consensus.quorum import ReplicaId
-from raycons.kv.pages import FirstEntries
+from raycons.kv.pages import LimitedRangePager
 from raycons.machines.kv.commands import (
     Append,
     Compare,
+    CompareAndSwap,
     Delete,
-    Erasing,
+    DeleteDeferred,
     Failed,
-    Failure,
+    FailureCode,
     Operation,
     Put,
     PutDone,
     Range,
     RangeDone,
     Relation,
-    Swap,
     SwapDone,
     Target,
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.coordination import Deferring, Erased
+from raycons.machines.kv.coordination import DeferredWrite, GetDeletedCount
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.clock import Clock
 from raycons.simulation.levels import Expectations, draw_level
@@ -138,7 +144,7 @@ class ClientProcess:
             elif isinstance(output, KeepConnected):
                 self._known = output.addresses
                 self.ever_known |= output.addresses.keys()
-            elif isinstance(output, Search):
+            elif isinstance(output, DiscoverMembers):
                 self._search()
         deadline = self.core.next_deadline()
         if deadline == float("inf"):
@@ -202,24 +208,24 @@ class Scan:
         self,
         core: ClientCore,
         query: Range,
-        level: ReadLevel | Bound,
+        level: ReadLevel | StalenessBound,
         deadline: float,
         done: Callable[[Any], None],
     ) -> None:
         self._core = core
-        self._first = FirstEntries(query)
+        self._first = LimitedRangePager(query)
         self._level = level
         self._deadline = deadline
         self._done = done
 
-    def begin(self) -> Pending:
+    def begin(self) -> PendingOperation:
         """Ask for the next part."""
         assert self._first.query is not None
         return self._core.read(self._first.query, self._level, self._deadline, self._part_arrived)
 
     def _part_arrived(self, told: Any) -> None:
-        part = told.result if isinstance(told, Lagging) else told
-        if isinstance(part, Failed) and part.reason is Failure.COMPACTED:
+        part = told.result if isinstance(told, StaleResult) else told
+        if isinstance(part, Failed) and part.reason is FailureCode.COMPACTED:
             told = errors.Unavailable("the revision of the first part was compacted")
         if not isinstance(part, RangeDone):
             self._done(told)
@@ -233,7 +239,7 @@ class Scan:
                 self._done(error)
             return
         whole = RangeDone(first.revision, tuple(first.pairs), len(first.pairs), False)
-        self._done(Lagging(whole, told.lag_s) if isinstance(told, Lagging) else whole)
+        self._done(StaleResult(whole, told.lag_s) if isinstance(told, StaleResult) else whole)
 
 
 class Caller(Worker):
@@ -296,7 +302,7 @@ class Caller(Worker):
             elif isinstance(operation, Range):
                 pending = self.core.read(operation, level, deadline, done)
             elif is_long and isinstance(operation, Txn):
-                pending = self.core.submit(Deferring(operation), deadline, done)
+                pending = self.core.submit(DeferredWrite(operation), deadline, done)
             else:
                 pending = self.core.submit(operation, deadline, done)
         except errors.Overloaded as error:
@@ -310,13 +316,13 @@ class Caller(Worker):
             self.world.after(patience_s, self._cancel, (incarnation, pending))
         self.end_turn()
 
-    def _draw_level(self) -> ReadLevel | Bound:
+    def _draw_level(self) -> ReadLevel | StalenessBound:
         stale = self.random.random() < self.scenario.stale_share
         levels = self.scenario.levels
         own = None if levels is None else draw_level(levels, self._drawn_levels)
         return own or (ReadLevel.STALE if stale else ReadLevel.LINEARIZABLE)
 
-    def _cancel(self, argument: tuple[int, Pending]) -> None:
+    def _cancel(self, argument: tuple[int, PendingOperation]) -> None:
         incarnation, pending = argument
         if incarnation == self.incarnation and self.running and pending.done is not None:
             self.core.cancel(pending)
@@ -353,9 +359,11 @@ class Caller(Worker):
 
     def _ask_for_numbers(self, result: TxnDone) -> None:
         for step in result.results:
-            if isinstance(step, Erasing):
+            if isinstance(step, DeleteDeferred):
                 told = partial(self._history.erased, step.erasure)
-                self.core.ask(Erased(step.erasure), self.now + self.scenario.timeout_s, told)
+                self.core.ask(
+                    GetDeletedCount(step.erasure), self.now + self.scenario.timeout_s, told
+                )
 
     def _remember(self, operation: Operation, result: Any) -> None:
         match operation, result:
@@ -363,7 +371,7 @@ class Caller(Worker):
                 self._seen[key] = value
             case Append(key, value), PutDone():
                 self._seen[key] = (self._seen.get(key) or b"") + value
-            case Swap(key, _, value), SwapDone():
+            case CompareAndSwap(key, _, value), SwapDone():
                 self._seen[key] = value if result.succeeded else None
             case Delete(key, None), _:
                 self._seen[key] = None
@@ -401,7 +409,7 @@ class Caller(Worker):
         if kind == "put":
             return Put(key, value)
         if kind == "swap":
-            return Swap(key, self._seen.get(key), value)
+            return CompareAndSwap(key, self._seen.get(key), value)
         if kind == "append":
             return Append(key, value)
         if kind == "move":

@@ -20,7 +20,7 @@ from random import Random
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
 from raycons.simulation.torn import Written, read_back
 from raycons.simulation.world import World
-from raycons.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, View
+from raycons.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, StoreView
 from raycons.store.memory import MemoryStore
 
 MAX_FORGOTTEN = 40  # how many batches a disk may lose though it reported them as durable
@@ -103,7 +103,7 @@ class Disk:
     def sync_deferred(self) -> None:
         """See Store; there is nothing to wait for here."""
 
-    def view(self) -> View:
+    def view(self) -> StoreView:
         """See Store."""
         view = self._content.view()
         return VerifyingView(view, self._verified) if self._rotten else view
@@ -286,7 +286,7 @@ class Disk:
 class VerifyingView:
     """A view that checks what it reads, as `Disk` does."""
 
-    def __init__(self, view: View, verified: Verified) -> None:
+    def __init__(self, view: StoreView, verified: Verified) -> None:
         self._view = view
         self._verified = verified
 

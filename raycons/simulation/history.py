@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections import Counter
 
 from raycons import errors
-from raycons.client.requests.core import Lagging
+from raycons.client.requests.core import StaleResult
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Range, RangeDone
-from raycons.machines.kv.coordination import ErasedDone
+from raycons.machines.kv.coordination import DeletedCount
 from raycons.machines.kv.formats import AnyOperation
 from raycons.simulation.oracle import Oracle, token
 from raycons.simulation.views import Watch
@@ -101,7 +101,7 @@ class History:
         if isinstance(result, errors.RayconsError):
             return
         expected = self.oracle.erased[erasure]
-        if not isinstance(result, ErasedDone) or (
+        if not isinstance(result, DeletedCount) or (
             result.deleted != expected if result.finished else result.deleted > expected
         ):
             raise Violation(
@@ -109,7 +109,7 @@ class History:
             )
 
     def _read(self, question: Range, result: object, floor: int) -> None:
-        if isinstance(result, Lagging):
+        if isinstance(result, StaleResult):
             assert isinstance(result.result, RangeDone)
             self.oracle.check_read(question, result.result)
             return

@@ -21,10 +21,10 @@ from raycons.consensus.contract import Effect, Entry, InstallSnapshot, StageChun
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.engine import Engine
-from raycons.member.storage.layout import Keys, LogBase, StateHeader
+from raycons.member.storage.layout import GroupKeys, LogBase, StateHeader
 from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
 from raycons.simulation.world import Violation
-from raycons.store.contract import Batch, Space, Store, after
+from raycons.store.contract import Batch, Space, Store, prefix_end
 
 Sum = tuple[int, int]  # the number of records, and the sum of their checksums
 
@@ -94,7 +94,7 @@ class Image:
         self._id = id
         self._group = group
         self._store = store
-        self._keys = Keys(group)
+        self._keys = GroupKeys(group)
         self._pieces = pieces
         self._keeps_later = keeps_later
         self._staged: tuple[int, int] = (0, 0)  # the snapshot, and its number of staged pieces
@@ -184,7 +184,7 @@ class Image:
         held = add_up(
             (table, key[PREFIX_BYTES:], value)
             for table, space in enumerate(SPACES)
-            for key, value in self._store.scan(space, prefix, after(prefix))
+            for key, value in self._store.scan(space, prefix, prefix_end(prefix))
         )
         end = (
             self._keys.entry(self._header().index + 1) if self._keeps_later else self._keys.log_end

@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.requests.core import Lagging
-from raycons.client.requests.follower_reads import SESSION, Bound, newest_revision
+from raycons.client.requests.core import StaleResult
+from raycons.client.requests.follower_reads import SESSION, StalenessBound, newest_revision
 from raycons.errors import OutcomeUnknown
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.world import Violation
@@ -43,13 +43,13 @@ def draw_levels(random: Random) -> Levels | None:
     )
 
 
-def draw_level(levels: Levels, random: Random) -> Bound | None:
+def draw_level(levels: Levels, random: Random) -> StalenessBound | None:
     """Draw the level of one read; None: linearizable or stale, as without these levels."""
     drawn = random.random()
     if drawn < levels.session_share:
         return SESSION
     if drawn < levels.session_share + levels.limited_share:
-        return Bound(levels.max_lag_s)
+        return StalenessBound(levels.max_lag_s)
     return None
 
 
@@ -90,9 +90,9 @@ class Expectations:
         self._counts = counts
         self._revision = 0  # what later session reads must include
 
-    def least(self, level: ReadLevel | Bound, now: float) -> int:
+    def least(self, level: ReadLevel | StalenessBound, now: float) -> int:
         """The revision that a read which begins now must include; 0: none, or it is not ours."""
-        if not isinstance(level, Bound):
+        if not isinstance(level, StalenessBound):
             return 0
         if level.max_lag_s is None:
             return self._revision
@@ -109,7 +109,7 @@ class Expectations:
             return
         if isinstance(result, Exception):
             return
-        lagging = isinstance(result, Lagging)
+        lagging = isinstance(result, StaleResult)
         revision = newest_revision((result.result if lagging else result,))
         if revision < least:
             raise Violation(

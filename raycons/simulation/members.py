@@ -20,8 +20,8 @@ from raycons.consensus.contract import (
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, Heartbeat
-from raycons.member.protocol import Manage
-from raycons.member.storage.layout import Keys
+from raycons.member.protocol import ChangeMembership
+from raycons.member.storage.layout import GroupKeys
 from raycons.simulation.images import Image
 from raycons.simulation.network import Network
 from raycons.simulation.process import GROUP, Counted, MakeMachine, Process
@@ -111,7 +111,7 @@ class VirtualMember(Process):
         changed them, or the log up to the entry with that configuration.
         """
         self.crash()
-        keys = Keys(GROUP)
+        keys = GroupKeys(GROUP)
         last_of_configuration = keys.entry(self._mirror.configurations[-1][0])
 
         def must_stay(space: Space, key: bytes) -> bool:
@@ -178,7 +178,10 @@ class VirtualMember(Process):
         replica = self.engine.replica
         replaced, before = replica.configuration_index, self._invariants.last_change(replica)
         super()._serve(client, message, now)
-        if isinstance(message, Manage) and self._invariants.last_change(replica) != before:
+        if (
+            isinstance(message, ChangeMembership)
+            and self._invariants.last_change(replica) != before
+        ):
             self._invariants.changed(self.id, replaced, message.based_on)
 
     def _became_durable(self, incarnation: int, number: int) -> None:

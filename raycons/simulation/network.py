@@ -26,13 +26,13 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.protocol import Leader, Manage, Submit
+from raycons.member.protocol import ChangeMembership, LeaderHint, Submit
 from raycons.simulation.world import World
 from raycons.transport.contract import Greeting
 
 EndpointId = int  # a replica's id, or a higher one for an impostor; clients have negative ones
 LONGEST_PAUSE_S = 0.5  # before a refused process connects again
-FORWARDED = frozenset({Submit, Manage})  # requests that a replica forwards to the leader
+FORWARDED = frozenset({Submit, ChangeMembership})  # requests that a replica forwards to the leader
 IMPOSTORS: EndpointId = 1000  # added to a replica's id for the address of its impostor
 Link = tuple[EndpointId, EndpointId]  # from, to
 Pair = tuple[EndpointId, EndpointId]  # the lower id first
@@ -150,7 +150,7 @@ class Network:
     def _lose(self, link: Link, message: Any) -> None:
         """A message is lost."""
         self.dropped += 1
-        if type(message) is Leader:
+        if type(message) is LeaderHint:
             self.uninformed.add(link[1])
         if self.streams and not self.streams.keys().isdisjoint(link):
             self.reset(*link)

@@ -12,7 +12,7 @@ from typing import Any
 
 from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.monitoring.trace_recorder import TraceRecorder, name_of
+from raycons.member.monitoring.trace_recorder import TraceRecorder, member_label
 from raycons.simulation.members import VirtualMember
 from raycons.simulation.network import EndpointId, Network
 from raycons.simulation.process import Process
@@ -108,7 +108,7 @@ class _Watched:
 
     def separated(self, others: Iterable[EndpointId]) -> None:
         """Record the members that it cannot reach; `others` is empty unless these are most."""
-        names = ", ".join(map(name_of, others))
+        names = ", ".join(map(member_label, others))
         self._cut_off = f"cut off from {names}" if names else ""
         if self.process.running and not self.process.paused:
             self._fall_silent(self._cut_off)

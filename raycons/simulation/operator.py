@@ -6,7 +6,7 @@ from typing import Any
 
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.member.protocol import Add, Managed, Reserve, Transfer
+from raycons.member.protocol import AddLearner, MembershipChanged, ReserveId, TransferLeadership
 from raycons.simulation.caretaker import Caretaker
 from raycons.simulation.disk import MAX_FORGOTTEN
 from raycons.simulation.members import VirtualMember
@@ -31,7 +31,7 @@ class Operator(Caretaker[VirtualMember | VirtualProxy]):
     def _may_change(self, index: Index, configuration: Configuration) -> bool:
         return index >= 0
 
-    def _based_on(self, reserved: Managed, index: Index) -> Index:
+    def _based_on(self, reserved: MembershipChanged, index: Index) -> Index:
         return reserved.configuration_index
 
     def _is_listed(self, id: ReplicaId) -> bool:
@@ -49,7 +49,7 @@ class Operator(Caretaker[VirtualMember | VirtualProxy]):
 
     def transfer_to(self, id: ReplicaId) -> None:
         """Transfer leadership to a member; 0: to the most caught-up one."""
-        self._order(Transfer(id), 0, self._finished)
+        self._order(TransferLeadership(id), 0, self._finished)
 
     def lie_about_disk(self) -> VirtualMember | None:
         """Crash a voter, and remove data from its disk that it had reported as durable.
@@ -84,17 +84,17 @@ class Successions(Operator):
         """Replace a lost member, or a random one if none is lost."""
         index, configuration = self.latest()
         if not self._busy and self._may_change(index, configuration):
-            self._order(Reserve(), index, self._reserved)
+            self._order(ReserveId(), index, self._reserved)
 
     def _reserved(self, result: Any) -> None:
-        if not isinstance(result, Managed):
+        if not isinstance(result, MembershipChanged):
             return
         _, configuration = self.latest()
         before = self._lost(configuration) or self.random.choice(sorted(configuration.ids))
         successor = self._build_joiner(result.value, self._members[before].duty)
         successor.start()
         host = f"host-{successor.id}"
-        add = Add(successor.id, successor.nonce, host, replaces=before)
+        add = AddLearner(successor.id, successor.nonce, host, replaces=before)
         self.counts[f"{successor.duty.name.lower()} succeeded"] += 1
         self._order(add, result.configuration_index, self._finished)
 

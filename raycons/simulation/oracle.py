@@ -20,9 +20,10 @@ from raycons.machines.kv.commands import (
     Append,
     Compact,
     Compare,
+    CompareAndSwap,
     Delete,
+    DeleteDeferred,
     DeleteDone,
-    Erasing,
     Failed,
     KeyValue,
     Put,
@@ -31,16 +32,15 @@ from raycons.machines.kv.commands import (
     RangeDone,
     Relation,
     Result,
-    Swap,
     SwapDone,
     Sweep,
     Target,
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.coordination import Attach, CarryOn, Deferring, Holding
+from raycons.machines.kv.coordination import ApplyDeferred, DeferredWrite, FencedWrite, PutAttached
 from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyResults
-from raycons.machines.kv.settings import too_large
+from raycons.machines.kv.settings import too_large_failure
 from raycons.simulation.world import Violation
 
 _operations = msgspec.msgpack.Decoder(AnyOperations)
@@ -83,7 +83,7 @@ class Oracle:
         """
         index = command.index
         operations = self._decode_operations(command.data)
-        if any(isinstance(operation, Compact | Sweep | CarryOn) for operation in operations):
+        if any(isinstance(operation, Compact | Sweep | ApplyDeferred) for operation in operations):
             return  # housekeeping, whose effects no client sees
         self.index = index
         expected: list[Result] = []
@@ -109,7 +109,7 @@ class Oracle:
     def counted(self, got: Any, expected: Any) -> Any:
         """`got`, with the expected number of deleted keys where the answer leaves it open."""
         match got, expected:
-            case Erasing(revision, erasure), DeleteDone(_, deleted):
+            case DeleteDeferred(revision, erasure), DeleteDone(_, deleted):
                 self.erased[erasure] = deleted
                 return DeleteDone(revision, deleted)
             case TxnDone(_, _, results), TxnDone(_, _, others) if len(results) == len(others):
@@ -119,7 +119,7 @@ class Oracle:
 
     def _carry_out(self, operation: Any) -> Result:
         match operation:
-            case Deferring(inner):
+            case DeferredWrite(inner):
                 return Oracle._carry_out(self, inner)
             case Put():
                 self.revision += 1
@@ -134,7 +134,7 @@ class Oracle:
                 return PutDone(self.revision)
             case Delete():
                 return self._delete(operation)
-            case Swap():
+            case CompareAndSwap():
                 pair = self._present.get(operation.key)
                 current = None if pair is None else pair.value
                 if current != operation.expect:
@@ -155,7 +155,7 @@ class Oracle:
         held = b"" if pair is None or pair.value is None else pair.value
         longer = held + append.value
         if len(longer) > self._max_value_bytes:
-            return too_large(append, len(held), self._max_value_bytes)
+            return too_large_failure(append, len(held), self._max_value_bytes)
         return Put(append.key, longer)
 
     def _transact(self, txn: Txn) -> TxnDone | Failed:
@@ -272,16 +272,16 @@ class Oracle:
 def token(operation: AnyOperation) -> bytes | None:
     """The unique value that identifies a client's operation; None for reads."""
     match operation:
-        case Put() | Swap() | Append():
+        case Put() | CompareAndSwap() | Append():
             return operation.value
         case Txn():
             written = [step.value for step in operation.then if isinstance(step, Put | Append)]
             return written[0] if written else None
         case Range() | Delete():
             return None
-        case Attach(put):
+        case PutAttached(put):
             return put.value
-        case Holding(_, inner) | Deferring(inner):
+        case FencedWrite(_, inner) | DeferredWrite(inner):
             return token(inner)
         case _:
             return None

@@ -16,16 +16,16 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.machines.contract import Machine, State
-from raycons.member.admission import refusal
+from raycons.member.admission import rejection_reason
 from raycons.member.engine import Engine, bootstrap
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.simulation.clock import Clock
 from raycons.simulation.disk import Disk
 from raycons.simulation.network import EndpointId, Network, replica_at
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
-from raycons.store.openings import Opening, opened
-from raycons.transport.contract import SPOKEN, ClientId, Greeting
+from raycons.store.openings import Incarnation, record_opening
+from raycons.transport.contract import SUPPORTED_VERSIONS, ClientId, Greeting
 
 GROUP = 1
 CLUSTER = "simulated"
@@ -124,9 +124,9 @@ class Process:
             self._disk_failed(error)
 
     def _open(self) -> None:
-        opening = opened(self.disk, partial(self._random.getrandbits, 63))
+        opening = record_opening(self.disk, partial(self._random.getrandbits, 63))
         self._greeting = self._greet_as(opening)
-        self._book = PeerBook(self.disk)
+        self._book = PeerTable(self.disk)
         self.engine = self._open_engine(
             self._world.random(f"engine {self.address} {self.incarnation}")
         )
@@ -144,9 +144,9 @@ class Process:
             now=self.now,
         )
 
-    def _greet_as(self, opening: Opening) -> Greeting:
+    def _greet_as(self, opening: Incarnation) -> Greeting:
         return Greeting(
-            versions=SPOKEN,
+            versions=SUPPORTED_VERSIONS,
             cluster=CLUSTER,
             id=self.id,
             nonce=self.nonce,
@@ -270,7 +270,7 @@ class Process:
         assert self.engine is not None
         if self._peers.get(greeting.id, peer) != peer:
             return False
-        reason = refusal(self._greeting, self.engine.configuration, self._book, greeting)
+        reason = rejection_reason(self._greeting, self.engine.configuration, self._book, greeting)
         if reason is not None:
             self._world.tell("refused", peer, "->", self.address, reason)
             self._counted("peer-refused", {})

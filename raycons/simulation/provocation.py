@@ -22,9 +22,9 @@ from raycons.consensus.shapes import Majorities
 from raycons.machines.contract import Command
 from raycons.member.engine import Engine
 from raycons.member.serving.applier import Applier
-from raycons.member.storage.log_size import Cut, LogSize
+from raycons.member.storage.log_size import LogSize, LogTruncation
 from raycons.member.storage.state import WriteBehindState
-from raycons.provocation import marks
+from raycons.provocation import buggify_points
 
 # The points, with the highest probability of a bend at each call.
 POINTS: dict[str, float] = {
@@ -64,7 +64,7 @@ class Provocations:
     def _bent(self, kind: type) -> list[tuple[str, str]]:
         """The points that this run bends in a class, each with the name of its method."""
         if kind not in self._marks:
-            self._marks[kind] = [mark for mark in marks(kind) if mark[0] in self._rates]
+            self._marks[kind] = [mark for mark in buggify_points(kind) if mark[0] in self._rates]
         return self._marks[kind]
 
     def strikes(self, point: str) -> bool:
@@ -89,8 +89,12 @@ class Provocations:
         return slice(first, last, 1 if self.strikes("smallest-batch") else max_bytes)
 
     def early_compaction(
-        self, size: LogSize, cut: Callable[..., Cut | None], durable_state: int, needed_after: int
-    ) -> Cut | None:
+        self,
+        size: LogSize,
+        cut: Callable[..., LogTruncation | None],
+        durable_state: int,
+        needed_after: int,
+    ) -> LogTruncation | None:
         """Cut all entries that the state holds, even if a follower needs them."""
         if not self.strikes("early-compaction"):
             return cut(durable_state, needed_after)

@@ -17,8 +17,8 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import VERSION, Machine, State
 from raycons.machines.kv.commands import Operation
 from raycons.machines.kv.machine import KeyValueMachine
-from raycons.machines.sessions import Sessions
-from raycons.member.protocol import Inspect, Inspected
+from raycons.machines.sessions import SessionTable
+from raycons.member.protocol import GetStatus, StatusReply
 from raycons.member.storage.state import WriteBehindState
 from raycons.simulation.clients import Caller, Worker
 from raycons.simulation.coordination.contenders import GRACE_S
@@ -150,14 +150,14 @@ class Run(Life):
         machine = self._make_unwatched_machine
         return Process(id, self.world, self.network, self.scenario, machine, _uncounted, address)
 
-    def _make_unwatched_machine(self, state: State) -> Sessions:
-        return Sessions(KeyValueMachine(state, self.scenario.key_value), state)
+    def _make_unwatched_machine(self, state: State) -> SessionTable:
+        return SessionTable(KeyValueMachine(state, self.scenario.key_value), state)
 
     def _make_machine(self, id: ReplicaId, state: State) -> Machine:
         assert isinstance(state, WriteBehindState)
         watched = WatchedState(state, f"replica {id}", self.states)
         key_value = KeyValueMachine(watched, self.scenario.key_value)
-        sessions = Sessions(key_value, watched)
+        sessions = SessionTable(key_value, watched)
         self._sharing.watch(key_value)
         watch(sessions, SESSIONS, self.history)
         watched.watch(sessions)
@@ -326,14 +326,14 @@ class Run(Life):
         present = [member for member in self._present() if member.duty.applies]
 
         def note(id: ReplicaId, result: Any) -> None:
-            if isinstance(result, Inspected):
+            if isinstance(result, StatusReply):
                 status = msgspec.msgpack.decode(result.status)
                 told[id] = status["digest_at"], status["digest"]
 
         for member in present:
             deadline = self.operator.now + RECOVERY_S
             self.operator.core.inspect(
-                member.id, Inspect(0, digest=True), deadline, partial(note, member.id)
+                member.id, GetStatus(0, digest=True), deadline, partial(note, member.id)
             )
         self.operator.end_turn()
         self._await(

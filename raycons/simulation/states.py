@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from raycons.consensus.quorum import Index
-from raycons.machines.contract import Command, Machine, State, Table, Tell
+from raycons.machines.contract import Command, Machine, Notify, State, Table
 from raycons.simulation.world import Violation
 
 Changes = dict[tuple[int, bytes], bytes | None]  # the new value by table and key; None: deleted
@@ -110,7 +110,7 @@ class WatchedState:
         """Check each entry's changes and each loaded state; `machine` is the outermost one."""
         apply, load = machine.apply, machine.load
 
-        def apply_and_compare(command: Command, tell: Tell | None = None) -> bytes:
+        def apply_and_compare(command: Command, tell: Notify | None = None) -> bytes:
             answer = apply(command, tell)
             changes, self._changes = self._changes, {}
             self._states.changed(self._who, command.index, changes)

@@ -51,7 +51,7 @@ def read_back(first: int, unsynced: Sequence[Written], random: Random) -> int:
     return len(found)
 
 
-def _operations(record: wal.Record) -> list[Operation] | None:
+def _operations(record: wal.WalRecord) -> list[Operation] | None:
     try:
         return record.operations()
     except msgspec.DecodeError:
@@ -62,7 +62,7 @@ def _record(batch: Batch, number: int, durable: int) -> bytearray:
     payload = _encode(batch.operations)
     record = bytearray(wal.HEADER_BYTES) + payload
     record += bytes(-len(payload) % wal.ALIGNMENT)
-    wal.seal(record, len(payload), SALT, number, durable)
+    wal.seal_record(record, len(payload), SALT, number, durable)
     return record
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from raycons.machines.contract import Command, Machine, Tell
+from raycons.machines.contract import Command, Machine, Notify
 from raycons.simulation.world import Violation
 
 
@@ -19,7 +19,7 @@ def watch(machine: Machine, place: str, witness: Witness) -> None:
     """Report every command that `machine` executes to `witness`."""
     apply = machine.apply
 
-    def apply_and_tell(command: Command, tell: Tell | None = None) -> bytes:
+    def apply_and_tell(command: Command, tell: Notify | None = None) -> bytes:
         told: list[bytes] = []
 
         def early(answer: bytes) -> None:

@@ -10,24 +10,24 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.retrying import served
+from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.cluster.runtime.private_ray import refuse_ended_ray
+from raycons.cluster.runtime.private_ray import check_ray_alive
 from raycons.errors import BadArgument, ClusterLost, RayconsError
 from raycons.forks import refuse_fork
 from raycons.locks.blocking import Lock
 from raycons.serialization.classes import adopt_classes
 from raycons.steps.handle import (
     LOST,
-    Answer,
-    Answers,
+    StepResult,
+    StepResultStore,
+    check_not_own_result,
     check_step,
-    lock_of,
-    plain,
-    refuse_own_result,
-    warn_of_step,
+    step_lock,
+    unwrap_task,
+    warn_of_step_wait,
 )
-from raycons.steps.nesting import Run, Runs, inside, runs
+from raycons.steps.nesting import RunningStep, RunningSteps, inside_steps, running_steps
 from raycons.steps.wait_warnings import actor
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class Once(NotPicklable):
     """Runs steps only once; returned by `cluster.once`."""
 
     def __init__(
-        self, client: BlockingClient, cluster: str, outer: Runs = (), **options: Any
+        self, client: BlockingClient, cluster: str, outer: RunningSteps = (), **options: Any
     ) -> None:
         """`outer` are the steps from which this handle was passed on."""
         self._client = client
@@ -58,27 +58,27 @@ class Once(NotPicklable):
         no result, and runs again the next time. Raises BadArgument if the result is from another
         function.
         """
-        function = plain(step)
+        function = unwrap_task(step)
         finished: list[T] = []  # the result, until it is stored
-        outer = (*self._outer, *runs())
+        outer = (*self._outer, *running_steps())
         while True:
             found = self._find(name, function, finished)
             if found is not None:
                 return found.value()  # type: ignore[no-any-return]
             if any(run.name == name for run in outer):
-                self._client.run(lambda client: refuse_own_result(client, name, outer))
+                self._client.run(lambda client: check_not_own_result(client, name, outer))
             if waiting := actor.get():
-                self._client.run(partial(warn_of_step, name=name, waiting=waiting))
-            lock = Lock(self._client, name, lock_of(name), None)
+                self._client.run(partial(warn_of_step_wait, name=name, waiting=waiting))
+            lock = Lock(self._client, name, step_lock(name), None)
             failed: RayconsError | None = None
             try:
                 with lock:
                     if self._find(name, function, finished) is not None:
                         continue
-                    token, run = lock.token, Run(lock.claim.cluster, name, lock.token)
+                    token, run = lock.token, RunningStep(lock.claim.cluster, name, lock.token)
                     try:
                         if not finished:
-                            with inside(*self._outer, run):
+                            with inside_steps(*self._outer, run):
                                 finished.append(function(*arguments, **named))
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
@@ -93,13 +93,13 @@ class Once(NotPicklable):
     def remote(self, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
         """Run the step in a Ray task; returns an ObjectRef."""
         refuse_fork("once.remote()")
-        refuse_ended_ray()
+        check_ray_alive()
         check_step(name, self._client.settings)
-        outer = (*self._outer, *runs())
+        outer = (*self._outer, *running_steps())
         task = _task(run_nested if outer else run_in_task).options(**self._options)
         try:
             start = partial(task.remote, outer) if outer else task.remote
-            return start(self._cluster, name, plain(step), *arguments, **named)
+            return start(self._cluster, name, unwrap_task(step), *arguments, **named)
         except TypeError as error:
             if "serialize" not in str(error):
                 raise
@@ -111,17 +111,17 @@ class Once(NotPicklable):
 
     def delete(self, name: str, *, timeout: float | None = None) -> bool:
         """Delete the result, so that the step runs again; returns whether there was one."""
-        return self._client.run(lambda client: Answers(client).delete(name, timeout))
+        return self._client.run(lambda client: StepResultStore(client).delete(name, timeout))
 
     forget = delete
     """@private The former name."""
 
-    def _find(self, name: str, step: Callable[..., Any], finished: list[Any]) -> Answer | None:
+    def _find(self, name: str, step: Callable[..., Any], finished: list[Any]) -> StepResult | None:
         """The stored result; with a finished one, wait until the cluster answers."""
 
-        def find(client: AsyncClient) -> Coroutine[Any, Any, Answer | None]:
-            find = partial(Answers(client).find, name, step)
-            return served(find) if finished else find()
+        def find(client: AsyncClient) -> Coroutine[Any, Any, StepResult | None]:
+            find = partial(StepResultStore(client).find, name, step)
+            return retry_until_served(find) if finished else find()
 
         return self._client.run(find)
 
@@ -129,7 +129,9 @@ class Once(NotPicklable):
         self, name: str, step: Callable[..., Any], answer: Any, lock: Lock, token: int
     ) -> None:
         self._client.run(
-            lambda client: served(partial(Answers(client).keep, name, step, answer, lock, token))
+            lambda client: retry_until_served(
+                partial(StepResultStore(client).keep, name, step, answer, lock, token)
+            )
         )
 
 
@@ -141,9 +143,9 @@ def _task(run: Callable[..., Any]) -> Any:
     return ray.remote(run)
 
 
-def run_nested(outer: Runs, /, *arguments: Any, **named: Any) -> Any:
+def run_nested(outer: RunningSteps, /, *arguments: Any, **named: Any) -> Any:
     """Run a step inside a Ray task that these steps began."""
-    with inside(*outer):
+    with inside_steps(*outer):
         return run_in_task(*arguments, **named)
 
 

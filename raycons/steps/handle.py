@@ -20,17 +20,23 @@ import msgspec
 
 from raycons.client.names import check_quoted, quoted
 from raycons.client.not_picklable import NotPicklable
-from raycons.client.retrying import served
+from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, LockLost, OutcomeUnknown, RayconsError
-from raycons.kv.fencing import Held
+from raycons.kv.fencing import Holdable
 from raycons.kv.handle import AsyncKv
-from raycons.locks.handles import AsyncLock, wanted
-from raycons.serialization.classes import learn_from
+from raycons.locks.handles import AsyncLock, lock_claim_request
+from raycons.serialization.classes import register_classes_of
 from raycons.serialization.origins import origin_of
 from raycons.serialization.pickles import dumps, loads
-from raycons.steps.nesting import Run, Runs, inside, refuse_circle, runs
+from raycons.steps.nesting import (
+    RunningStep,
+    RunningSteps,
+    check_deadlock,
+    inside_steps,
+    running_steps,
+)
 from raycons.steps.wait_warnings import actor, warn_of_wait
 
 T = TypeVar("T")
@@ -40,7 +46,7 @@ _ROOT = b"raycons/once/"
 _PART_BYTES = 64  # the end of a part's key, rounded up
 
 
-class _Stored(msgspec.Struct, array_like=True):
+class _StepRecord(msgspec.Struct, array_like=True):
     """The record of a step that has run."""
 
     step: str  # module.name of the function
@@ -50,7 +56,7 @@ class _Stored(msgspec.Struct, array_like=True):
     file: str = ""  # of the function
 
 
-class Answer:
+class StepResult:
     """A stored result."""
 
     def __init__(self, name: str, data: bytes) -> None:
@@ -69,7 +75,7 @@ class Answer:
             raise
 
 
-class Answers:
+class StepResultStore:
     """Stores and reads the results of steps."""
 
     def __init__(self, client: AsyncClient) -> None:
@@ -77,30 +83,30 @@ class Answers:
         self._part_bytes = client.settings.max_value_bytes
         self._settings = client.settings
 
-    async def find(self, name: str, step: Callable[..., Any]) -> Answer | None:
+    async def find(self, name: str, step: Callable[..., Any]) -> StepResult | None:
         """The result under `name`, if any; raises BadArgument if it is from another function."""
         key = self._key(name)
         found = await self._kv.get(key)
         if found is None:
             return None
-        stored = msgspec.msgpack.decode(found, type=_Stored)
+        stored = msgspec.msgpack.decode(found, type=_StepRecord)
         origin = origin_of(step)
         if not origin.is_stored_as(stored.step, stored.file):
             raise BadArgument(
                 f"{name!r} is the name of {stored.step}, which has run, and this is {origin}: "
                 "choose another name for it"
             )
-        learn_from(step)
+        register_classes_of(step)
         parts = [stored.answer]
         for number in range(stored.parts):
             part = await self._kv.get(key + b"/%d/%d" % (stored.token, number))
             if part is None:
                 return None  # it was deleted in the meantime
             parts.append(part)
-        return Answer(name, b"".join(parts))
+        return StepResult(name, b"".join(parts))
 
     async def keep(
-        self, name: str, step: Callable[..., Any], answer: Any, holding: Held, token: int
+        self, name: str, step: Callable[..., Any], answer: Any, holding: Holdable, token: int
     ) -> None:
         """Store a result atomically; raises LockLost."""
         try:
@@ -112,7 +118,7 @@ class Answers:
             ) from error
         kv, key = self._kv, self._key(name)
         origin = origin_of(step)
-        stored = _Stored(str(origin), data, file=origin.file)
+        stored = _StepRecord(str(origin), data, file=origin.file)
         if len(data) > self._part_bytes - 1024:  # the record has other fields
             # First delete the parts that a program left if it died here.
             await kv.delete_range(prefix=key + b"/", holding=holding)
@@ -120,7 +126,7 @@ class Answers:
             for number, start in enumerate(starts):
                 part = data[start : start + self._part_bytes]
                 await kv.put(key + b"/%d/%d" % (token, number), part, holding=holding)
-            stored = _Stored(str(origin), b"", token, len(starts), origin.file)
+            stored = _StepRecord(str(origin), b"", token, len(starts), origin.file)
         await kv.put(key, msgspec.msgpack.encode(stored), holding=holding)
 
     async def delete(self, name: str, timeout: float | None) -> bool:
@@ -147,10 +153,10 @@ class AsyncOnce(NotPicklable):
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
 
-    def __init__(self, client: AsyncClient, outer: Runs = ()) -> None:
+    def __init__(self, client: AsyncClient, outer: RunningSteps = ()) -> None:
         """`outer` are the steps from which this handle was passed on."""
         self._client = client
-        self._answers = Answers(client)
+        self._answers = StepResultStore(client)
         self._outer = outer
 
     async def __call__(
@@ -162,35 +168,37 @@ class AsyncOnce(NotPicklable):
         no result, and runs again the next time. Raises BadArgument if the result is from another
         function.
         """
-        step = plain(step)
+        step = unwrap_task(step)
         finished: list[Any] = []  # the result, until it is stored
         find = partial(self._answers.find, name, step)
-        outer = (*self._outer, *runs())
+        outer = (*self._outer, *running_steps())
         while True:
-            found = await (served(find) if finished else find())
+            found = await (retry_until_served(find) if finished else find())
             if found is not None:
                 return found.value()
             if any(run.name == name for run in outer):
-                await refuse_own_result(self._client, name, outer)
-            lock = AsyncLock(self._client.coordinator.presence, name, lock_of(name))
+                await check_not_own_result(self._client, name, outer)
+            lock = AsyncLock(self._client.coordinator.presence, name, step_lock(name))
             if actor.get():
                 await warn_of_wait(lock, actor.get())
             failed: RayconsError | None = None
             try:
                 async with lock:
-                    if await (served(find) if finished else find()) is not None:
+                    if await (retry_until_served(find) if finished else find()) is not None:
                         continue
-                    token, run = lock.token, Run(lock.claim.cluster, name, lock.token)
+                    token, run = lock.token, RunningStep(lock.claim.cluster, name, lock.token)
                     try:
                         if not finished:
-                            with inside(*self._outer, run):
+                            with inside_steps(*self._outer, run):
                                 answer = step(*arguments, **named)
                                 answer = await answer if inspect.isawaitable(answer) else answer
                             finished.append(answer)
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
-                    await served(partial(self._answers.keep, name, step, finished[0], lock, token))
+                    await retry_until_served(
+                        partial(self._answers.keep, name, step, finished[0], lock, token)
+                    )
                     return finished[0]
             except LOST:
                 if failed is not None:
@@ -205,24 +213,24 @@ class AsyncOnce(NotPicklable):
     """@private The former name."""
 
 
-async def refuse_own_result(client: AsyncClient, name: str, runs: Runs) -> None:
+async def check_not_own_result(client: AsyncClient, name: str, runs: RunningSteps) -> None:
     """Raise Deadlock if code that runs in a step asks for the result of that step."""
     presence = client.coordinator.presence
-    claimants = await AsyncLock(presence, name, lock_of(name)).claimants()
-    refuse_circle(presence.cluster, name, claimants, runs)
+    claimants = await AsyncLock(presence, name, step_lock(name)).claimants()
+    check_deadlock(presence.cluster, name, claimants, runs)
 
 
-async def warn_of_step(client: AsyncClient, name: str, waiting: str) -> None:
+async def warn_of_step_wait(client: AsyncClient, name: str, waiting: str) -> None:
     """See `warn_of_wait`."""
-    await warn_of_wait(AsyncLock(client.coordinator.presence, name, lock_of(name)), waiting)
+    await warn_of_wait(AsyncLock(client.coordinator.presence, name, step_lock(name)), waiting)
 
 
-def lock_of(name: str) -> Any:
+def step_lock(name: str) -> Any:
     """The lock that a program holds while it runs a step."""
-    return wanted("once", name, 1, 1, None)
+    return lock_claim_request("once", name, 1, 1, None)
 
 
-def plain(step: Any) -> Callable[..., Any]:
+def unwrap_task(step: Any) -> Callable[..., Any]:
     """The plain function, if `step` is a Ray task."""
     function = getattr(step, "_function", step)
     if callable(function):

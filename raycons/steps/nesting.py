@@ -16,7 +16,7 @@ from raycons.errors import Deadlock
 from raycons.locks.claimants import Claimant
 
 
-class Run(NamedTuple):
+class RunningStep(NamedTuple):
     """A step while it runs."""
 
     cluster: str  # its uuid
@@ -24,28 +24,30 @@ class Run(NamedTuple):
     token: int  # the fencing token of the lock of this step
 
 
-Runs = tuple[Run, ...]  # the outermost first
+RunningSteps = tuple[RunningStep, ...]  # the outermost first
 
-_runs: ContextVar[Runs] = ContextVar("raycons-steps", default=())
+_running_steps: ContextVar[RunningSteps] = ContextVar("raycons-steps", default=())
 
 
-def runs() -> Runs:
+def running_steps() -> RunningSteps:
     """The steps in which the caller runs."""
-    return _runs.get()
+    return _running_steps.get()
 
 
 @contextmanager
-def inside(*more: Run) -> Iterator[None]:
+def inside_steps(*more: RunningStep) -> Iterator[None]:
     """Run a block in these steps, too."""
-    known = _runs.get()
-    before = _runs.set((*known, *(run for run in more if run not in known)))
+    known = _running_steps.get()
+    before = _running_steps.set((*known, *(run for run in more if run not in known)))
     try:
         yield
     finally:
-        _runs.reset(before)
+        _running_steps.reset(before)
 
 
-def refuse_circle(cluster: str, name: str, claimants: Iterable[Claimant], runs: Runs) -> None:
+def check_deadlock(
+    cluster: str, name: str, claimants: Iterable[Claimant], runs: RunningSteps
+) -> None:
     """Raise Deadlock if one of these runs holds the lock of the step whose result it wants."""
     tokens = {claimant.token for claimant in claimants if claimant.holds}
     for place, run in enumerate(runs):

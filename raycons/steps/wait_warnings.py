@@ -51,11 +51,11 @@ async def _warn(lock: AsyncLock, waiting: str) -> None:
             return
         for each in claimants:
             if each.holds:
-                log.warning("%s", warning(lock.name, waiting, each))
+                log.warning("%s", wait_warning(lock.name, waiting, each))
         pause_s = min(2 * pause_s, LAST_S)
 
 
-def warning(step: str, waiting: str, holder: Claimant) -> str:
+def wait_warning(step: str, waiting: str, holder: Claimant) -> str:
     """What to say of a method that waits for a step which another program runs."""
     return (
         f"a method of durable actor {waiting!r} waits for the result of step {step!r}, which has "

@@ -16,7 +16,7 @@ from raycons.store.host import HOST_ID, host_id, sync_directory, write_synced
 from raycons.system.disks import boot_id
 
 
-def place_of(root: Path) -> str:
+def host_id_location(root: Path) -> str:
     """An identifier of the file that contains the host id.
 
     Until a reboot, no other host and no copy of the file has the same one. Raises StoreError.
@@ -28,7 +28,7 @@ def place_of(root: Path) -> str:
     return f"{boot_id()}/{found.st_dev}/{found.st_ino}"
 
 
-def is_occupied(root: Path) -> bool:
+def has_stores(root: Path) -> bool:
     """Whether any cluster has a store here."""
     return any(root.glob("*/replica-*"))
 
@@ -38,7 +38,7 @@ def renew_host_id(root: Path, shared: str) -> str:
 
     A host that has a store by now keeps its id. Raises StoreError.
     """
-    if host_id(root) != shared or is_occupied(root):
+    if host_id(root) != shared or has_stores(root):
         return host_id(root)
     try:
         aside = root / f".{HOST_ID}-{secrets.token_hex(8)}"

@@ -6,10 +6,10 @@ Rules of this interface:
 - A batch is not modified after it was passed to `write`.
 - `write` does not wait for the disk. `sync` does, and covers every batch written before the call.
   `write` runs on one thread (the member's event loop) and `sync` on another, concurrently.
-  Alternatively the caller lets the kernel sync the files (`OpenSync`), and no thread waits.
+  Alternatively the caller lets the kernel sync the files (`FileSyncable`), and no thread waits.
 - A failed `sync` is never retried: the content of the disk is then unknown, and the process must
   end.
-- A `View` never sees a batch that was written after it was opened.
+- A `StoreView` never sees a batch that was written after it was opened.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PUT, DELETE, DELETE_RANGE = 0, 1, 2
 Operation = tuple[int, Space, bytes, bytes]  # what to do, where, key or start, value or end
 
 
-class Freed(NamedTuple):
+class DeletionHint(NamedTuple):
     """About how much a batch deletes from `start` to `end`: a hint for when to rewrite tables."""
 
     space: Space
@@ -48,7 +48,7 @@ class Batch:
 
     def __init__(self) -> None:
         self.operations: list[Operation] = []
-        self.freed: tuple[Freed, ...] = ()
+        self.freed: tuple[DeletionHint, ...] = ()
 
     def put(self, space: Space, key: bytes, value: bytes) -> None:
         """Set `key` to `value`."""
@@ -66,7 +66,7 @@ class Batch:
         return len(self.operations)
 
 
-class View(Protocol):
+class StoreView(Protocol):
     """The store as it was when the view was opened. Close it, because it keeps old files."""
 
     def scan(self, space: Space, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -100,7 +100,7 @@ class Store(Protocol):
     def sync_deferred(self) -> None:
         """Write and sync what can wait until the disk is idle; raises as `sync` does."""
 
-    def view(self) -> View:
+    def view(self) -> StoreView:
         """A consistent view of the present content."""
 
     def size_bytes(self) -> int:
@@ -111,7 +111,7 @@ class Store(Protocol):
 
 
 @runtime_checkable
-class OpenSync(Protocol):
+class FileSyncable(Protocol):
     """Offered by a store whose sync only consists of syncing files."""
 
     def begin_sync(self) -> list[int] | None:
@@ -125,12 +125,12 @@ class OpenSync(Protocol):
         """Complete the sync, which failed if there is an `error`. Raises as `sync` does."""
 
 
-def after(prefix: bytes) -> bytes:
+def prefix_end(prefix: bytes) -> bytes:
     r"""The first key that sorts after every key that begins with `prefix`.
 
-    >>> after(b"jobs/")
+    >>> prefix_end(b"jobs/")
     b'jobs0'
-    >>> after(b"a\xff")
+    >>> prefix_end(b"a\xff")
     b'b'
 
     Raises ValueError for a prefix of only 0xff bytes, after which nothing sorts.

@@ -41,7 +41,7 @@ from raycons.errors import (
 )
 from raycons.store.contract import Batch, Space
 from raycons.store.failures import store_error
-from raycons.store.filesystem import refuse_network_file_system
+from raycons.store.filesystem import check_local_file_system
 from raycons.store.host import (
     default_root,
     host_id,
@@ -50,20 +50,20 @@ from raycons.store.host import (
     sync_directory,
 )
 from raycons.store.openings import OWN
-from raycons.store.privacy import DIRECTORY, FILE, close_to_others
-from raycons.store.rocks import RocksStore, set_log_aside
+from raycons.store.privacy import DIRECTORY, FILE, restrict_directory
+from raycons.store.rocks import RocksStore, preallocate_log
 
 __all__ = [
-    "Found",
-    "Identity",
+    "FoundStore",
     "MemberDirectory",
+    "StoreIdentity",
+    "check_local_file_system",
     "create",
     "default_root",
     "find",
     "host_id",
     "open",
     "read_identity",
-    "refuse_network_file_system",
     "replica_path",
 ]
 
@@ -76,7 +76,7 @@ LINK, LOCK, DATABASE = "archive.json", "lock", "db"
 NONCE_KEY = OWN + b"nonce"
 
 
-class Identity(msgspec.Struct, frozen=True):
+class StoreIdentity(msgspec.Struct, frozen=True):
     """The identity of a store; fixed when the store is created, except for `retired`."""
 
     format: int
@@ -89,11 +89,11 @@ class Identity(msgspec.Struct, frozen=True):
     retired: str | None = None  # why this identity must never serve again
 
 
-class Found(NamedTuple):
+class FoundStore(NamedTuple):
     """A store found on disk: its identity, or why that is unreadable."""
 
     path: Path
-    identity: Identity | None
+    identity: StoreIdentity | None
     problem: StoreError | None
 
 
@@ -120,7 +120,7 @@ def create(
     replica: int,
     storage: str = "disk",
     settings: bytes = b"",
-) -> Identity:
+) -> StoreIdentity:
     """Create an empty store for a new replica, and its identity with a new nonce.
 
     `settings` are the cluster's settings in JSON, which are needed to resume it; empty for a synod.
@@ -132,8 +132,8 @@ def create(
     try:
         make_directory(root)
         make_directory(path.parent)
-        refuse_network_file_system(path.parent)
-        identity = Identity(
+        check_local_file_system(path.parent)
+        identity = StoreIdentity(
             format=FORMAT,
             cluster_name=cluster_name,
             cluster_id=cluster_id,
@@ -179,9 +179,9 @@ def open(
             "and add a new one"
         )
     if not allow_network_file_system:
-        refuse_network_file_system(path)
+        check_local_file_system(path)
     lock = _lock(path)
-    close_to_others(root, cluster_name)
+    restrict_directory(root, cluster_name)
     try:
         identity = read_identity(path)
         if identity.retired is not None:
@@ -203,7 +203,7 @@ def open(
 class MemberDirectory:
     """The directory of one store, locked by this process until `close` or its end."""
 
-    def __init__(self, path: Path, identity: Identity, lock: int) -> None:
+    def __init__(self, path: Path, identity: StoreIdentity, lock: int) -> None:
         self.path = path
         self.identity = identity
         self._lock = lock
@@ -321,19 +321,19 @@ def remove(path: Path) -> None:
         raise store_error(error, path) from error
 
 
-def find(root: Path, cluster_name: str) -> list[Found]:
+def find(root: Path, cluster_name: str) -> list[FoundStore]:
     """The stores of `cluster_name` below `root`, by replica id, without opening or locking any."""
     parent = replica_path(root, cluster_name, 0).parent
     found = []
     for path in parent.glob("replica-*"):
         try:
-            found.append(Found(path, read_identity(path), None))
+            found.append(FoundStore(path, read_identity(path), None))
         except StoreError as error:
-            found.append(Found(path, None, error))
+            found.append(FoundStore(path, None, error))
     return sorted(found, key=lambda each: (len(each.path.name), each.path.name))
 
 
-def read_identity(path: Path) -> Identity:
+def read_identity(path: Path) -> StoreIdentity:
     """The identity in `path`. Raises StoreFormatMismatch, StoreCorrupt or StoreError."""
     file = path / IDENTITY
     try:
@@ -344,7 +344,7 @@ def read_identity(path: Path) -> Identity:
                 f"{file} has format {format_found}, this raycons reads format {FORMAT}; run the "
                 "version of raycons that wrote it"
             )
-        return msgspec.json.decode(raw, type=Identity)
+        return msgspec.json.decode(raw, type=StoreIdentity)
     except FileNotFoundError as error:
         raise StoreCorrupt(
             f"{file} is missing; this replica must not serve again: replace it by a new one"
@@ -364,7 +364,7 @@ class _FormatOnly(msgspec.Struct):
 
 def _make_database(path: Path, nonce: int) -> None:
     path.mkdir(DIRECTORY)
-    set_log_aside(path)
+    preallocate_log(path)
     store = RocksStore(path)
     batch = Batch()
     batch.put(Space.META, NONCE_KEY, nonce.to_bytes(8, "big"))
@@ -401,5 +401,5 @@ def _lock(path: Path) -> int:
     return descriptor
 
 
-def _write_identity(path: Path, identity: Identity) -> None:
+def _write_identity(path: Path, identity: StoreIdentity) -> None:
     replace_file(path / IDENTITY, msgspec.json.format(msgspec.json.encode(identity)) + b"\n")

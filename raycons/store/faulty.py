@@ -9,7 +9,7 @@ from __future__ import annotations
 import threading
 
 from raycons.errors import BadArgument, StoreError
-from raycons.store.contract import OpenSync, Store
+from raycons.store.contract import FileSyncable, Store
 
 
 class FaultyStore:
@@ -17,7 +17,7 @@ class FaultyStore:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._open: OpenSync | None = store if isinstance(store, OpenSync) else None
+        self._open: FileSyncable | None = store if isinstance(store, FileSyncable) else None
         # The delay, and the event that ends it for a waiting sync. Both are replaced together,
         # because `sync` runs on another thread.
         self._slow = (0.0, threading.Event())
@@ -44,14 +44,14 @@ class FaultyStore:
         self.slow_down(0.0)
 
     def begin_sync(self) -> list[int] | None:
-        """See `OpenSync`; None while a fault is injected, because faults apply to `sync`."""
+        """See `FileSyncable`; None while a fault is injected, because faults apply to `sync`."""
         delay_s, _ = self._slow
         if delay_s or self._broken or self._open is None:
             return None
         return self._open.begin_sync()
 
     def end_sync(self, error: OSError | None = None) -> None:
-        """See `OpenSync`."""
+        """See `FileSyncable`."""
         assert self._open is not None
         self._open.end_sync(error)
 

@@ -32,7 +32,7 @@ LOCAL_FILE_SYSTEMS = frozenset(
 )
 
 
-def refuse_network_file_system(path: Path, proc: Path = PROC) -> None:
+def check_local_file_system(path: Path, proc: Path = PROC) -> None:
     """Raise StoreError if `path` is on a file system that other hosts can write.
 
     Locks and syncs are unreliable there, and two hosts would share one host id. Accepts

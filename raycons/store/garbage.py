@@ -4,7 +4,7 @@ A deletion only adds a tombstone. RocksDB drops it, together with the deleted da
 tables, which it does when there are many new ones. An idle store gets none, and neither does a full
 disk, so the members themselves have the tables merged:
 
-- on a disk that is nearly full, whenever that may free anything (`Garbage`);
+- on a disk that is nearly full, whenever that may free anything (`GarbageTracker`);
 - on any disk, when that frees a good part of what it rewrites (`LargeDeletions`).
 """
 
@@ -31,7 +31,7 @@ QUIET_S = 3.0  # without another deletion, so that a long one is freed in one go
 MAX_WAIT_S = 30.0  # for that
 
 
-class Garbage:
+class GarbageTracker:
     """The data deleted from one family since its tables were last rewritten.
 
     This is approximate, because one thread adds to it while another frees it.
@@ -104,7 +104,7 @@ class Garbage:
             self.add(end)
 
 
-class _Span(NamedTuple):
+class _DeletedRange(NamedTuple):
     """Deletions between two keys: their size, and the times of the first and the last."""
 
     start: bytes
@@ -115,13 +115,15 @@ class _Span(NamedTuple):
 
 
 class LargeDeletions:
-    """The hints (`Freed`) for one family. One thread may add to them while another frees them."""
+    """The hints (`DeletionHint`) for one family. One thread may add to them while another frees
+    them.
+    """
 
     def __init__(self, family: Rdict) -> None:
         self._family = family
         self._lock = threading.Lock()
         # Large hints are apart from small ones, which would widen their span to the whole family.
-        self._spans: dict[bool, _Span] = {}
+        self._spans: dict[bool, _DeletedRange] = {}
         self._refused_until = 0.0
         # The hints of the last opening are lost, so its tables have to be examined once.
         self._unexamined = _stored_bytes(family) >= LARGE_BYTES
@@ -130,8 +132,8 @@ class LargeDeletions:
         """About so much was deleted from `start` to `end`."""
         now, is_large = monotonic(), size_bytes >= MIB
         with self._lock:
-            span = self._spans.get(is_large) or _Span(start, end, 0, now, now)
-            self._spans[is_large] = _Span(
+            span = self._spans.get(is_large) or _DeletedRange(start, end, 0, now, now)
+            self._spans[is_large] = _DeletedRange(
                 min(span.start, start),
                 max(span.end, end),
                 span.size_bytes + size_bytes,

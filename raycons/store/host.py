@@ -11,11 +11,11 @@ import platformdirs
 
 from raycons.errors import BadArgument
 from raycons.store.failures import store_error
-from raycons.store.privacy import DIRECTORY, SHARED_FILE, is_shared, private
+from raycons.store.privacy import DIRECTORY, SHARED_FILE, is_shared, private_opener
 from raycons.system import disks
 
 HOST_ID = "host-id"
-PIECE_BYTES = 64 * 1024  # of a file that is written at once
+CHUNK_BYTES = 64 * 1024  # of a file that is written at once
 
 
 def default_root() -> Path:
@@ -74,9 +74,9 @@ def write_synced(file: Path, content: bytes) -> None:
     It is written in pieces, because parts of it may be overwritten later: Linux keeps a file in
     folios as large as the writes that made it, and each small write walks through a whole one.
     """
-    with open(file, "xb", opener=private) as out:
-        pieces = range(0, len(content), PIECE_BYTES)
-        out.writelines(content[first : first + PIECE_BYTES] for first in pieces)
+    with open(file, "xb", opener=private_opener) as out:
+        pieces = range(0, len(content), CHUNK_BYTES)
+        out.writelines(content[first : first + CHUNK_BYTES] for first in pieces)
         out.flush()
         disks.sync(out.fileno())
 

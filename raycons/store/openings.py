@@ -20,7 +20,7 @@ OWN = b"\xff\xff\xff\xff"
 OPENING_KEY = OWN + b"opening"
 
 
-class Opening(NamedTuple):
+class Incarnation(NamedTuple):
     """One opening of a store; it shows peers whether the disk is an old image."""
 
     incarnation: int  # how often the store was opened
@@ -28,15 +28,15 @@ class Opening(NamedTuple):
     earlier: tuple[int, ...] = ()  # the `opening` numbers before this one, the newest first
 
 
-def _mint() -> int:
+def _random_id() -> int:
     return secrets.randbits(63)
 
 
-def opened(store: Store, mint: Callable[[], int] = _mint) -> Opening:
+def record_opening(store: Store, mint: Callable[[], int] = _random_id) -> Incarnation:
     """Count this opening, with a random number from `mint`, durably."""
     raw = store.get(Space.META, OPENING_KEY) or bytes(8)
     count, *before = struct.unpack(f">{len(raw) // 8}Q", raw)
-    now = Opening(count + 1, mint(), tuple(before[:REMEMBERED_OPENINGS]))
+    now = Incarnation(count + 1, mint(), tuple(before[:REMEMBERED_OPENINGS]))
     record = (now.incarnation, now.opening, *now.earlier)
     batch = Batch()
     batch.put(Space.META, OPENING_KEY, struct.pack(f">{len(record)}Q", *record))

@@ -21,11 +21,11 @@ DIRECTORY = 0o700
 FILE = 0o600
 SHARED_FILE = 0o644  # for files of a shared root that every user of it needs
 
-EVERYBODYS = ("host-id", ".reclaiming")
-ROOT_FILES = (*EVERYBODYS, "local-ray.json", "local-ray.log")
+WORLD_WRITABLE = ("host-id", ".reclaiming")
+ROOT_FILES = (*WORLD_WRITABLE, "local-ray.json", "local-ray.log")
 
 
-def close_new_files() -> None:
+def restrict_new_files() -> None:
     """Close all that this process creates from now on, also the files of RocksDB's threads.
 
     Only for a process that does nothing but serve a store.
@@ -33,33 +33,33 @@ def close_new_files() -> None:
     os.umask(0o077)
 
 
-def private(path: str, flags: int) -> int:
+def private_opener(path: str, flags: int) -> int:
     """An `opener` for `open`: a new file is for this user alone."""
     return os.open(path, flags | os.O_CLOEXEC, FILE)
 
 
-def close_to_others(root: Path, cluster: str) -> None:
+def restrict_directory(root: Path, cluster: str) -> None:
     """Close the directory of a cluster, and the data root if it is this user's alone."""
-    if _is_open(root / cluster):
+    if _is_accessible_to_others(root / cluster):
         # From the bottom, so that a closed directory means that its content is closed as well.
         for directory, _, files in os.walk(root / cluster, topdown=False):
             for file in files:
-                _close(Path(directory, file), FILE)
-            _close(Path(directory), DIRECTORY)
-    close_root(root)
+                _restrict(Path(directory, file), FILE)
+            _restrict(Path(directory), DIRECTORY)
+    restrict_root(root)
 
 
-def close_root(root: Path) -> None:
+def restrict_root(root: Path) -> None:
     """Close a data root and its files, if it is this user's alone."""
     with contextlib.suppress(OSError):
         if is_shared(root):  # perhaps only since the last start
-            for name in EVERYBODYS:
+            for name in WORLD_WRITABLE:
                 with contextlib.suppress(OSError):  # another user's, or missing
                     (root / name).chmod(SHARED_FILE)
-        elif _is_open(root) and all(map(_is_ours, os.scandir(root))):
+        elif _is_accessible_to_others(root) and all(map(_is_ours, os.scandir(root))):
             for name in ROOT_FILES:
-                _close(root / name, FILE)
-            _close(root, DIRECTORY)
+                _restrict(root / name, FILE)
+            _restrict(root, DIRECTORY)
 
 
 def is_shared(root: Path) -> bool:
@@ -83,7 +83,7 @@ def _is_ours(entry: os.DirEntry[str]) -> bool:
     return any(name.startswith(ours) for name in os.listdir(entry.path))
 
 
-def _is_open(path: Path) -> bool:
+def _is_accessible_to_others(path: Path) -> bool:
     """Whether this user owns it, and others have any right to it."""
     try:
         found = path.lstat()
@@ -93,7 +93,7 @@ def _is_open(path: Path) -> bool:
     return bool(others) and found.st_uid == os.geteuid() and not stat.S_ISLNK(found.st_mode)
 
 
-def _close(path: Path, mode: int) -> None:
+def _restrict(path: Path, mode: int) -> None:
     with contextlib.suppress(OSError):  # it was removed meanwhile, or the disk is read-only
-        if _is_open(path):
+        if _is_accessible_to_others(path):
             path.chmod(mode)

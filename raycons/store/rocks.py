@@ -41,7 +41,7 @@ from raycons.errors import StoreCorrupt, StoreError
 from raycons.store import wal
 from raycons.store.contract import DELETE, PUT, Batch, Operation, Space
 from raycons.store.failures import store_error
-from raycons.store.garbage import Garbage, LargeDeletions
+from raycons.store.garbage import GarbageTracker, LargeDeletions
 from raycons.store.privacy import DIRECTORY
 from raycons.store.tuning import (
     BLOCK_CACHE_BYTES,
@@ -49,11 +49,11 @@ from raycons.store.tuning import (
     WRITE_BUFFER_BYTES,
     buffer_bytes,
     common_options,
+    compaction_bytes,
     family_options,
-    merged_bytes,
 )
 
-REPLAYED_AT_ONCE = 1000  # operations
+REPLAYED_PER_BATCH = 1000  # operations
 MAX_WAITING = 64  # limits for the batches that go to the tables together
 MAX_WAITING_BYTES = MIB // 4
 
@@ -63,7 +63,7 @@ FAMILIES = {
     Space.CURRENT: "current",
     Space.HISTORY: "history",
 }
-# The position in the log (a `wal.Position`) up to which the tables hold everything.
+# The position in the log (a `wal.WalPosition`) up to which the tables hold everything.
 POSITION_FAMILY, POSITION_KEY = "wal", b"position"
 POSITION = Struct(">QQQ")
 LOG_DIRECTORY = "wal"
@@ -86,7 +86,7 @@ class RocksStore:
         self._failure: StoreError | None = None
         self._views: WeakSet[RocksView] = WeakSet()
         # In the log, but not yet in the tables: batches of log entries, and where each ends.
-        self._waiting: list[tuple[list[Operation], wal.Position]] = []
+        self._waiting: list[tuple[list[Operation], wal.WalPosition]] = []
         self._waiting_bytes = 0
         self._reclaiming = threading.Lock()
         self._compaction_errors = 0
@@ -123,7 +123,9 @@ class RocksStore:
             str(self.path), options=options.pop(FAMILIES[Space.META]), column_families=options
         )
         self._families = [self._db.get_column_family(name) for name in names]
-        self._garbage = [Garbage(self._families[space], merged_bytes(size)) for space in Space]
+        self._garbage = [
+            GarbageTracker(self._families[space], compaction_bytes(size)) for space in Space
+        ]
         self._deletions = [LargeDeletions(self._families[space]) for space in Space]
         self._handles = [self._db.get_column_family_handle(name) for name in names]
         self._unlogged = WriteOptions()
@@ -196,13 +198,13 @@ class RocksStore:
             raise self._fail(error) from error
 
     def begin_sync(self) -> list[int] | None:
-        """See `OpenSync`."""
+        """See `FileSyncable`."""
         if self._failure is not None:
             raise self._again()
         return self._log.begin_sync()
 
     def end_sync(self, error: OSError | None = None) -> None:
-        """See `OpenSync`."""
+        """See `FileSyncable`."""
         if self._failure is not None:
             raise self._again()
         if error is not None:
@@ -242,7 +244,7 @@ class RocksStore:
         with self._reclaiming:
             return self._failure is None and any(map(self._is_worth_freeing, self._garbage))
 
-    def _is_worth_freeing(self, garbage: Garbage) -> bool:
+    def _is_worth_freeing(self, garbage: GarbageTracker) -> bool:
         disk = os.statvfs(self.path)
         return garbage.is_worth_freeing(disk.f_bavail * disk.f_frsize)
 
@@ -251,7 +253,7 @@ class RocksStore:
         with self._reclaiming:
             for garbage in self._garbage:
                 if self._failure is None and self._is_worth_freeing(garbage):
-                    _quietly(partial(garbage.free, self._background_errors))
+                    _ignore_errors(partial(garbage.free, self._background_errors))
 
     def has_large_deletions(self) -> bool:
         """Whether `free_large_deletions` has work; blocks while tables are rewritten."""
@@ -263,7 +265,7 @@ class RocksStore:
         with self._reclaiming:
             for deletions in self._deletions:
                 if self._failure is None:
-                    _quietly(deletions.free)
+                    _ignore_errors(deletions.free)
 
     def trim_log(self) -> None:
         """Free the space that large batches took in the log. Call it on the thread that writes."""
@@ -276,7 +278,7 @@ class RocksStore:
     def close(self) -> None:
         """Flush the buffers and release the directory; end all scans before."""
         if self._failure is None:
-            _quietly(self._carry_out_waiting)
+            _ignore_errors(self._carry_out_waiting)
             self._failure = StoreError(f"the store in {self.path} was closed; open it again")
         for view in list(self._views):
             view.close()
@@ -285,23 +287,25 @@ class RocksStore:
 
     def _close_tables(self) -> None:
         # This flushes all families at once; closing them would flush one after the other.
-        _quietly(partial(self._db.cancel_all_background, True))
+        _ignore_errors(partial(self._db.cancel_all_background, True))
         with self._reclaiming:  # wait until that has ended
             self._handles.clear()
             while self._families:
-                _quietly(self._families.pop().close)
-            _quietly(self._db.close)
+                _ignore_errors(self._families.pop().close)
+            _ignore_errors(self._db.close)
 
     def _recover(self) -> wal.WriteAheadLog:
         """Bring the tables up to the end of the log on disk, and start a new log."""
         directory = self.path / LOG_DIRECTORY
         raw = self._families[-1].get(POSITION_KEY)
-        position = wal.Position(0, 0, 0) if raw is None else wal.Position(*POSITION.unpack(raw))
+        position = (
+            wal.WalPosition(0, 0, 0) if raw is None else wal.WalPosition(*POSITION.unpack(raw))
+        )
         batch: list[Operation] = []
         for record in wal.read(directory, position):
             batch += record.operations()
             position = position._replace(sequence=record.sequence)
-            if len(batch) >= REPLAYED_AT_ONCE or len(record.payload) > MIB:
+            if len(batch) >= REPLAYED_PER_BATCH or len(record.payload) > MIB:
                 self._carry_out([(batch, position)])
                 batch = []
         if batch:
@@ -320,7 +324,7 @@ class RocksStore:
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
             self._carry_out(waiting)
 
-    def _carry_out(self, batches: Iterable[tuple[list[Operation], wal.Position]]) -> None:
+    def _carry_out(self, batches: Iterable[tuple[list[Operation], wal.WalPosition]]) -> None:
         """Apply batches to the tables, in memory for now, up to the last batch's position."""
         native = WriteBatch(raw_mode=True)
         put, handles = native.put, self._handles
@@ -410,11 +414,11 @@ class RocksStore:
         return type(failure)(*failure.args)
 
 
-def set_log_aside(path: Path) -> None:
+def preallocate_log(path: Path) -> None:
     """Reserve space for the log of a store that is about to be created in `path`. Raises
     OSError.
     """
-    wal.set_aside(path / LOG_DIRECTORY)
+    wal.preallocate(path / LOG_DIRECTORY)
 
 
 class RocksView:
@@ -434,7 +438,7 @@ class RocksView:
         """
         store, readers, me = self._store, self._readers, object()
         if store is None:
-            raise _closed_view()
+            raise _closed_view_error()
         cursor = self._cursors[space]
         key, value, advance = cursor.key, cursor.value, cursor.next
         try:
@@ -445,7 +449,7 @@ class RocksView:
                 if readers[space] is me:
                     advance()
                 elif self._store is None:
-                    raise _closed_view()
+                    raise _closed_view_error()
                 else:
                     cursor.seek(found + b"\0")
                     readers[space] = me
@@ -463,7 +467,7 @@ class RocksView:
         self._readers[:] = [None for _ in Space]  # so that scans in progress notice
 
 
-def _closed_view() -> StoreError:
+def _closed_view_error() -> StoreError:
     return StoreError("this view was closed; open a new one")
 
 
@@ -475,7 +479,7 @@ def _space_left(path: Path) -> str:
     return "a table could not be written in the background; RocksDB's own file LOG tells why"
 
 
-def _quietly(act: Callable[[], None]) -> None:
+def _ignore_errors(act: Callable[[], None]) -> None:
     # Closing also flushes, and that fails again after a failure that was already reported.
     try:
         act()

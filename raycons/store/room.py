@@ -31,7 +31,7 @@ SPARE_BYTES = 256 * MIB
 COPIES = 4
 
 
-class Room(enum.IntEnum):
+class SpaceLevel(enum.IntEnum):
     """The free space of a disk, in three steps."""
 
     NONE = 0  # none for more data: the rest is for deleting
@@ -39,15 +39,15 @@ class Room(enum.IntEnum):
     ENOUGH = 2
 
 
-class Left(NamedTuple):
+class FreeSpace(NamedTuple):
     """What is left of a disk."""
 
-    room: Room
+    room: SpaceLevel
     deletable_bytes: int  # the size of the values that may be deleted now
     freeing: bool  # whether the space of earlier deletions is still being freed
 
 
-class Reserve:
+class SpaceReserve:
     """The reserve of the store in `directory`, which must exist. Methods raise OSError."""
 
     def __init__(self, directory: Path) -> None:
@@ -59,7 +59,7 @@ class Reserve:
         self.spare_bytes = min(SPARE_BYTES, size_bytes // 4)
         self.free_bytes = 0  # at the last look
 
-    def look(self) -> Room:
+    def look(self) -> SpaceLevel:
         """Check the free space, and release or create the reserve accordingly."""
         disk = os.statvfs(self._directory)
         free_bytes = self.free_bytes = disk.f_bavail * disk.f_frsize
@@ -67,13 +67,13 @@ class Reserve:
         if free_bytes < self.spare_bytes:
             if held and free_bytes < self.bytes:
                 self._file.unlink()
-            return Room.NONE
+            return SpaceLevel.NONE
         if not held:
             # More than its own size, because other members on this disk are about to create theirs.
             if free_bytes < self.spare_bytes + 4 * self.bytes:
-                return Room.NONE
+                return SpaceLevel.NONE
             self._take()
-        return Room.SCARCE if free_bytes < 2 * self.spare_bytes else Room.ENOUGH
+        return SpaceLevel.SCARCE if free_bytes < 2 * self.spare_bytes else SpaceLevel.ENOUGH
 
     def deletable_bytes(self, *, freeing: bool) -> int:
         """The size of the values that may be deleted now; `freeing`: tables are being rewritten."""
@@ -93,7 +93,7 @@ class Reserve:
         sync_directory(self._directory)
 
 
-def one_at_a_time(root: Path, work: Callable[[], None]) -> None:
+def run_exclusively(root: Path, work: Callable[[], None]) -> None:
     """Do the work, unless another member in this data root is doing its own.
 
     The work needs free space, which may be enough for only one of them.

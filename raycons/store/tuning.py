@@ -33,7 +33,7 @@ def buffer_bytes(disk_bytes: int) -> int:
     return min(WRITE_BUFFER_BYTES, max(MIB, disk_bytes // 64))
 
 
-def merged_bytes(buffer_bytes: int) -> int:
+def compaction_bytes(buffer_bytes: int) -> int:
     """The approximate size of the tables that are merged at once.
 
     They are deleted after the new ones are written, for which a nearly full disk needs space.
@@ -68,7 +68,7 @@ def family_options(
         options.set_compression_type(DBCompressionType.none())
     options.set_block_based_table_factory(tables)
     if space is Space.META:
-        _rule_database(options)
+        _set_database_options(options)
     return options
 
 
@@ -80,15 +80,15 @@ def common_options(*, create: bool, buffer_bytes: int = WRITE_BUFFER_BYTES) -> O
     options.set_write_buffer_size(buffer_bytes)
     options.set_max_write_buffer_number(WRITE_BUFFERS)
     options.set_target_file_size_base(buffer_bytes)
-    options.set_max_bytes_for_level_base(merged_bytes(buffer_bytes))
-    options.set_max_compaction_bytes(merged_bytes(buffer_bytes))
+    options.set_max_bytes_for_level_base(compaction_bytes(buffer_bytes))
+    options.set_max_compaction_bytes(compaction_bytes(buffer_bytes))
     # Much higher than the usual 20 and 36, because a slow write would block the event loop.
     options.set_level_zero_slowdown_writes_trigger(40)
     options.set_level_zero_stop_writes_trigger(80)
     return options
 
 
-def _rule_database(options: Options) -> None:
+def _set_database_options(options: Options) -> None:
     options.set_atomic_flush(True)
     options.set_wal_recovery_mode(DBRecoveryMode.absolute_consistency())  # the log is empty
     options.set_paranoid_checks(True)

@@ -54,7 +54,7 @@ from raycons.system.disks import sync_data
 SEGMENT_BYTES = 4 * 1024 * 1024
 # Enough for a member under load: tables of 16 MiB, the writes during a flush, and the present
 # segment.
-SET_ASIDE = 6
+PREALLOCATED = 6
 ALIGNMENT = 8
 CHECKSUM = Struct("<I")
 FIELDS = Struct("<IQQQ")  # length, salt, sequence, durable
@@ -65,7 +65,7 @@ HEADER_BYTES = CHECKSUM.size + FIELDS.size
 _decode = msgspec.msgpack.Decoder(list[Operation]).decode
 
 
-class Position(NamedTuple):
+class WalPosition(NamedTuple):
     """A position in the log of one opening, between two batches."""
 
     salt: int
@@ -73,7 +73,7 @@ class Position(NamedTuple):
     segments: int  # at least this many are on disk
 
 
-class Record(NamedTuple):
+class WalRecord(NamedTuple):
     """One record, and where it ends in its segment."""
 
     salt: int
@@ -97,7 +97,7 @@ class WriteAheadLog:
     All methods raise OSError.
     """
 
-    def __init__(self, directory: Path, start: Position, buffered: Callable[[], int]) -> None:
+    def __init__(self, directory: Path, start: WalPosition, buffered: Callable[[], int]) -> None:
         self._directory = directory
         self._salt = start.salt
         self._sequence = start.sequence
@@ -119,9 +119,9 @@ class WriteAheadLog:
         self._current = self._begin_segment()
 
     @property
-    def position(self) -> Position:
+    def position(self) -> WalPosition:
         """The position after the newest batch."""
-        return Position(self._salt, self._sequence, self._segments_durable)
+        return WalPosition(self._salt, self._sequence, self._segments_durable)
 
     def append(self, operations: list[Operation]) -> int:
         """Pass one batch to the kernel; it is on disk only after `sync`. Returns its length in
@@ -179,7 +179,7 @@ class WriteAheadLog:
 
     def _write(self, record: bytearray, length: int, sequence: int) -> None:
         self._claimed = self._durable
-        seal(record, length, self._salt, sequence, self._claimed)
+        seal_record(record, length, self._salt, sequence, self._claimed)
         self._current.append(record, sequence)
         if not self._unsynced or self._unsynced[-1] is not self._current:
             self._unsynced.append(self._current)
@@ -238,19 +238,19 @@ class _Segment:
         os.close(self.descriptor)
 
 
-def set_aside(directory: Path) -> None:
+def preallocate(directory: Path) -> None:
     """Create the segments of a new log, so that it need not grow at first.
 
     They are filled with zeros, because writing to blocks that are only reserved would change
     metadata. Raises OSError.
     """
     directory.mkdir(DIRECTORY, parents=True)
-    for number in range(1, SET_ASIDE + 1):
+    for number in range(1, PREALLOCATED + 1):
         write_synced(directory / str(number), bytes(SEGMENT_BYTES))
     sync_directory(directory)
 
 
-def read(directory: Path, position: Position) -> list[Record]:
+def read(directory: Path, position: WalPosition) -> list[WalRecord]:
     """The records after `position`, in order, which are then on disk.
 
     Raises StoreCorrupt, with the file, if the log is damaged; OSError.
@@ -272,19 +272,19 @@ def read(directory: Path, position: Position) -> list[Record]:
     return found
 
 
-def seal(record: bytearray, length: int, salt: int, sequence: int, durable: int) -> None:
+def seal_record(record: bytearray, length: int, salt: int, sequence: int, durable: int) -> None:
     """Fill in the header of a record whose payload of `length` bytes, and padding, are complete."""
     FIELDS.pack_into(record, CHECKSUM.size, length, salt, sequence, durable)
     CHECKSUM.pack_into(record, 0, zlib.crc32(memoryview(record)[CHECKSUM.size :]))
 
 
-def recover(segments: Mapping[str, bytes], salt: int, after: int) -> tuple[list[Record], int]:
+def recover(segments: Mapping[str, bytes], salt: int, after: int) -> tuple[list[WalRecord], int]:
     """The records of the opening `salt` after record `after`, and the number of the last one.
 
     Raises StoreCorrupt, with a segment, if a record that was on disk is unreadable.
     """
     views = [memoryview(raw) for raw in segments.values()]
-    found, end = _chain(views, salt, after)
+    found, end = _contiguous_records(views, salt, after)
     firsts = [_record_at(raw, 0, None) for raw in views]
     salts = {salt, *(first.salt for first in firsts if first is not None)}
     for name, raw in segments.items():
@@ -306,7 +306,9 @@ def _files(directory: Path) -> list[Path]:
     return files
 
 
-def _chain(segments: list[memoryview], salt: int, after: int) -> tuple[list[Record], int]:
+def _contiguous_records(
+    segments: list[memoryview], salt: int, after: int
+) -> tuple[list[WalRecord], int]:
     """The records after number `after`, as long as each follows the one before, and the last
     number.
     """
@@ -316,7 +318,7 @@ def _chain(segments: list[memoryview], salt: int, after: int) -> tuple[list[Reco
         if first is not None and first.payload:
             starts[first.sequence] = raw
     begin = max((start for start in starts if start <= after + 1), default=None)
-    found: list[Record] = []
+    found: list[WalRecord] = []
     if begin is None:
         return found, after
     last = begin - 1
@@ -328,7 +330,7 @@ def _chain(segments: list[memoryview], salt: int, after: int) -> tuple[list[Reco
     return found, max(last, after)
 
 
-def _records(raw: memoryview, salt: int, last: int) -> Iterator[Record]:
+def _records(raw: memoryview, salt: int, last: int) -> Iterator[WalRecord]:
     """The records from the start of the segment, as long as each follows the one before."""
     position = 0
     while (record := _record_at(raw, position, salt)) is not None:
@@ -338,7 +340,7 @@ def _records(raw: memoryview, salt: int, last: int) -> Iterator[Record]:
         last, position = record.sequence, record.end
 
 
-def _record_at(raw: memoryview, position: int, salt: int | None) -> Record | None:
+def _record_at(raw: memoryview, position: int, salt: int | None) -> WalRecord | None:
     """The record at `position`, if there is a complete one of that opening (None: any)."""
     if position + HEADER_BYTES > len(raw):
         return None
@@ -349,7 +351,7 @@ def _record_at(raw: memoryview, position: int, salt: int | None) -> Record | Non
         return None
     if zlib.crc32(raw[position + CHECKSUM.size : end]) != CHECKSUM.unpack_from(raw, position)[0]:
         return None
-    return Record(its_salt, sequence, durable, raw[start : start + length], end)
+    return WalRecord(its_salt, sequence, durable, raw[start : start + length], end)
 
 
 def _durable_after(raw: bytes, salts: set[int], end: int) -> int | None:

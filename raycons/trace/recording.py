@@ -16,14 +16,14 @@ from msgspec.structs import replace
 from raycons.charts.events import Event, Kind
 from raycons.client.background import background
 from raycons.member.clock import time_of_day
-from raycons.member.monitoring.trace_recorder import name_of
+from raycons.member.monitoring.trace_recorder import member_label
 from raycons.trace.pairing import told_by
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
     from raycons.api.handle import AsyncCluster
-    from raycons.member.spec import Witnessed
+    from raycons.member.spec import TraceEvents
     from raycons.transport.contract import PeerId
 
 LOOK_S = 0.2  # between two requests
@@ -124,7 +124,7 @@ class Recording(Trace):
         most = min(MESSAGES_A_LOOK, self._messages_left)
         try:
             async with asyncio.timeout(ANSWER_S):
-                told: Witnessed = await member.witness.remote(most, id not in self._processes)
+                told: TraceEvents = await member.witness.remote(most, id not in self._processes)
         except (TimeoutError, ray.exceptions.RayError):
             self._silent.add(id)  # it may be restarting; its next answer shows whether it did
             return
@@ -157,7 +157,7 @@ def assemble(processes: dict[PeerId, list[Process]], silent: set[PeerId]) -> lis
     ]
     histories = []
     for id, lives in processes.items():
-        name = name_of(id)
+        name = member_label(id)
         history: list[Event] = []
         for number, life in enumerate(lives):
             if number:

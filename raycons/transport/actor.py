@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.transport.actor_clients import ActorClients
-from raycons.transport.actor_line import LISTEN_S, Calls, Line, Reply, encode_reply
+from raycons.transport.actor_line import LISTEN_S, ActorChannel, ActorMethods, Reply, encode_reply
 from raycons.transport.contract import (
     Address,
     ClientHandler,
@@ -32,13 +32,13 @@ from raycons.transport.contract import (
     MemberHandler,
     PeerId,
 )
-from raycons.transport.gate import Gate
-from raycons.transport.greeting import Refusal, decode_greeting, encode_greeting
-from raycons.transport.inlet import Common, Deliver, Inlet
-from raycons.transport.links import same_opening
+from raycons.transport.gate import NetworkFilter
+from raycons.transport.greeting import RejectionReason, decode_greeting, encode_greeting
+from raycons.transport.inlet import Deliver, FrameReceiver, TransportContext
+from raycons.transport.links import same_incarnation
 from raycons.transport.settings import TransportSettings
-from raycons.transport.turn import Turn
-from raycons.transport.versions import agreed, disagreement
+from raycons.transport.turn import TurnBatcher
+from raycons.transport.versions import common_version, mismatch_reason
 
 # The actor of a member, or None if there is none. Called in a thread, because it may ask Ray's
 # head.
@@ -49,7 +49,7 @@ class _Sender(NamedTuple):
     """An admitted peer, and the handler of its frames."""
 
     greeting: Greeting
-    inlet: Inlet
+    inlet: FrameReceiver
 
 
 class ActorMemberTransport:
@@ -63,28 +63,28 @@ class ActorMemberTransport:
         *,
         resolve: Resolve,
         random: Random,
-        gate: Gate | None = None,
+        gate: NetworkFilter | None = None,
         settings: TransportSettings | None = None,
     ) -> None:
         """`resolve` finds the actors of peers; `random` provides the jitter between attempts."""
         self.address = Address("", 0)  # others find this member by its actor
-        self.gate = gate or Gate()
+        self.gate = gate or NetworkFilter()
         self._greeting = greeting
         self._encoded_greeting = encode_greeting(greeting)
         self._handler = handler
         self._encode = codec.encode
         self._resolve = resolve
         self._random = random
-        self._common = Common(
+        self._common = TransportContext(
             codec=codec,
-            turn=Turn(asyncio.get_running_loop(), handler.turn_over),
+            turn=TurnBatcher(asyncio.get_running_loop(), handler.turn_over),
             gate=self.gate,
             settings=settings or TransportSettings(),
             greeting=greeting,
         )
         self.counters = self._common.counters
         self.clients = ActorClients(greeting, handler, self._common)
-        self._lines: dict[PeerId, Line] = {}
+        self._lines: dict[PeerId, ActorChannel] = {}
         self._connected: set[PeerId] = set()
         self._known: frozenset[PeerId] = frozenset()
         self._senders: dict[PeerId, _Sender] = {}
@@ -172,10 +172,10 @@ class ActorMemberTransport:
 
     # --- LineOwner --------------------------------------------------------------------------------
 
-    def judge(self, id: PeerId, greeting: Greeting) -> Refusal | None:
+    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
-            return Refusal("rejected_identity", f"called member {id}, found {greeting.id}")
+            return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
         return self._judge(greeting)
 
     def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
@@ -204,14 +204,14 @@ class ActorMemberTransport:
             self.counters["rejected_malformed"] += 1
             return f"an invalid greeting: {error}"
         sender = self._senders.get(greeting.id)
-        if sender is not None and same_opening(sender.greeting, greeting):
+        if sender is not None and same_incarnation(sender.greeting, greeting):
             return sender
         if sender is not None and greeting.incarnation <= sender.greeting.incarnation:
             self.counters["rejected_identity"] += 1
             return f"another process with identity {greeting.id} was here, and is not older"
-        version = agreed(self._greeting.versions, greeting.versions)
+        version = common_version(self._greeting.versions, greeting.versions)
         if version is None:
-            reason = disagreement(self._greeting.versions, greeting.versions)
+            reason = mismatch_reason(self._greeting.versions, greeting.versions)
             self.counters.reject("rejected_version", reason, f"member {greeting.id}")
             return reason
         refusal = self._judge(greeting)
@@ -220,43 +220,45 @@ class ActorMemberTransport:
             return refusal.reason
         if sender is not None:
             sender.inlet.shut()
-        sender = _Sender(greeting, Inlet(self._common))
+        sender = _Sender(greeting, FrameReceiver(self._common))
         sender.inlet.open(greeting.id, version, partial(self._handler.received, greeting.id))
         self._senders[greeting.id] = sender
         line = self._line(greeting.id)
-        if line.greeting is not None and not same_opening(line.greeting, greeting):
+        if line.greeting is not None and not same_incarnation(line.greeting, greeting):
             line.break_off("the actor restarted")
         line.retry_now()
         return sender
 
-    def _judge(self, greeting: Greeting) -> Refusal | None:
+    def _judge(self, greeting: Greeting) -> RejectionReason | None:
         own = self._greeting
         if self.gate.closed and self.gate.separates(greeting.id):
-            return Refusal("dropped_gate", "cut off by fault injection")
+            return RejectionReason("dropped_gate", "cut off by fault injection")
         if greeting.cluster != own.cluster:
             reason = f"this is cluster {own.cluster}, not {greeting.cluster}"
-            return Refusal("rejected_cluster", reason)
+            return RejectionReason("rejected_cluster", reason)
         if greeting.id in (0, own.id):
-            return Refusal("rejected_identity", f"{greeting.id} is no peer of member {own.id}")
+            return RejectionReason(
+                "rejected_identity", f"{greeting.id} is no peer of member {own.id}"
+            )
         reason_of_member = self._handler.admit(greeting)
         if reason_of_member is not None:
-            return Refusal("rejected_admission", reason_of_member)
+            return RejectionReason("rejected_admission", reason_of_member)
         return None
 
-    def _line(self, id: PeerId) -> Line:
+    def _line(self, id: PeerId) -> ActorChannel:
         line = self._lines.get(id)
         if line is None:
             connect = partial(self._connect, id)
-            line = self._lines[id] = Line(id, self, connect, self._common, self._random)
+            line = self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
         return line
 
-    def _connect(self, id: PeerId) -> Calls | None:
+    def _connect(self, id: PeerId) -> ActorMethods | None:
         handle = self._resolve(id)
         if handle is None:
             return None
         deliver = partial(handle.deliver.remote, self._encoded_greeting)
         attend = partial(handle.attend.remote, self._encoded_greeting)
-        return Calls(hello=partial(deliver, b""), push=deliver, listen=attend)
+        return ActorMethods(hello=partial(deliver, b""), push=deliver, listen=attend)
 
     def _reply(self, refusal: str) -> bytes:
         return encode_reply(Reply(self._greeting, refusal, b""))
@@ -274,11 +276,11 @@ class ActorClientTransport:
         resolve: Resolve,
         random: Random,
         group: int = 0,
-        gate: Gate | None = None,
+        gate: NetworkFilter | None = None,
         settings: TransportSettings | None = None,
     ) -> None:
         """`greeting` names the cluster, with id 0; `group` is the group that messages are for."""
-        self.gate = gate or Gate()
+        self.gate = gate or NetworkFilter()
         self._cluster = greeting.cluster
         self._encoded_greeting = encode_greeting(greeting)
         self._token = os.urandom(16)
@@ -287,15 +289,15 @@ class ActorClientTransport:
         self._resolve = resolve
         self._random = random
         self._group = group
-        self._common = Common(
+        self._common = TransportContext(
             codec=codec,
-            turn=Turn(asyncio.get_running_loop(), lambda: None),
+            turn=TurnBatcher(asyncio.get_running_loop(), lambda: None),
             gate=self.gate,
             settings=settings or TransportSettings(),
             greeting=greeting,
         )
         self.counters = self._common.counters
-        self._lines: dict[PeerId, Line] = {}
+        self._lines: dict[PeerId, ActorChannel] = {}
         # why each member that was reported lost is unreachable
         self._reasons: dict[PeerId, str] = {}
 
@@ -320,7 +322,7 @@ class ActorClientTransport:
             self._reasons.pop(id, None)
         for id in addresses.keys() - self._lines.keys():
             connect = partial(self._connect, id)
-            self._lines[id] = Line(id, self, connect, self._common, self._random)
+            self._lines[id] = ActorChannel(id, self, connect, self._common, self._random)
 
     async def close(self) -> None:
         """Close all lines; the handler is not called after this."""
@@ -334,12 +336,14 @@ class ActorClientTransport:
 
     # --- LineOwner --------------------------------------------------------------------------------
 
-    def judge(self, id: PeerId, greeting: Greeting) -> Refusal | None:
+    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
-            return Refusal("rejected_identity", f"called member {id}, found {greeting.id}")
+            return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
         if greeting.cluster != self._cluster:
-            return Refusal("rejected_cluster", f"this is a client of cluster {self._cluster}")
+            return RejectionReason(
+                "rejected_cluster", f"this is a client of cluster {self._cluster}"
+            )
         return None
 
     def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
@@ -360,13 +364,13 @@ class ActorClientTransport:
         if first:
             self._handler.lost(id)
 
-    def _connect(self, id: PeerId) -> Calls | None:
+    def _connect(self, id: PeerId) -> ActorMethods | None:
         handle = self._resolve(id)
         if handle is None:
             return None
         exchange = partial(handle.exchange.remote, self._token, self._encoded_greeting)
         collect = partial(handle.collect.remote, self._token, self._encoded_greeting)
-        return Calls(hello=partial(exchange, b""), push=exchange, listen=collect)
+        return ActorMethods(hello=partial(exchange, b""), push=exchange, listen=collect)
 
 
 def _framed(encoded: tuple[int, bytes], group: int) -> tuple[int, int, bytes]:

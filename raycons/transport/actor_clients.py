@@ -15,7 +15,7 @@ import msgspec
 
 from raycons.transport import files
 from raycons.transport.actor_line import LISTEN_S, Reply, encode_reply
-from raycons.transport.clients import crowded, next_client_id
+from raycons.transport.clients import next_client_id, too_many_clients_message
 from raycons.transport.contract import (
     ClientId,
     ClientWatcher,
@@ -26,8 +26,8 @@ from raycons.transport.contract import (
 )
 from raycons.transport.gate import CLIENTS
 from raycons.transport.greeting import decode_greeting
-from raycons.transport.inlet import Common, Inlet
-from raycons.transport.versions import agreed, disagreement
+from raycons.transport.inlet import FrameReceiver, TransportContext
+from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import encode_frame
 
 GONE_S = 30.0
@@ -37,7 +37,7 @@ MAX_CLIENTS = 4000  # each keeps one call waiting at the actor
 class _Client:
     """The state of the client with one token."""
 
-    def __init__(self, id: ClientId, inlet: Inlet) -> None:
+    def __init__(self, id: ClientId, inlet: FrameReceiver) -> None:
         self.id = id
         self.inlet = inlet
         self.gathered: list[bytes] = []
@@ -54,7 +54,9 @@ class _Client:
 class ActorClients:
     """Serves `exchange` and `collect`, which the actor's methods of those names forward to."""
 
-    def __init__(self, greeting: Greeting, handler: MemberHandler, common: Common) -> None:
+    def __init__(
+        self, greeting: Greeting, handler: MemberHandler, common: TransportContext
+    ) -> None:
         """`greeting` is the member's; `common` belongs to the transport that this is part of."""
         self._greeting = greeting
         self._handler = handler
@@ -153,14 +155,14 @@ class ActorClients:
         except (msgspec.MsgspecError, ValueError) as error:
             self._common.counters["rejected_malformed"] += 1
             return f"an invalid greeting: {error}"
-        version = agreed(self._greeting.versions, greeting.versions)
+        version = common_version(self._greeting.versions, greeting.versions)
         if version is None:
             self._common.counters["rejected_version"] += 1
-            return disagreement(self._greeting.versions, greeting.versions)
+            return mismatch_reason(self._greeting.versions, greeting.versions)
         refusal = self._refusal(greeting)
         if refusal is not None:
             return refusal
-        client = _Client(next_client_id(), Inlet(self._common))
+        client = _Client(next_client_id(), FrameReceiver(self._common))
         client.inlet.open(CLIENTS, version, partial(self._handler.client_received, client.id))
         self._clients[token] = client
         self._tokens[client.id] = token
@@ -175,9 +177,12 @@ class ActorClients:
         if greeting.cluster != self._greeting.cluster:
             counters["rejected_cluster"] += 1
             return f"this is cluster {self._greeting.cluster}, not {greeting.cluster}"
-        if len(self._clients) >= MAX_CLIENTS or files.left() < files.spare():
+        if (
+            len(self._clients) >= MAX_CLIENTS
+            or files.free_descriptors() < files.reserved_descriptors()
+        ):
             counters["rejected_crowd"] += 1
-            return crowded(len(self._clients))
+            return too_many_clients_message(len(self._clients))
         reason = self._handler.admit(greeting)
         if reason is not None:
             counters.reject("rejected_admission", reason, "a client")

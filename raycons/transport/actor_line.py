@@ -18,12 +18,12 @@ from typing import NamedTuple, Protocol
 import msgspec
 from ray.exceptions import RayError
 
-from raycons.transport.asking import ask
+from raycons.transport.asking import call_in_thread
 from raycons.transport.contract import Greeting, Malformed, PeerId
-from raycons.transport.greeting import Refusal
-from raycons.transport.inlet import Common, Deliver, Inlet
-from raycons.transport.links import same_opening
-from raycons.transport.versions import agreed, disagreement
+from raycons.transport.greeting import RejectionReason
+from raycons.transport.inlet import Deliver, FrameReceiver, TransportContext
+from raycons.transport.links import same_incarnation
+from raycons.transport.versions import common_version, mismatch_reason
 from raycons.transport.wire import HEADER, HEADER_BYTES
 
 MAX_CALLS = 4  # pushes in progress on one line; later frames leave in the next one
@@ -43,7 +43,7 @@ encode_reply = msgspec.msgpack.Encoder().encode
 decode_reply = msgspec.msgpack.Decoder(Reply).decode
 
 
-class Calls(NamedTuple):
+class ActorMethods(NamedTuple):
     """The three calls, bound to a live handle; each returns an ObjectRef of an encoded Reply."""
 
     hello: Callable[[], Awaitable[bytes]]
@@ -51,10 +51,10 @@ class Calls(NamedTuple):
     listen: Callable[[], Awaitable[bytes]]
 
 
-class LineOwner(Protocol):
+class ChannelOwner(Protocol):
     """Owns the line, and learns about its state."""
 
-    def judge(self, id: PeerId, greeting: Greeting) -> Refusal | None:
+    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered is not the expected one; None: it is."""
 
     def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
@@ -64,11 +64,11 @@ class LineOwner(Protocol):
         """The line broke, or could not be opened; the next attempt follows after a pause."""
 
 
-class _Broken(Exception):
+class _ChannelBroken(Exception):
     """The line cannot be used any more."""
 
 
-def _interpreter_ends(error: RuntimeError) -> bool:
+def _is_interpreter_exiting(error: RuntimeError) -> bool:
     """Whether Python refuses new work for its threads, because the process is ending.
 
     Ray Client's calls use such threads as well.
@@ -77,15 +77,15 @@ def _interpreter_ends(error: RuntimeError) -> bool:
     return text.startswith("cannot schedule new futures") or text.endswith("interpreter shutdown")
 
 
-class Line:
+class ActorChannel:
     """Keeps the line up with one task; see the head of this file."""
 
     def __init__(
         self,
         id: PeerId,
-        owner: LineOwner,
-        connect: Callable[[], Calls | None],
-        common: Common,
+        owner: ChannelOwner,
+        connect: Callable[[], ActorMethods | None],
+        common: TransportContext,
         random: Random,
     ) -> None:
         """`connect` returns the actor or None. It runs in a thread, because Ray may have to ask its
@@ -98,7 +98,7 @@ class Line:
         self._connect = connect
         self._common = common
         self._random = random
-        self._calls: Calls | None = None
+        self._calls: ActorMethods | None = None
         self._hurry = asyncio.Event()
         self._broken: asyncio.Future[str] = common.loop.create_future()
         self._gathered: list[bytes] = []
@@ -157,16 +157,16 @@ class Line:
         self._task.cancel()
         self._forget()
 
-    async def _push(self, calls: Calls, frames: bytes) -> None:
+    async def _push(self, calls: ActorMethods, frames: bytes) -> None:
         broken = self._broken
         try:
             self._check(await self._call(calls.push(frames)))
-        except _Broken as error:
+        except _ChannelBroken as error:
             if not broken.done():
                 broken.set_result(str(error))
             return
         except RuntimeError as error:
-            if not _interpreter_ends(error):
+            if not _is_interpreter_exiting(error):
                 raise
             return
         # This task still counts as a call in progress: remove it before looking for more frames.
@@ -180,11 +180,11 @@ class Line:
             began = self._common.loop.time()
             try:
                 await self._attempt()
-            except _Broken as error:
+            except _ChannelBroken as error:
                 self._forget()
                 self._owner.line_ended(self._id, str(error))
             except RuntimeError as error:
-                if not _interpreter_ends(error):
+                if not _is_interpreter_exiting(error):
                     raise
                 self._forget()
                 return  # the owner has stopped listening
@@ -201,41 +201,41 @@ class Line:
     async def _attempt(self) -> None:
         """Open the line, and keep it up until it breaks; always ends with _Broken."""
         try:
-            calls = await ask(self._connect)
+            calls = await call_in_thread(self._connect)
         except (RayError, ValueError, ConnectionError) as error:  # ValueError: no actor of the name
-            raise _Broken(str(error)) from error
+            raise _ChannelBroken(str(error)) from error
         if calls is None:
-            raise _Broken(f"no actor is known for member {self._id}")
+            raise _ChannelBroken(f"no actor is known for member {self._id}")
         reply = await self._call(calls.hello())
         if reply.refusal:
             self._common.counters.reject("refused_by_other", reply.refusal, self._who)
-            raise _Broken(f"refused: {reply.refusal}")
-        version = agreed(self._common.versions, reply.greeting.versions)
+            raise _ChannelBroken(f"refused: {reply.refusal}")
+        version = common_version(self._common.versions, reply.greeting.versions)
         if version is None:
-            reason = disagreement(self._common.versions, reply.greeting.versions)
+            reason = mismatch_reason(self._common.versions, reply.greeting.versions)
             self._common.counters.reject("rejected_version", reason, self._who)
-            raise _Broken(reason)
+            raise _ChannelBroken(reason)
         refusal = self._owner.judge(self._id, reply.greeting)
         if refusal is not None:
             self._common.counters.reject(refusal.counter, refusal.reason, self._who)
-            raise _Broken(refusal.reason)
+            raise _ChannelBroken(refusal.reason)
         self.greeting, self.version, self._calls = reply.greeting, version, calls
         self._broken = self._common.loop.create_future()
         self._common.counters["connections_opened"] += 1
-        inlet = Inlet(self._common)
+        inlet = FrameReceiver(self._common)
         inlet.open(self._id, version, self._owner.line_opened(self._id, reply.greeting))
         try:
             await self._listen(calls, inlet)
         finally:
             inlet.shut()
 
-    async def _listen(self, calls: Calls, inlet: Inlet) -> None:
+    async def _listen(self, calls: ActorMethods, inlet: FrameReceiver) -> None:
         while True:
             listening = self._common.loop.create_task(self._call(calls.listen()))
             try:
                 await asyncio.wait((listening, self._broken), return_when=asyncio.FIRST_COMPLETED)
                 if not listening.done():
-                    raise _Broken(self._broken.result())
+                    raise _ChannelBroken(self._broken.result())
                 reply = listening.result()
             finally:
                 listening.cancel()
@@ -245,7 +245,7 @@ class Line:
                     inlet.feed(reply.frames)
                 except Malformed as error:
                     self._common.counters.reject("rejected_malformed", str(error), self._who)
-                    raise _Broken(str(error)) from error
+                    raise _ChannelBroken(str(error)) from error
 
     async def _call(self, reference: Awaitable[bytes]) -> Reply:
         try:
@@ -253,17 +253,19 @@ class Line:
                 return decode_reply(await reference)
         except (RayError, ConnectionError) as error:
             # The first line names the error; the rest is Ray's advice for its own users.
-            raise _Broken(f"{type(error).__name__}: {str(error).partition(chr(10))[0]}") from error
+            raise _ChannelBroken(
+                f"{type(error).__name__}: {str(error).partition(chr(10))[0]}"
+            ) from error
         except TimeoutError as error:
-            raise _Broken("a call was not answered in time") from error
+            raise _ChannelBroken("a call was not answered in time") from error
         except msgspec.MsgspecError as error:
-            raise _Broken(f"an invalid answer: {error}") from error
+            raise _ChannelBroken(f"an invalid answer: {error}") from error
 
     def _check(self, reply: Reply) -> None:
         if reply.refusal:
-            raise _Broken(f"refused: {reply.refusal}")
-        if self.greeting is None or not same_opening(reply.greeting, self.greeting):
-            raise _Broken("the actor restarted")
+            raise _ChannelBroken(f"refused: {reply.refusal}")
+        if self.greeting is None or not same_incarnation(reply.greeting, self.greeting):
+            raise _ChannelBroken("the actor restarted")
 
     def _forget(self) -> None:
         self.greeting = None

@@ -16,7 +16,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-async def ask(question: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+async def call_in_thread(question: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
     """The result of a call, which gets a thread of its own."""
     answer: concurrent.futures.Future[T] = concurrent.futures.Future()
     answer.set_running_or_notify_cancel()

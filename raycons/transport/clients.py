@@ -9,7 +9,7 @@ from raycons.transport.contract import ClientId
 _numbers = itertools.count(1)
 
 
-def crowded(clients: int) -> str:
+def too_many_clients_message(clients: int) -> str:
     """The message for a client that exceeds the limit."""
     return (
         f"this member has {clients} clients and no room for more: close handles that are not used, "

@@ -19,13 +19,13 @@ from typing import Protocol, cast
 from raycons.system.processes import has_ended
 from raycons.system.sockets import keep_alive, peer_process
 from raycons.transport.contract import Greeting, Malformed, PeerId
-from raycons.transport.greeting import Handshake, Rejected
-from raycons.transport.inlet import Common, Deliver, Inlet
-from raycons.transport.versions import agreed
-from raycons.transport.wire import HEADER, HEADER_BYTES, Oversize
+from raycons.transport.greeting import Handshake, HandshakeRejected
+from raycons.transport.inlet import Deliver, FrameReceiver, TransportContext
+from raycons.transport.versions import common_version
+from raycons.transport.wire import HEADER, HEADER_BYTES, FrameTooLarge
 
 
-class Owner(Protocol):
+class ConnectionOwner(Protocol):
     """Creates connections, and learns about their state."""
 
     def made(self, connection: Connection) -> bool:
@@ -44,7 +44,11 @@ class Connection(asyncio.Protocol):
     """A dialed or accepted connection; the handshake decides which."""
 
     def __init__(
-        self, owner: Owner, common: Common, handshake: Handshake, dialed: PeerId = 0
+        self,
+        owner: ConnectionOwner,
+        common: TransportContext,
+        handshake: Handshake,
+        dialed: PeerId = 0,
     ) -> None:
         """`dialed` is the member that this side dialed; 0: the connection was accepted."""
         self.dialed = dialed
@@ -59,7 +63,7 @@ class Connection(asyncio.Protocol):
         self._owner = owner
         self._common = common
         self._counters = common.counters
-        self._inlet = Inlet(common)
+        self._inlet = FrameReceiver(common)
         self._their_incarnation = 0
         self._handshake: Handshake | None = handshake
         self._deadline: asyncio.TimerHandle | None = None
@@ -122,9 +126,9 @@ class Connection(asyncio.Protocol):
                 self._greet(self._handshake, data)
             else:
                 self._inlet.feed(data)
-        except Rejected as rejection:
+        except HandshakeRejected as rejection:
             self._part(rejection)
-        except Oversize as error:
+        except FrameTooLarge as error:
             self.reject("rejected_oversize", str(error))
         except Malformed as error:
             self.reject("rejected_malformed", str(error))
@@ -165,7 +169,7 @@ class Connection(asyncio.Protocol):
             return
         self._handshake = None
         self._cancel_deadline()
-        version = agreed(self._common.versions, peer.versions)
+        version = common_version(self._common.versions, peer.versions)
         assert version is not None  # the handshake has checked it
         self.peer, self.peer_id, self.version = peer, peer.id, version
         self._their_incarnation = peer.incarnation if peer.id else 0
@@ -207,7 +211,7 @@ class Connection(asyncio.Protocol):
             self.reason = reason
             self.abort()
 
-    def _part(self, rejection: Rejected) -> None:
+    def _part(self, rejection: HandshakeRejected) -> None:
         """Send the reason, then close. The message is small enough for the socket's buffer."""
         assert self._transport is not None
         self._counters.reject(rejection.counter, rejection.reason, self._describe())

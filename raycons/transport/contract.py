@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-from raycons.transport.versions import Versions
+from raycons.transport.versions import VersionRange
 
 PeerId = int
 ClientId = int  # identifies one connection of a client to one member; never reused in a process
@@ -26,7 +26,7 @@ ClientId = int  # identifies one connection of a client to one member; never reu
 PROTOCOL_VERSION = 5
 # The versions that this release speaks. A release that also speaks the previous version lists it
 # here, and gives `Codec` both; then members can be upgraded one by one.
-SPOKEN = Versions(oldest=PROTOCOL_VERSION, newest=PROTOCOL_VERSION)
+SUPPORTED_VERSIONS = VersionRange(oldest=PROTOCOL_VERSION, newest=PROTOCOL_VERSION)
 
 
 class Address(NamedTuple):
@@ -58,8 +58,8 @@ class Codec(Protocol):
     """Encodes and decodes messages; one byte identifies the kind.
 
     There is only one protocol version, so the methods do not take it. Their callers know it
-    (`Connection.version`, `Line.version`, `Inlet.version`) and will choose the codec of a second
-    version.
+    (`Connection.version`, `ActorChannel.version`, `FrameReceiver.version`) and will choose the
+    codec of a second version.
     """
 
     def encode(self, message: Any) -> tuple[int, bytes]:
@@ -76,7 +76,7 @@ class Greeting(msgspec.Struct, frozen=True, array_like=True):
     which an older one ignores.
     """
 
-    versions: Versions  # the versions that the sender speaks
+    versions: VersionRange  # the versions that the sender speaks
     cluster: str  # the cluster's UUID
     id: PeerId  # 0: a client
     nonce: int  # of the store; the pair (id, nonce) is the identity

@@ -19,10 +19,10 @@ from typing import Any
 
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
-PATIENCE_S = 3.0  # a killed member listens again within two seconds
+GRACE_S = 3.0  # a killed member listens again within two seconds
 
-Make = Callable[[ClientHandler], ClientTransport]
-TakesConnections = Callable[[Address], Awaitable[bool]]
+MakeTransport = Callable[[ClientHandler], ClientTransport]
+AcceptsConnections = Callable[[Address], Awaitable[bool]]
 
 
 class FallbackClientTransport:
@@ -32,9 +32,9 @@ class FallbackClientTransport:
         self,
         handler: ClientHandler,
         *,
-        sockets: Make,
-        calls: Make,
-        takes_connections: TakesConnections,
+        sockets: MakeTransport,
+        calls: MakeTransport,
+        takes_connections: AcceptsConnections,
         patience_s: float | None = None,
     ) -> None:
         """`sockets` and `calls` create the two transports, each for the handler that it receives.
@@ -43,7 +43,7 @@ class FallbackClientTransport:
         """
         self._handler = handler
         self._takes_connections = takes_connections
-        self._patience_s = PATIENCE_S if patience_s is None else patience_s
+        self._patience_s = GRACE_S if patience_s is None else patience_s
         self._known: dict[PeerId, Address] = {}
         self._by_socket: set[PeerId] = set()  # members that a socket is open to
         # members to which messages are sent over actor calls
@@ -51,8 +51,8 @@ class FallbackClientTransport:
         self._called: set[PeerId] = set()  # members that actor calls are tried for
         # the wait for each member without a socket
         self._waits: dict[PeerId, asyncio.Task[None]] = {}
-        self._sockets = sockets(_Way(handler, self._socket_opened, self._socket_lost))
-        self._calls = calls(_Way(handler, self._call_opened, self._call_lost))
+        self._sockets = sockets(_TransportHandler(handler, self._socket_opened, self._socket_lost))
+        self._calls = calls(_TransportHandler(handler, self._call_opened, self._call_lost))
 
     # --- ClientTransport --------------------------------------------------------------------------
 
@@ -162,7 +162,7 @@ class FallbackClientTransport:
             self._handler.lost(member)
 
 
-class _Way:
+class _TransportHandler:
     """The handler of one of the two transports."""
 
     def __init__(

@@ -20,12 +20,12 @@ ENOUGH = 65_536
 SPARE = 1024
 
 
-def raise_limit() -> None:
+def raise_file_limit() -> None:
     """Allow this process as many open files as its user may have, up to `ENOUGH`."""
     allow_open_files(ENOUGH)
 
 
-def left() -> int:
+def free_descriptors() -> int:
     """How many file numbers lie between the lowest free one and the limit."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
@@ -36,7 +36,7 @@ def left() -> int:
     return ENOUGH if limit == resource.RLIM_INFINITY else limit - lowest
 
 
-def spare() -> int:
+def reserved_descriptors() -> int:
     """How many files a member's clients leave to the rest of its process."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return SPARE if limit == resource.RLIM_INFINITY else min(SPARE, limit // 2)

@@ -16,7 +16,7 @@ from raycons.transport.contract import PeerId
 CLIENTS: PeerId = 0  # stands for all clients, which have this id in their greetings
 
 
-class Direction(enum.Flag):
+class FilterDirection(enum.Flag):
     """One direction of the gate, as seen from its transport."""
 
     OUT = enum.auto()
@@ -24,7 +24,7 @@ class Direction(enum.Flag):
     BOTH = OUT | IN
 
 
-class Gate:
+class NetworkFilter:
     """The current restrictions for tests. Each transport has its own gate."""
 
     def __init__(self, random: Random | None = None) -> None:
@@ -32,15 +32,15 @@ class Gate:
         self._random = random or Random()
         self._lost_out = 0.0  # the shares of all frames that are lost, clients' included
         self._lost_in = 0.0
-        self._everyone = Direction(0)  # every peer, known or not
-        self._ways: dict[PeerId, Direction] = {}
+        self._everyone = FilterDirection(0)  # every peer, known or not
+        self._ways: dict[PeerId, FilterDirection] = {}
 
     def stop_talking(
         self,
         peers: Collection[PeerId] | None = None,
         *,
         clients: bool = False,
-        direction: Direction = Direction.BOTH,
+        direction: FilterDirection = FilterDirection.BOTH,
     ) -> None:
         """Cut off these peers (None: all), and clients if requested, in addition to existing
         cuts.
@@ -48,9 +48,9 @@ class Gate:
         if peers is None:
             self._everyone |= direction
         for peer in peers or ():
-            self._ways[peer] = self._ways.get(peer, Direction(0)) | direction
+            self._ways[peer] = self._ways.get(peer, FilterDirection(0)) | direction
         if clients:
-            self._ways[CLIENTS] = self._ways.get(CLIENTS, Direction(0)) | direction
+            self._ways[CLIENTS] = self._ways.get(CLIENTS, FilterDirection(0)) | direction
         self.closed = self.closed or bool(self._everyone) or bool(self._ways)
 
     def lose(self, *, outward: float = 0.0, inward: float = 0.0) -> None:
@@ -61,22 +61,22 @@ class Gate:
     def talk(self) -> None:
         """Remove all restrictions."""
         self._lost_out = self._lost_in = 0.0
-        self._everyone = Direction(0)
+        self._everyone = FilterDirection(0)
         self._ways.clear()
         self.closed = False
 
     def drops_to(self, peer: PeerId) -> bool:
         """Whether a frame to `peer` (CLIENTS: a client) is dropped."""
-        return self._random.random() < self._lost_out or Direction.OUT in self._way(peer)
+        return self._random.random() < self._lost_out or FilterDirection.OUT in self._way(peer)
 
     def drops_from(self, peer: PeerId) -> bool:
         """Whether a frame from `peer` (CLIENTS: a client) is dropped."""
-        return self._random.random() < self._lost_in or Direction.IN in self._way(peer)
+        return self._random.random() < self._lost_in or FilterDirection.IN in self._way(peer)
 
     def separates(self, peer: PeerId) -> bool:
         """Whether a handshake with `peer` cannot complete, because it needs both directions."""
         return max(self._lost_out, self._lost_in) >= 1 or bool(self._way(peer))
 
-    def _way(self, peer: PeerId) -> Direction:
-        way = self._ways.get(peer, Direction(0))
+    def _way(self, peer: PeerId) -> FilterDirection:
+        way = self._ways.get(peer, FilterDirection(0))
         return way if peer == CLIENTS else way | self._everyone

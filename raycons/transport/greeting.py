@@ -30,7 +30,7 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.transport.contract import Greeting
-from raycons.transport.versions import Versions, agreed, disagreement
+from raycons.transport.versions import VersionRange, common_version, mismatch_reason
 
 MAGIC = b"raycons\x00"
 MAX_GREETING_BYTES = 2048
@@ -48,14 +48,14 @@ encode_greeting = msgspec.msgpack.Encoder().encode
 decode_greeting = msgspec.msgpack.Decoder(Greeting).decode
 
 
-class Refusal(NamedTuple):
+class RejectionReason(NamedTuple):
     """Why an authenticated greeting is refused."""
 
     counter: str  # the counter to increment, see `counters.NAMES`
     reason: str  # sent to the other side
 
 
-class Rejected(Exception):
+class HandshakeRejected(Exception):
     """The connection ends here; `farewell` may be sent before it is closed."""
 
     def __init__(self, counter: str, reason: str, farewell: bytes = b"") -> None:
@@ -65,7 +65,7 @@ class Rejected(Exception):
         self.farewell = farewell
 
 
-Judge = Callable[[Greeting], Refusal | None]
+AdmissionCheck = Callable[[Greeting], RejectionReason | None]
 _Steps = Generator[int, bytes, Greeting]  # yields the number of bytes that it needs next
 
 
@@ -76,7 +76,7 @@ class Handshake:
     set; `rest` then has the bytes that followed it.
     """
 
-    def __init__(self, own: Greeting, secret: bytes, judge: Judge) -> None:
+    def __init__(self, own: Greeting, secret: bytes, judge: AdmissionCheck) -> None:
         self.peer: Greeting | None = None
         self._versions = own.versions
         self._secret = secret
@@ -92,14 +92,14 @@ class Handshake:
         self._wanted = 0
 
     @classmethod
-    def dialing(cls, own: Greeting, secret: bytes, judge: Judge) -> Handshake:
+    def dialing(cls, own: Greeting, secret: bytes, judge: AdmissionCheck) -> Handshake:
         """The side that opened the connection; it sends first."""
         handshake = cls(own, secret, judge)
         handshake._begin(handshake._dial())
         return handshake
 
     @classmethod
-    def accepting(cls, own: Greeting, secret: bytes, judge: Judge) -> Handshake:
+    def accepting(cls, own: Greeting, secret: bytes, judge: AdmissionCheck) -> Handshake:
         """The side that accepted the connection; it is silent until it has received the magic."""
         handshake = cls(own, secret, judge)
         handshake._begin(handshake._accept())
@@ -141,13 +141,13 @@ class Handshake:
         self._outgoing += self._proof(_DIALER, hellos)
         verdict = yield 1
         if verdict == _WRONG_PROOF:
-            raise Rejected("rejected_secret", "the other side has another secret")
+            raise HandshakeRejected("rejected_secret", "the other side has another secret")
         proof = yield PROOF_BYTES
         self._check(proof, _ACCEPTOR, hellos, farewell=b"")
         yield from self._hear_reason(verdict)
         refusal = self._judge(peer)
         if refusal is not None:
-            raise Rejected(*refusal, farewell=_REFUSED + _encode_reason(refusal.reason))
+            raise HandshakeRejected(*refusal, farewell=_REFUSED + _encode_reason(refusal.reason))
         self._outgoing += _WELCOME
         return peer
 
@@ -162,7 +162,7 @@ class Handshake:
         refusal = self._judge(peer)
         if refusal is not None:
             farewell = _REFUSED + own_proof + _encode_reason(refusal.reason)
-            raise Rejected(*refusal, farewell=farewell)
+            raise HandshakeRejected(*refusal, farewell=farewell)
         self._outgoing += _WELCOME + own_proof
         verdict = yield 1
         yield from self._hear_reason(verdict)
@@ -172,43 +172,47 @@ class Handshake:
         """Read the other side's HELLO; `farewell` is the answer if there is no common version."""
         magic = yield len(MAGIC)
         if magic != MAGIC:
-            raise Rejected("rejected_stranger", f"not raycons: it began with {magic!r}")
+            raise HandshakeRejected("rejected_stranger", f"not raycons: it began with {magic!r}")
         sizes = yield _VERSIONS_AND_LENGTH.size
         oldest, newest, length = _VERSIONS_AND_LENGTH.unpack(sizes)
-        theirs = Versions(oldest, newest)
-        if agreed(self._versions, theirs) is None:
-            reason = disagreement(self._versions, theirs)
-            raise Rejected("rejected_version", reason, farewell)
+        theirs = VersionRange(oldest, newest)
+        if common_version(self._versions, theirs) is None:
+            reason = mismatch_reason(self._versions, theirs)
+            raise HandshakeRejected("rejected_version", reason, farewell)
         if length > MAX_GREETING_BYTES:
-            raise Rejected("rejected_oversize", f"a greeting of {length} bytes")
+            raise HandshakeRejected("rejected_oversize", f"a greeting of {length} bytes")
         encoded = yield length
         nonce = yield NONCE_BYTES
         try:
             peer = decode_greeting(encoded)
         except (msgspec.MsgspecError, ValueError) as error:
-            raise Rejected("rejected_malformed", f"an invalid greeting: {error}") from error
+            raise HandshakeRejected(
+                "rejected_malformed", f"an invalid greeting: {error}"
+            ) from error
         if peer.versions != theirs:
             reason = f"announced {theirs}, but its greeting says {peer.versions}"
-            raise Rejected("rejected_malformed", reason)
+            raise HandshakeRejected("rejected_malformed", reason)
         return magic + sizes + encoded + nonce, peer
 
     def _hear_reason(self, verdict: bytes) -> Generator[int, bytes, None]:
         if verdict == _WELCOME:
             return
         if verdict != _REFUSED:
-            raise Rejected("rejected_malformed", f"verdict {verdict!r}")
+            raise HandshakeRejected("rejected_malformed", f"verdict {verdict!r}")
         (length,) = _REASON_LENGTH.unpack((yield _REASON_LENGTH.size))
         if length > MAX_REASON_BYTES:
-            raise Rejected("rejected_oversize", f"a reason of {length} bytes")
+            raise HandshakeRejected("rejected_oversize", f"a reason of {length} bytes")
         reason = yield length
-        raise Rejected("refused_by_other", f"refused: {reason.decode(errors='replace')}")
+        raise HandshakeRejected("refused_by_other", f"refused: {reason.decode(errors='replace')}")
 
     def _proof(self, direction: bytes, hellos: bytes) -> bytes:
         return hmac.digest(self._secret, direction + b"\x00" + hellos, "sha256")
 
     def _check(self, proof: bytes, direction: bytes, hellos: bytes, farewell: bytes) -> None:
         if not hmac.compare_digest(proof, self._proof(direction, hellos)):
-            raise Rejected("rejected_secret", "it does not know the cluster's secret", farewell)
+            raise HandshakeRejected(
+                "rejected_secret", "it does not know the cluster's secret", farewell
+            )
 
 
 def _encode_reason(reason: str) -> bytes:

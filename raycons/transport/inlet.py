@@ -8,23 +8,23 @@ from typing import Any
 
 from raycons.transport.contract import Codec, Greeting, PeerId, UnknownKind
 from raycons.transport.counters import Counters
-from raycons.transport.gate import Gate
+from raycons.transport.gate import NetworkFilter
 from raycons.transport.settings import TransportSettings
-from raycons.transport.turn import Turn
+from raycons.transport.turn import TurnBatcher
 from raycons.transport.wire import FrameParser
 
 Deliver = Callable[[int, Any], None]  # group, message
 
 
-class Common:
+class TransportContext:
     """What all connections of one transport share."""
 
     def __init__(
         self,
         *,
         codec: Codec,
-        turn: Turn,
-        gate: Gate,
+        turn: TurnBatcher,
+        gate: NetworkFilter,
         settings: TransportSettings,
         greeting: Greeting,
     ) -> None:
@@ -38,7 +38,7 @@ class Common:
         self.loop = asyncio.get_running_loop()
 
 
-class Inlet:
+class FrameReceiver:
     """Receives the bytes of one authenticated sender, and delivers the messages for this side."""
 
     __slots__ = (
@@ -54,7 +54,7 @@ class Inlet:
         "version",
     )
 
-    def __init__(self, common: Common) -> None:
+    def __init__(self, common: TransportContext) -> None:
         self._counters = common.counters
         self._decode = common.codec.decode
         self._arrived = common.turn.arrived

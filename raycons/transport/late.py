@@ -7,18 +7,18 @@ from typing import Any
 
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
-Make = Callable[[ClientHandler], ClientTransport]
+MakeTransport = Callable[[ClientHandler], ClientTransport]
 
 
-class LateClientTransport:
+class DeferredClientTransport:
     """Implements `ClientTransport`: it drops all messages until `choose`, then passes them on."""
 
-    def __init__(self, handler: ClientHandler, make: Make | None = None) -> None:
+    def __init__(self, handler: ClientHandler, make: MakeTransport | None = None) -> None:
         self._handler = handler
         self.make = make  # of the chosen transport
         self._chosen = None if make is None else make(handler)
 
-    async def choose(self, make: Make) -> None:
+    async def choose(self, make: MakeTransport) -> None:
         """Use the transport that `make` returns from now on, and close the one before it."""
         before, self._chosen = self._chosen, make(self._handler)
         self.make = make

@@ -38,7 +38,7 @@ _LAST = 2**32 - 1
 log = logging.getLogger(__name__)
 
 
-class Lifeline:
+class LivenessSocket:
     """Lasts until `close`, or until the process ends; does nothing on systems without support."""
 
     def __init__(self, opening: int) -> None:
@@ -102,7 +102,7 @@ def _keep_only(file: int) -> None:
         call(_CLOSE_RANGE, 0, file - 1, 0)
 
 
-class Grip(asyncio.Protocol):
+class LivenessWatch(asyncio.Protocol):
     """A peer's end of a lifeline; does nothing if the lifeline is out of reach."""
 
     def __init__(self, opening: int, cut: Callable[[], None]) -> None:

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Greeting
-from raycons.transport.lifeline import Grip
+from raycons.transport.lifeline import LivenessWatch
 
 
-def same_opening(one: Greeting, other: Greeting) -> bool:
+def same_incarnation(one: Greeting, other: Greeting) -> bool:
     """Whether both greetings come from the same opening of the same member."""
     return (
         one.nonce == other.nonce
@@ -31,19 +31,25 @@ class PeerLink:
         self.dialed: Connection | None = None
         self.accepted: Connection | None = None
         self.pipe: Connection | None = None  # the connection to send on; None: not connected
-        self.grip: Grip | None = None  # watches that incarnation's lifeline, while connected
+        self.grip: LivenessWatch | None = (
+            None  # watches that incarnation's lifeline, while connected
+        )
 
     def twin(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from another holder of the connected identity."""
         current = self.greeting
-        if self.pipe is None or current is None or same_opening(current, greeting):
+        if self.pipe is None or current is None or same_incarnation(current, greeting):
             return False
         return greeting.incarnation <= current.incarnation
 
     def replaces(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from a restarted peer whose old incarnation is still connected."""
         current = self.greeting
-        return self.pipe is not None and current is not None and not same_opening(current, greeting)
+        return (
+            self.pipe is not None
+            and current is not None
+            and not same_incarnation(current, greeting)
+        )
 
     def attach_dialed(self, connection: Connection) -> Connection | None:
         """Add a connection that this side dialed; return the one that it replaces, if any."""

@@ -12,10 +12,10 @@ from raycons.transport.contract import Address
 BACKLOG = 1024  # connections that wait to be accepted
 
 
-def every_interface(advertised_host: str) -> str:
+def wildcard_host(advertised_host: str) -> str:
     """The host to listen on, so that `advertised_host` and all others of its family are covered.
 
-    >>> every_interface("10.0.0.1"), every_interface("fd00::1")
+    >>> wildcard_host("10.0.0.1"), wildcard_host("fd00::1")
     ('0.0.0.0', '::')
     """
     return "::" if ":" in advertised_host else "0.0.0.0"

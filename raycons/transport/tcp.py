@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 
 from raycons.transport import files
-from raycons.transport.clients import crowded, next_client_id
+from raycons.transport.clients import next_client_id, too_many_clients_message
 from raycons.transport.connection import Connection
 from raycons.transport.contract import (
     Address,
@@ -34,16 +34,16 @@ from raycons.transport.contract import (
     PeerId,
 )
 from raycons.transport.dialer import Dialer
-from raycons.transport.gate import CLIENTS, Gate
-from raycons.transport.greeting import Handshake, Refusal, Rejected
-from raycons.transport.inlet import Common, Deliver
-from raycons.transport.lifeline import Grip, Lifeline
+from raycons.transport.gate import CLIENTS, NetworkFilter
+from raycons.transport.greeting import Handshake, HandshakeRejected, RejectionReason
+from raycons.transport.inlet import Deliver, TransportContext
+from raycons.transport.lifeline import LivenessSocket, LivenessWatch
 from raycons.transport.links import PeerLink
 from raycons.transport.local import listen_locally
-from raycons.transport.ports import BACKLOG, every_interface, listen_on_first_free
+from raycons.transport.ports import BACKLOG, listen_on_first_free, wildcard_host
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp_client import TcpClientTransport
-from raycons.transport.turn import Turn
+from raycons.transport.turn import TurnBatcher
 
 __all__ = ["TcpClientTransport", "TcpMemberTransport"]
 
@@ -58,7 +58,7 @@ class TcpMemberTransport:
         handler: MemberHandler,
         codec: Codec,
         *,
-        gate: Gate,
+        gate: NetworkFilter,
         settings: TransportSettings,
         random: Random,
         client_context: ssl.SSLContext | None,
@@ -73,17 +73,19 @@ class TcpMemberTransport:
         self._settings = settings
         self._random = random
         self._client_context = client_context
-        self.common = Common(  # public for `ActorClients`, which may run beside this transport
-            codec=codec,
-            turn=Turn(asyncio.get_running_loop(), handler.turn_over),
-            gate=gate,
-            settings=settings,
-            greeting=greeting,
+        self.common = (
+            TransportContext(  # public for `ActorClients`, which may run beside this transport
+                codec=codec,
+                turn=TurnBatcher(asyncio.get_running_loop(), handler.turn_over),
+                gate=gate,
+                settings=settings,
+                greeting=greeting,
+            )
         )
         self.counters = self.common.counters
         self._server: asyncio.Server | None = None
         self._local_server: asyncio.Server | None = None
-        self._lifeline: Lifeline | None = None
+        self._lifeline: LivenessSocket | None = None
         self._known: dict[PeerId, Address] = {}
         self._links: dict[PeerId, PeerLink] = {}
         self._dialers: dict[PeerId, Dialer] = {}
@@ -105,7 +107,7 @@ class TcpMemberTransport:
         advertised_host: str,
         host: str | None = None,
         ports: Iterable[int] = (0,),
-        gate: Gate | None = None,
+        gate: NetworkFilter | None = None,
         settings: TransportSettings | None = None,
         server_context: ssl.SSLContext | None = None,
         client_context: ssl.SSLContext | None = None,
@@ -121,12 +123,12 @@ class TcpMemberTransport:
             secret,
             handler,
             codec,
-            gate=gate or Gate(),
+            gate=gate or NetworkFilter(),
             settings=settings or TransportSettings(),
             random=random,
             client_context=client_context,
         )
-        listened = host if host is not None else every_interface(advertised_host)
+        listened = host if host is not None else wildcard_host(advertised_host)
         await transport._listen(listened, advertised_host, tuple(ports), server_context)
         return transport
 
@@ -219,7 +221,7 @@ class TcpMemberTransport:
         loop = asyncio.get_running_loop()
         tls_deadline_s = self._settings.handshake_deadline_s if context is not None else None
         # The loop accepts all waiting connections before it greets, or refuses, the first of them.
-        backlog = min(BACKLOG, files.left() // 16)
+        backlog = min(BACKLOG, files.free_descriptors() // 16)
         self._server = await loop.create_server(
             self._accept,
             sock=listen_on_first_free(host, ports),
@@ -231,7 +233,7 @@ class TcpMemberTransport:
         self.address = Address(advertised_host, self._server.sockets[0].getsockname()[1])
         self._greeting = msgspec.structs.replace(self._greeting, address=tuple(self.address))
         # peers look for it right after the greeting
-        self._lifeline = Lifeline(self._greeting.opening)
+        self._lifeline = LivenessSocket(self._greeting.opening)
         await self._server.start_serving()
         local = listen_locally(self.address, backlog) if context is None else None
         if local is not None:
@@ -258,29 +260,29 @@ class TcpMemberTransport:
         handshake = Handshake.dialing(self._greeting, self._secret, judge)
         return Connection(self, self.common, handshake, dialed=id)
 
-    def _judge_dialed(self, id: PeerId, greeting: Greeting) -> Refusal | None:
+    def _judge_dialed(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         if greeting.id != id:
-            return Refusal("rejected_identity", f"dialed member {id}, found {greeting.id}")
+            return RejectionReason("rejected_identity", f"dialed member {id}, found {greeting.id}")
         return self._judge(greeting)
 
-    def _judge(self, greeting: Greeting) -> Refusal | None:
+    def _judge(self, greeting: Greeting) -> RejectionReason | None:
         """Why an authenticated greeting is refused; None: it is accepted."""
         if self.gate.closed and self.gate.separates(greeting.id):
-            raise Rejected("dropped_gate", "cut off by fault injection")
+            raise HandshakeRejected("dropped_gate", "cut off by fault injection")
         if greeting.cluster != self._greeting.cluster:
             reason = f"this is cluster {self._greeting.cluster}, not {greeting.cluster}"
-            return Refusal("rejected_cluster", reason)
+            return RejectionReason("rejected_cluster", reason)
         if greeting.id == self._greeting.id:
-            return Refusal("rejected_identity", f"this is member {greeting.id} itself")
+            return RejectionReason("rejected_identity", f"this is member {greeting.id} itself")
         link = self._links.get(greeting.id)
         if link is not None and link.twin(greeting):
             reason = f"another process with identity {greeting.id} is connected, and is not older"
-            return Refusal("rejected_identity", reason)
-        if greeting.id == CLIENTS and files.left() < files.spare():
-            return Refusal("rejected_crowd", crowded(len(self._clients)))
+            return RejectionReason("rejected_identity", reason)
+        if greeting.id == CLIENTS and files.free_descriptors() < files.reserved_descriptors():
+            return RejectionReason("rejected_crowd", too_many_clients_message(len(self._clients)))
         reason_of_member = self._handler.admit(greeting)
         if reason_of_member is not None:
-            return Refusal("rejected_admission", reason_of_member)
+            return RejectionReason("rejected_admission", reason_of_member)
         return None
 
     # --- Owner ------------------------------------------------------------------------------------
@@ -293,7 +295,7 @@ class TcpMemberTransport:
         if connection.dialed:
             return True
         crowd = len(self._strangers) >= self._settings.max_strangers
-        if crowd or files.left() < files.spare() * 3 // 4:
+        if crowd or files.free_descriptors() < files.reserved_descriptors() * 3 // 4:
             return False
         self._strangers.add(connection)
         return True
@@ -365,6 +367,6 @@ class TcpMemberTransport:
             if not connection.dialed:
                 dialer.retry_now()
         if not was_connected:
-            link.grip = Grip(peer.opening, partial(self._died, peer.id))
+            link.grip = LivenessWatch(peer.opening, partial(self._died, peer.id))
             self._handler.connected(peer.id, peer)
         return partial(self._handler.received, peer.id)

@@ -15,11 +15,11 @@ from typing import Any
 from raycons.transport.connection import Connection
 from raycons.transport.contract import Address, ClientHandler, Codec, Greeting, PeerId
 from raycons.transport.dialer import Dialer
-from raycons.transport.gate import Gate
-from raycons.transport.greeting import Handshake, Refusal
-from raycons.transport.inlet import Common, Deliver
+from raycons.transport.gate import NetworkFilter
+from raycons.transport.greeting import Handshake, RejectionReason
+from raycons.transport.inlet import Deliver, TransportContext
 from raycons.transport.settings import TransportSettings
-from raycons.transport.turn import Turn
+from raycons.transport.turn import TurnBatcher
 
 _transports: weakref.WeakSet[TcpClientTransport] = weakref.WeakSet()
 
@@ -45,12 +45,12 @@ class TcpClientTransport:
         *,
         random: Random,
         group: int = 0,
-        gate: Gate | None = None,
+        gate: NetworkFilter | None = None,
         settings: TransportSettings | None = None,
         client_context: ssl.SSLContext | None = None,
     ) -> None:
         """`greeting` names the cluster, with id 0; `group` is the group that messages are for."""
-        self.gate = gate or Gate()
+        self.gate = gate or NetworkFilter()
         self._greeting = greeting
         self._secret = secret
         self._handler = handler
@@ -59,9 +59,9 @@ class TcpClientTransport:
         self._group = group
         self._settings = settings or TransportSettings()
         self._context = client_context
-        self._common = Common(
+        self._common = TransportContext(
             codec=codec,
-            turn=Turn(asyncio.get_running_loop(), lambda: None),
+            turn=TurnBatcher(asyncio.get_running_loop(), lambda: None),
             gate=self.gate,
             settings=self._settings,
             greeting=greeting,
@@ -157,12 +157,12 @@ class TcpClientTransport:
         handshake = Handshake.dialing(self._greeting, self._secret, partial(self._judge, id))
         return Connection(self, self._common, handshake, dialed=id)
 
-    def _judge(self, id: PeerId, greeting: Greeting) -> Refusal | None:
+    def _judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         if greeting.id != id:
-            return Refusal("rejected_identity", f"dialed member {id}, found {greeting.id}")
+            return RejectionReason("rejected_identity", f"dialed member {id}, found {greeting.id}")
         if greeting.cluster != self._greeting.cluster:
             reason = f"this is a client of cluster {self._greeting.cluster}"
-            return Refusal("rejected_cluster", reason)
+            return RejectionReason("rejected_cluster", reason)
         return None
 
     def _unreachable(self, id: PeerId, reason: str) -> None:

@@ -16,21 +16,21 @@ from typing import NamedTuple
 from raycons.errors import TransportError
 
 
-class Contexts(NamedTuple):
+class TlsContexts(NamedTuple):
     """The TLS contexts of server and client; both None: plain TCP."""
 
     server: ssl.SSLContext | None
     client: ssl.SSLContext | None
 
 
-def contexts_of_ray(environment: Mapping[str, str] = os.environ) -> Contexts:
+def ray_tls_contexts(environment: Mapping[str, str] = os.environ) -> TlsContexts:
     """The contexts that Ray's own settings require.
 
     Raises TransportError if TLS is on and a certificate or key is missing or unreadable. Falling
     back to plain TCP would silently drop the protection that the user turned on.
     """
     if environment.get("RAY_USE_TLS", "0").lower() not in ("1", "true"):
-        return Contexts(None, None)
+        return TlsContexts(None, None)
     certificate, key = (
         _path(environment, name) for name in ("RAY_TLS_SERVER_CERT", "RAY_TLS_SERVER_KEY")
     )
@@ -53,7 +53,7 @@ def contexts_of_ray(environment: Mapping[str, str] = os.environ) -> Contexts:
             f"RAY_TLS_SERVER_CERT={certificate}, RAY_TLS_SERVER_KEY={key}, "
             f"RAY_TLS_CA_CERT={authority}"
         ) from error
-    return Contexts(server, client)
+    return TlsContexts(server, client)
 
 
 def _path(environment: Mapping[str, str], name: str) -> str:

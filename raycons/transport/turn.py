@@ -20,10 +20,10 @@ class Flushable(Protocol):
 # If this many turns, each started by one read, happen in this time, the next reads probably come
 # together.
 MANY = 4
-TOGETHER_S = 0.0005  # uvloop's clock has whole milliseconds, so this means: in the same one
+BATCH_WINDOW_S = 0.0005  # uvloop's clock has whole milliseconds, so this means: in the same one
 
 
-class Turn:
+class TurnBatcher:
     """Ends each turn: first the handler's `turn_over`, then all writes gathered in the turn.
 
     One callback does both, so that messages sent in `turn_over` leave in the same write, without
@@ -82,7 +82,7 @@ class Turn:
             if self._arrived:
                 self._arrived = False
                 now = self._clock()
-                self._crowded = self._reads > 1 or now - self._ends[0] <= TOGETHER_S
+                self._crowded = self._reads > 1 or now - self._ends[0] <= BATCH_WINDOW_S
                 self._ends.append(now)
                 self._reads = 0
                 self._turn_over()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class Versions(NamedTuple):
+class VersionRange(NamedTuple):
     """A range of protocol versions, including both ends."""
 
     oldest: int
@@ -23,16 +23,17 @@ class Versions(NamedTuple):
         return f"protocol versions {self.oldest} to {self.newest}"
 
 
-def agreed(own: Versions, theirs: Versions) -> int | None:
+def common_version(own: VersionRange, theirs: VersionRange) -> int | None:
     """The newest version that both sides speak; None if there is none.
 
-    >>> agreed(Versions(3, 5), Versions(4, 9)), agreed(Versions(3, 5), Versions(6, 9))
+    >>> own = VersionRange(3, 5)
+    >>> common_version(own, VersionRange(4, 9)), common_version(own, VersionRange(6, 9))
     (5, None)
     """
     newest = min(own.newest, theirs.newest)
     return newest if newest >= max(own.oldest, theirs.oldest) else None
 
 
-def disagreement(own: Versions, theirs: Versions) -> str:
+def mismatch_reason(own: VersionRange, theirs: VersionRange) -> str:
     """Why two sides cannot communicate, from the point of view of `own`."""
     return f"it speaks {theirs}, this side {own}: upgrade the older of the two"

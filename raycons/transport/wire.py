@@ -22,7 +22,7 @@ HEADER_BYTES = HEADER.size
 FrameSink = Callable[[int, int, int, int, bytes], None]
 
 
-class Oversize(Malformed):
+class FrameTooLarge(Malformed):
     """A frame announces more bytes than the limit: the connection ends, and nothing is buffered."""
 
 
@@ -92,5 +92,5 @@ class FrameParser:
             self._sink(version, kind, group, incarnation, bytes(memoryview(partial)[HEADER_BYTES:]))
         return taken
 
-    def _oversize(self, length: int) -> Oversize:
-        return Oversize(f"a frame of {length} bytes; the limit is {self._max_body_bytes}")
+    def _oversize(self, length: int) -> FrameTooLarge:
+        return FrameTooLarge(f"a frame of {length} bytes; the limit is {self._max_body_bytes}")

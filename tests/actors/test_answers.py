@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from raycons.actors.results import Answers, CallId, Page
+from raycons.actors.results import CallId, ResultCache, ResultPage
 from raycons.errors import Refused
 
 
@@ -16,8 +16,8 @@ class Disk:
 
     def __init__(self, **bounds: int) -> None:
         self.bounds = bounds
-        self.pages: dict[int, Page] = {}
-        self.answers = Answers(**bounds)
+        self.pages: dict[int, ResultPage] = {}
+        self.answers = ResultCache(**bounds)
 
     def add(self, *answers: tuple[str, int, bytes]) -> None:
         calls = [(CallId(caller, number), answer) for caller, number, answer in answers]
@@ -27,7 +27,7 @@ class Disk:
             del self.pages[old]
 
     def restart(self) -> None:
-        self.answers = Answers(**self.bounds)
+        self.answers = ResultCache(**self.bounds)
         self.answers.load(sorted(self.pages.items()))
 
 

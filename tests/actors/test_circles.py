@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from raycons.actors.deadlocks import Circle, Step, search
-from raycons.actors.waits import Awaited
+from raycons.actors.deadlocks import WaitCycle, WaitEdge, find_cycle
+from raycons.actors.waits import AwaitedCall
 
 
 class Town:
@@ -18,19 +18,21 @@ class Town:
         """For each actor those whose calls its method awaits: "b!" if b runs the call, else "b"."""
         self.waits = waits
 
-    def of(self, actor: str) -> list[Awaited]:
-        return [Awaited(name, name.rstrip("!")) for name in self.waits[actor].split()]
+    def of(self, actor: str) -> list[AwaitedCall]:
+        return [AwaitedCall(name, name.rstrip("!")) for name in self.waits[actor].split()]
 
-    async def ask(self, awaited: Awaited, steps: list[Step]) -> Circle | None:
+    async def ask(self, awaited: AwaitedCall, steps: list[WaitEdge]) -> WaitCycle | None:
         actor = awaited.actor
         if actor not in self.waits:
             return None  # it is no durable actor
-        step = Step(actor, f"{actor}.run", has_queue=not awaited.task.endswith("!"))
-        return await search([*steps, step], self.of(actor), self.ask)
+        step = WaitEdge(actor, f"{actor}.run", has_queue=not awaited.task.endswith("!"))
+        return await find_cycle([*steps, step], self.of(actor), self.ask)
 
     def circle(self, first: str) -> list[str]:
         """The actors of the circle that `first` finds."""
-        found = asyncio.run(search([Step(first, f"{first}.run", True)], self.of(first), self.ask))
+        found = asyncio.run(
+            find_cycle([WaitEdge(first, f"{first}.run", True)], self.of(first), self.ask)
+        )
         return [] if found is None else [step.actor for step in found.steps]
 
 

@@ -13,7 +13,7 @@ import pytest
 import ray
 
 import raycons
-from raycons.actors.classes import options_of_methods
+from raycons.actors.classes import method_options
 from raycons.actors.handles import DurableActor, DurableClass
 
 
@@ -102,7 +102,7 @@ def test_the_class_is_stored_as_released_versions_read_it() -> None:
 
 
 def test_options_of_methods_reach_their_calls() -> None:
-    options = options_of_methods(Budget.__wrapped__)
+    options = method_options(Budget.__wrapped__)
     assert options == {"both": {"num_returns": 2, "max_task_retries": 0}}
     handle = DurableActor("prod", "a", "Budget", ("both",), None, 0, options)
     assert handle.both._options == options["both"]
@@ -119,5 +119,5 @@ def test_the_concurrency_group_of_a_method_is_ignored(caplog: pytest.LogCaptureF
         @ray.method(concurrency_group="io")
         def read(self) -> None: ...
 
-    assert options_of_methods(raycons.durable(Server).__wrapped__) == {}
+    assert method_options(raycons.durable(Server).__wrapped__) == {}
     assert "method=Server.read option=concurrency_group" in caplog.text

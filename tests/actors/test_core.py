@@ -15,9 +15,9 @@ import msgspec
 import pytest
 
 from raycons.actors import maps
-from raycons.actors.core import Actor, Call, Commit
-from raycons.actors.results import CallId, Page
-from raycons.actors.storage import Batch, Head
+from raycons.actors.core import ActorCall, ActorCommit, ActorCore
+from raycons.actors.results import CallId, ResultPage
+from raycons.actors.storage import ActorMetadata, WriteBatch
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 
@@ -53,7 +53,7 @@ class Disk:
         self.pairs: dict[bytes, bytes] = {}
         self.epoch = 0
 
-    def commit(self, epoch: int, batch: Batch) -> bool:
+    def commit(self, epoch: int, batch: WriteBatch) -> bool:
         if epoch != self.epoch:
             return False
         for prefix in batch.ranges:
@@ -84,16 +84,16 @@ class Copy:
     def __init__(self, disk: Disk) -> None:
         disk.epoch += 1
         self.disk, self.epoch = disk, disk.epoch
-        self.shelf = maps.Shelf(disk, LIMITS.max_value_bytes)
-        self.inbox: deque[Call] = deque()
+        self.shelf = maps.MapCache(disk, LIMITS.max_value_bytes)
+        self.inbox: deque[ActorCall] = deque()
         self.arrived: set[CallId] = set()
-        self.under_way: Commit | None = None
-        maps.install(self.shelf)
-        self.actor = Actor(Ledger, PREFIX, self.shelf, LIMITS)
+        self.under_way: ActorCommit | None = None
+        maps.install_cache(self.shelf)
+        self.actor = ActorCore(Ledger, PREFIX, self.shelf, LIMITS)
         fields = {key[13:].decode(): disk.pairs[key] for key in disk.below(PREFIX + b"fields/")}
         if fields:
             pages = [
-                (int(key[14:]), msgspec.msgpack.decode(disk.pairs[key], type=Page))
+                (int(key[14:]), msgspec.msgpack.decode(disk.pairs[key], type=ResultPage))
                 for key in disk.below(PREFIX + b"answers/")
             ]
             names = {key[11:].partition(b"/")[0].decode() for key in disk.below(PREFIX + b"maps/")}
@@ -103,12 +103,12 @@ class Copy:
         assert disk.commit(self.epoch, batch)
 
     def run(self) -> None:
-        maps.install(self.shelf)
+        maps.install_cache(self.shelf)
         self.actor.run(self.inbox.popleft())
 
 
-def head() -> Head:
-    return Head(
+def head() -> ActorMetadata:
+    return ActorMetadata(
         kind="Ledger",
         version=0,
         parameters=[],
@@ -144,12 +144,12 @@ class Caller:
             return
         answer = copy.actor.answers.find(id)
         if answer is not None:
-            self.answered(id, Call(id, method, arguments, {}, result=maps.loads(answer)))
+            self.answered(id, ActorCall(id, method, arguments, {}, result=maps.loads(answer)))
             return
         copy.arrived.add(id)
-        copy.inbox.append(Call(id, method, arguments, {}))
+        copy.inbox.append(ActorCall(id, method, arguments, {}))
 
-    def answered(self, id: CallId, call: Call) -> None:
+    def answered(self, id: CallId, call: ActorCall) -> None:
         if self.call is None or self.call[0] != id:
             return  # the answer to an attempt that was repeated
         self.call = None
@@ -240,13 +240,13 @@ class Cached:
 
 def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None:
     disk = Disk()
-    shelf = maps.Shelf(disk, LIMITS.max_value_bytes)
-    maps.install(shelf)
-    actor = Actor(Cached, PREFIX, shelf, LIMITS)
+    shelf = maps.MapCache(disk, LIMITS.max_value_bytes)
+    maps.install_cache(shelf)
+    actor = ActorCore(Cached, PREFIX, shelf, LIMITS)
     assert disk.commit(disk.epoch, actor.make((), {}))
 
-    def call(method: str, *arguments: Any) -> Call:
-        made = Call(CallId("a", 1), method, arguments, {})
+    def call(method: str, *arguments: Any) -> ActorCall:
+        made = ActorCall(CallId("a", 1), method, arguments, {})
         actor.run(made)
         return made
 
@@ -262,7 +262,7 @@ def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None
 @pytest.fixture(autouse=True)
 def _no_shelf_remains() -> Iterator[None]:
     yield
-    maps._shelf = None
+    maps._cache = None
 
 
 def live(seeds: range) -> None:
@@ -289,14 +289,14 @@ def test_every_call_counts_once_whatever_is_lost(first_seed: int) -> None:
     ids=["answers are forgotten", "nothing is taken back", "uncommitted entries are forgotten"],
 )
 def test_the_simulation_finds_what_is_broken_on_purpose(
-    broken: Callable[[Actor], None], monkeypatch: pytest.MonkeyPatch
+    broken: Callable[[ActorCore], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    build = Actor.__init__
+    build = ActorCore.__init__
 
-    def build_broken(self: Actor, *arguments: Any) -> None:
+    def build_broken(self: ActorCore, *arguments: Any) -> None:
         build(self, *arguments)
         broken(self)
 
-    monkeypatch.setattr(Actor, "__init__", build_broken)
+    monkeypatch.setattr(ActorCore, "__init__", build_broken)
     with pytest.raises((AssertionError, KeyError)):
         live(range(100))

@@ -108,4 +108,4 @@ def test_an_error_says_where_a_missing_field_can_come_from() -> None:
     with pytest.raises(AttributeError) as caught:
         program.call("write")
     assert "New was restored from its fields, without 'log'" in caught.value.__notes__[0]
-    maps._shelf = None
+    maps._cache = None

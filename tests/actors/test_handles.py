@@ -18,8 +18,8 @@ def test_a_handle_finds_its_actor_again_in_another_ray(monkeypatch: pytest.Monke
         found.append(wanted)
         return second
 
-    monkeypatch.setattr(handles, "connection", lambda: connections[-1])
-    monkeypatch.setattr(handles, "has_ended", lambda host: False)
+    monkeypatch.setattr(handles, "ray_connection_id", lambda: connections[-1])
+    monkeypatch.setattr(handles, "is_actor_dead", lambda host: False)
     monkeypatch.setattr(handles, "find_host", find)
     actor = handles.DurableActor("prod", "gpu", "Budget", ("spend",), first, 2)
     assert actor._find_call() == "first"

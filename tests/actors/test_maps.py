@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from raycons.actors import maps
-from raycons.actors.maps import Changes, Map, Shelf, decoded_key, encoded_key
+from raycons.actors.maps import Changes, Map, MapCache, decode_key, encode_key
 from raycons.errors import BadArgument
 
 PAGE = 3
@@ -52,8 +52,8 @@ class Actor:
 
     def __init__(self) -> None:
         self.disk = Committed()
-        self.shelf = Shelf(self.disk, max_value_bytes=1000)
-        maps.install(self.shelf)
+        self.shelf = MapCache(self.disk, max_value_bytes=1000)
+        maps.install_cache(self.shelf)
         self.map: Map[Any, Any] = Map()
         self.under_way: deque[Changes] = deque()
 
@@ -77,8 +77,8 @@ def test_a_call_costs_what_it_touches() -> None:
     actor.end_call()
     actor.commit()
     assert actor.disk.reads == 0
-    actor.shelf = Shelf(actor.disk, max_value_bytes=1000)
-    maps.install(actor.shelf)
+    actor.shelf = MapCache(actor.disk, max_value_bytes=1000)
+    maps.install_cache(actor.shelf)
     restored = pickle.loads(pickle.dumps(actor.map))
     assert len(restored) == 1000
     restored[7].append("more")
@@ -112,7 +112,7 @@ def test_what_a_map_cannot_store_is_named() -> None:
 
 
 def test_a_map_is_of_no_use_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(maps, "_shelf", None)
+    monkeypatch.setattr(maps, "_cache", None)
     with pytest.raises(BadArgument, match="works only inside its durable actor"):
         Map({"a": 1})
 
@@ -170,8 +170,8 @@ class LikeADict(RuleBasedStateMachine):
     @rule()
     def restart(self) -> None:
         self.commit()
-        self.actor.shelf = Shelf(self.actor.disk, max_value_bytes=1000)
-        maps.install(self.actor.shelf)
+        self.actor.shelf = MapCache(self.actor.disk, max_value_bytes=1000)
+        maps.install_cache(self.actor.shelf)
 
     @invariant()
     def they_are_equal(self) -> None:
@@ -186,9 +186,9 @@ TestLikeADict.settings = settings(max_examples=60, stateful_step_count=30, deadl
 
 @given(keys)
 def test_keys_come_back(key: Any) -> None:
-    assert decoded_key(encoded_key(key)) == key
+    assert decode_key(encode_key(key)) == key
 
 
 @given(st.integers(), st.integers())
 def test_numbers_keep_their_order(one: int, other: int) -> None:
-    assert (one < other) == (encoded_key(one) < encoded_key(other))
+    assert (one < other) == (encode_key(one) < encode_key(other))

@@ -16,8 +16,8 @@ import pytest
 from ray.exceptions import AsyncioActorExit
 
 from raycons.actors import maps, methods
-from raycons.actors.core import Actor, Call
-from raycons.actors.methods import Methods
+from raycons.actors.core import ActorCall, ActorCore
+from raycons.actors.methods import MethodThread
 from raycons.actors.results import CallId
 from raycons.client.settings import ClientSettings
 from tests.actors.test_core import Disk
@@ -115,14 +115,14 @@ class Running:
 
     def __init__(self, kind: type = Thing) -> None:
         self._ended: queue.SimpleQueue[None] = queue.SimpleQueue()
-        self.methods = Methods("thing", lambda: self._ended.put(None))
-        self._actor = Actor(kind, b"actor/", maps.Shelf(Disk(), 1 << 20), ClientSettings())
+        self.methods = MethodThread("thing", lambda: self._ended.put(None))
+        self._actor = ActorCore(kind, b"actor/", maps.MapCache(Disk(), 1 << 20), ClientSettings())
         asyncio.run(self.methods.first(lambda: self._actor.make((), {})))
 
     def call(self, *methods: str, arguments: tuple[Any, ...] = ()) -> list[Any]:
         """Call these methods at once; returns their results and errors."""
         calls = [
-            Call(CallId("me", number), name, arguments, {})
+            ActorCall(CallId("me", number), name, arguments, {})
             for number, name in enumerate(methods, 1)
         ]
         self.methods.run(self._actor, calls)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 
-from raycons.actors.order import MISSING_S, STRANGER_S, Order
+from raycons.actors.order import MISSING_S, UNKNOWN_CALLER_S, CallSequencer
 from raycons.actors.results import CallId
 
 
 def test_a_call_waits_for_the_one_before_it() -> None:
-    order: Order[str] = Order()
+    order: CallSequencer[str] = CallSequencer()
     assert order.arrived(CallId("a", 10), 0, "first") == (["first"], 0.0)
     assert order.arrived(CallId("a", 30), 20, "third") == ([], MISSING_S)
     assert order.holds("a", 20)
@@ -20,10 +20,10 @@ def test_a_call_waits_for_the_one_before_it() -> None:
 
 
 def test_a_call_runs_without_a_missing_one_after_a_while() -> None:
-    assert Order().arrived(CallId("a", 30), 20, "third") == ([], MISSING_S)
-    order: Order[str] = Order(restarted=True)
-    assert order.arrived(CallId("a", 30), 20, "third") == ([], STRANGER_S)
-    assert order.arrived(CallId("a", 20), 10, "second") == ([], STRANGER_S)
+    assert CallSequencer().arrived(CallId("a", 30), 20, "third") == ([], MISSING_S)
+    order: CallSequencer[str] = CallSequencer(restarted=True)
+    assert order.arrived(CallId("a", 30), 20, "third") == ([], UNKNOWN_CALLER_S)
+    assert order.arrived(CallId("a", 20), 10, "second") == ([], UNKNOWN_CALLER_S)
     assert order.release(CallId("a", 30), 20) == ["second", "third"]
     assert order.release(CallId("a", 20), 10) == []
     assert order.arrived(CallId("a", 10), 0, "a repeated first") == (["a repeated first"], 0.0)
@@ -31,7 +31,7 @@ def test_a_call_runs_without_a_missing_one_after_a_while() -> None:
 
 
 def test_a_call_does_not_run_early_because_another_has_waited() -> None:
-    order: Order[str] = Order()
+    order: CallSequencer[str] = CallSequencer()
     order.arrived(CallId("a", 10), 0, "first")
     assert order.arrived(CallId("a", 30), 20, "third") == ([], MISSING_S)
     assert order.arrived(CallId("a", 20), 10, "second") == (["second", "third"], 0.0)
@@ -46,7 +46,7 @@ def test_any_arrival_gives_the_order_of_the_caller() -> None:
         numbers = sorted(draw.sample(range(1, 1000), 20))
         calls = list(zip(numbers, [0, *numbers], strict=False))
         draw.shuffle(calls)
-        order: Order[int] = Order()
+        order: CallSequencer[int] = CallSequencer()
         ran: list[int] = []
         for number, previous in calls:
             ran += order.arrived(CallId("a", number), previous, number)[0]

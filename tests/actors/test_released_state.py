@@ -8,13 +8,13 @@ import msgspec
 import pytest
 
 from raycons.actors import maps
-from raycons.actors.core import Actor, Call
-from raycons.actors.results import CallId, Page
-from raycons.actors.storage import Head, label
+from raycons.actors.core import ActorCall, ActorCore
+from raycons.actors.results import CallId, ResultPage
+from raycons.actors.storage import ActorMetadata, class_label
 from raycons.client.settings import ClientSettings
 from raycons.serialization.origins import origin_of
 from raycons.serialization.pickles import loads
-from raycons.steps.handle import _Stored
+from raycons.steps.handle import _StepRecord
 from tests.actors.released import Account, State
 from tests.actors.test_core import PREFIX, Disk
 
@@ -60,16 +60,16 @@ STEP = b"\x94\xd9$tests.actors.released.Account.look\xc46" + OPEN + b"\x00\x00"
 def test_a_stored_actor_opens_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Disk()
     disk.pairs = {PREFIX + f"maps/{MAP}/stea".encode(): OPEN}
-    shelf = maps.Shelf(disk, 10**6)
-    monkeypatch.setattr(maps, "_shelf", shelf)
-    actor = Actor(Account, PREFIX, shelf, ClientSettings())
-    head = msgspec.msgpack.decode(HEAD, type=Head)
-    assert (head.kind, head.version) == (label(Account), 1)
-    page = msgspec.msgpack.decode(ANSWERS, type=Page)
+    shelf = maps.MapCache(disk, 10**6)
+    monkeypatch.setattr(maps, "_cache", shelf)
+    actor = ActorCore(Account, PREFIX, shelf, ClientSettings())
+    head = msgspec.msgpack.decode(HEAD, type=ActorMetadata)
+    assert (head.kind, head.version) == (class_label(Account), 1)
+    page = msgspec.msgpack.decode(ANSWERS, type=ResultPage)
     changes = actor.load(head, 1, FIELDS, [(1, page)], [MAP])
     assert not changes
     assert actor.answers.find(CallId("a", 7)) == pickle.dumps(97, 5)
-    call = Call(CallId("a", 8), "look", (), {})
+    call = ActorCall(CallId("a", 8), "look", (), {})
     actor.run(call)
     assert call.result == (97, State.OPEN, State.OPEN, 0.5, 4)
 
@@ -84,6 +84,6 @@ def test_a_stored_actor_can_be_started_and_called() -> None:
 
 
 def test_the_result_of_a_step_belongs_to_the_same_function() -> None:
-    stored = msgspec.msgpack.decode(STEP, type=_Stored)
+    stored = msgspec.msgpack.decode(STEP, type=_StepRecord)
     assert origin_of(Account.look).is_stored_as(stored.step, stored.file)
     assert loads(stored.answer) is State.OPEN

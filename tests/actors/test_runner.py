@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from raycons.actors import maps, order, runner
-from raycons.actors.core import Actor, Call
-from raycons.actors.fields import Fields
+from raycons.actors.core import ActorCall, ActorCore
+from raycons.actors.fields import FieldTracker
 from raycons.actors.results import CallId
-from raycons.actors.runner import Request, Runner
-from raycons.actors.start import RunFirst
+from raycons.actors.runner import ActorRunner, CallRequest
+from raycons.actors.start import RunOnMethodThread
 from raycons.client.settings import ClientSettings
 from tests.actors.test_core import Disk
 
@@ -38,29 +38,29 @@ class NoStorage:
         """See Storage."""
 
 
-async def opened(run_first: RunFirst) -> tuple[Actor, Any]:
-    actor = Actor(Log, b"log/", maps.Shelf(Disk(), 1 << 20), ClientSettings())
+async def opened(run_first: RunOnMethodThread) -> tuple[ActorCore, Any]:
+    actor = ActorCore(Log, b"log/", maps.MapCache(Disk(), 1 << 20), ClientSettings())
     await run_first(lambda: actor.make((), {}))
     return actor, NoStorage()
 
 
-async def opened_again(run_first: RunFirst) -> tuple[Actor, Any]:
+async def opened_again(run_first: RunOnMethodThread) -> tuple[ActorCore, Any]:
     actor, storage = await opened(run_first)
     actor.restarted = True
     return actor, storage
 
 
-async def call(running: Runner, number: int, caller: str = "me") -> list[int]:
+async def call(running: ActorRunner, number: int, caller: str = "me") -> list[int]:
     id = CallId(caller, number)
     answer = asyncio.get_running_loop().create_future()
-    running.run(Request(id, number - 1, Call(id, "add", (number,), {}), answer))
+    running.run(CallRequest(id, number - 1, ActorCall(id, "add", (number,), {}), answer))
     return await answer  # type: ignore[no-any-return]
 
 
 def test_a_call_waits_while_older_ones_still_arrive(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(order, "MISSING_S", MISSING_S)
     monkeypatch.setattr(runner, "MISSING_S", MISSING_S)
-    running = Runner("log")
+    running = ActorRunner("log")
     running.start(opened)
 
     async def main() -> None:
@@ -81,9 +81,11 @@ def test_a_call_waits_while_older_ones_still_arrive(monkeypatch: pytest.MonkeyPa
 
 def test_the_fields_are_compared_once_for_each_call(monkeypatch: pytest.MonkeyPatch) -> None:
     compared = []
-    changes = Fields.changes
-    monkeypatch.setattr(Fields, "changes", lambda self: [compared.append(1), changes(self)][1])
-    running = Runner("log")
+    changes = FieldTracker.changes
+    monkeypatch.setattr(
+        FieldTracker, "changes", lambda self: [compared.append(1), changes(self)][1]
+    )
+    running = ActorRunner("log")
     running.start(opened)
 
     async def main() -> None:
@@ -98,10 +100,10 @@ def test_the_fields_are_compared_once_for_each_call(monkeypatch: pytest.MonkeyPa
 def test_a_restarted_actor_keeps_the_order_of_calls_that_take_long_to_arrive(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    for name in ("MISSING_S", "STRANGER_S"):
+    for name in ("MISSING_S", "UNKNOWN_CALLER_S"):
         monkeypatch.setattr(order, name, MISSING_S)
         monkeypatch.setattr(runner, name, MISSING_S)
-    running = Runner("log")
+    running = ActorRunner("log")
     running.start(opened_again)
 
     async def main() -> None:
@@ -115,12 +117,12 @@ def test_a_restarted_actor_keeps_the_order_of_calls_that_take_long_to_arrive(
 
 
 def test_a_restarted_actor_waits_for_the_calls_between_others() -> None:
-    running = Runner("log")
+    running = ActorRunner("log")
     running.start(opened_again)
 
     async def main() -> None:
         answers = [asyncio.create_task(call(running, number)) for number in (20, 15, 12)]
-        await asyncio.sleep(2 * order.STRANGER_S)  # Ray sends the others after a pause
+        await asyncio.sleep(2 * order.UNKNOWN_CALLER_S)  # Ray sends the others after a pause
         answers += [asyncio.create_task(call(running, n)) for n in (18, 11, 13, 17, 14, 19, 16)]
         assert await answers[0] == [*range(11, 21)]
 
@@ -132,7 +134,7 @@ def test_a_call_does_not_wait_longer_because_others_have_slow_arguments(
 ) -> None:
     monkeypatch.setattr(order, "MISSING_S", MISSING_S)
     monkeypatch.setattr(runner, "MISSING_S", MISSING_S)
-    running = Runner("log")
+    running = ActorRunner("log")
     running.start(opened)
 
     async def main() -> None:

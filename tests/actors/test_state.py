@@ -16,9 +16,9 @@ import pydantic.v1
 import pytest
 
 from raycons.actors import maps
-from raycons.actors.core import Actor, Call
+from raycons.actors.core import ActorCall, ActorCore
 from raycons.actors.results import CallId
-from raycons.actors.storage import Head, label
+from raycons.actors.storage import ActorMetadata, class_label
 from raycons.client.settings import ClientSettings
 from raycons.errors import BadArgument
 from tests.actors.test_core import PREFIX, Disk
@@ -34,13 +34,13 @@ class Program:
         self.actor = self.open()
         assert self.disk.commit(0, self.actor.make(arguments, {}))
 
-    def open(self) -> Actor:
-        shelf = maps.Shelf(self.disk, 10**6)
-        maps.install(shelf)
-        return Actor(self.kind, PREFIX, shelf, ClientSettings())
+    def open(self) -> ActorCore:
+        shelf = maps.MapCache(self.disk, 10**6)
+        maps.install_cache(shelf)
+        return ActorCore(self.kind, PREFIX, shelf, ClientSettings())
 
     def call(self, method: str, *arguments: Any) -> Any:
-        call = Call(CallId("a", 1), method, arguments, {})
+        call = ActorCall(CallId("a", 1), method, arguments, {})
         self.actor.run(call)
         if call.error is not None:
             raise call.error
@@ -56,8 +56,14 @@ class Program:
         fields = {
             key[cut:].decode(): self.disk.pairs[key] for key in self.disk.below(PREFIX + b"fields/")
         }
-        head = Head(
-            kind=label(self.kind), version=0, parameters=[], epoch=1, made=True, host="", pid=0
+        head = ActorMetadata(
+            kind=class_label(self.kind),
+            version=0,
+            parameters=[],
+            epoch=1,
+            made=True,
+            host="",
+            pid=0,
         )
         assert self.disk.commit(0, self.actor.load(head, version, fields, [], []))
 
@@ -65,7 +71,7 @@ class Program:
 @pytest.fixture(autouse=True)
 def _no_shelf_remains() -> Iterator[None]:
     yield
-    maps._shelf = None
+    maps._cache = None
 
 
 class Listed:

@@ -13,13 +13,13 @@ import ray
 
 import raycons
 from raycons import autostart
-from raycons.autostart import PAUSED, Revival, key_of, starter
+from raycons.autostart import PAUSED, Autostart, load_starter, program_key
 from raycons.client.names import unquoted
 from raycons.client.shell import AsyncClient
 from raycons.databases.resolver import run_resolver
 from raycons.errors import PythonMismatch
 from raycons.kv.handle import AsyncKv
-from raycons.serialization.pickles import by_value, dumps
+from raycons.serialization.pickles import dumps, dumps_by_value
 from tests.client.cluster import ADDRESSES, Cluster
 
 MISSING = b"cmissing\nstart\n."  # pickled by a program that had a module of this name
@@ -30,9 +30,9 @@ def test_programs_start_in_the_cluster_that_stores_them() -> None:
 
     # As in a cluster that was restored from a backup of "prod" under the name "copy".
     till = raycons.durable(Till).options(name="till", cluster="prod")
-    start: Any = starter("copy", dumps(till._find_again))
+    start: Any = load_starter("copy", dumps(till._find_again))
     assert start.__self__.__durable__ == (0, {"name": "till", "cluster": "copy"})
-    resolver: Any = starter("copy", dumps(partial(run_resolver, "prod")))
+    resolver: Any = load_starter("copy", dumps(partial(run_resolver, "prod")))
     assert (resolver.func, resolver.args) == (run_resolver, ("copy",))
 
 
@@ -42,10 +42,10 @@ def test_the_class_of_another_python_is_not_loaded(
 ) -> None:
     class Till: ...
 
-    stored = by_value(raycons.durable(Till).options(name="till")._find_again) + suffix
+    stored = dumps_by_value(raycons.durable(Till).options(name="till")._find_again) + suffix
     monkeypatch.setattr("raycons.serialization.bytecode.PYTHON", "3.99")
     with pytest.raises(PythonMismatch, match=r"cannot run in Python 3\.99: start .* remote"):
-        starter("prod", stored)
+        load_starter("prod", stored)
 
 
 def test_programs_are_tried_until_they_start_or_are_deleted(
@@ -57,7 +57,7 @@ def test_programs_are_tried_until_they_start_or_are_deleted(
         name = unquoted(name.removeprefix(autostart.ROOT))
         tries[name] += 1
         if name == "deleted" or (name.endswith("late") and tries[name] < 3):
-            starter(cluster, function)
+            load_starter(cluster, function)
 
     def remote(function: Any) -> Any:
         task = SimpleNamespace(remote=partial(asyncio.to_thread, function))
@@ -69,15 +69,15 @@ def test_programs_are_tried_until_they_start_or_are_deleted(
 
     async def main() -> None:
         client = AsyncClient(Cluster().transport, ADDRESSES)
-        kv, reviving = AsyncKv(client), Revival("prod")
+        kv, reviving = AsyncKv(client), Autostart("prod")
         for name in ("raycons/late", "late", "deleted", "till"):
-            await kv.put(key_of(name), MISSING)
-        await kv.put(key_of("copied"), MISSING + PAUSED)
+            await kv.put(program_key(name), MISSING)
+        await kv.put(program_key("copied"), MISSING + PAUSED)
         reviving.follow(client)
         async with asyncio.timeout(20):
             while tries["deleted"] < 4:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
-            await kv.delete(key_of("deleted"))
+            await kv.delete(program_key("deleted"))
             assert reviving._task is not None
             await reviving._task
         await client.close()

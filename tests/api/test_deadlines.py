@@ -131,14 +131,14 @@ def test_a_status_shows_the_members_while_the_head_is_silent(silent_head: None) 
 def test_a_status_does_not_wait_for_a_ray_that_has_ended(
     silent_head: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def status(members: member_actors.Fleet, *_: object) -> dict[str, Any]:
+    async def status(members: member_actors.MemberActors, *_: object) -> dict[str, Any]:
         del members._handles[1]
         return {"id": 1, "state": "gone", "reason": "its actor is dead"}
 
-    monkeypatch.setattr(member_actors.Fleet, "_status", status)
+    monkeypatch.setattr(member_actors.MemberActors, "_status", status)
     monkeypatch.setattr(handle, "MEMBERS_S", 0.1)
     for module in (handle, connection):
-        monkeypatch.setattr(module, "is_head_away", lambda: True)
+        monkeypatch.setattr(module, "is_head_down", lambda: True)
     members = fakes.Cluster()
     members.alive.clear()
     with handle_on(members) as cluster:

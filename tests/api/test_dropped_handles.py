@@ -15,7 +15,7 @@ from raycons.api.blocking import Cluster
 from raycons.api.handle import AsyncCluster
 from raycons.client.background import background
 from raycons.client.shell import AsyncClient
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import ClusterSettings
 from raycons.kv.handle import AsyncKv
 from tests.client import cluster as fakes
@@ -24,7 +24,7 @@ ROOT = Path(__file__).parents[2]
 
 
 async def opened(members: fakes.Cluster) -> AsyncCluster:
-    charter = Charter(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
+    charter = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
     return AsyncCluster(charter, AsyncClient(members.transport, fakes.ADDRESSES))
 
 

@@ -145,7 +145,7 @@ def test_a_worker_keeps_no_clients_of_loops_that_have_ended(cluster: Cluster) ->
                     await there.kv().get("a", level="session")
 
             asyncio.run(main())
-            return len(shared_clients._spare)
+            return len(shared_clients._pool)
 
     async def handle() -> bytes:
         async with await aio.connect(cluster.name) as here:
@@ -168,8 +168,8 @@ def test_a_client_that_another_thread_adds_meanwhile_is_kept(
             return True
 
     spares.append(Early())
-    monkeypatch.setattr(shared_clients, "_spare", spares)
-    monkeypatch.setattr(shared_clients, "SpareClient", lambda passport: None)
+    monkeypatch.setattr(shared_clients, "_pool", spares)
+    monkeypatch.setattr(shared_clients, "PooledClient", lambda passport: None)
     shared_clients.client_for(Any)
     assert spares == [late]
 

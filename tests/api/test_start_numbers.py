@@ -13,9 +13,9 @@ import pytest
 import raycons
 from raycons.api.arguments import (
     check_start,
-    chosen_to_restore,
+    parse_etcd_argument,
+    restore_overrides,
     settings_of_start,
-    wish_for_etcd,
 )
 from raycons.cluster.host_count import check_machines
 from raycons.cluster.settings import COMPARED, ClusterSettings
@@ -58,8 +58,8 @@ def stored(whole: Any, real: Any) -> bytes:
         [of_start(protocol="multipaxos", quorums=system) for system in systems],
         check_start(real(0.5), raycons.ClientSettings(timeout_s=real(0.5), free_redirects=two)),
         check_machines(two),
-        chosen_to_restore(None, three, None, None),
-        wish_for_etcd(whole(2379), ClusterSettings()),
+        restore_overrides(None, three, None, None),
+        parse_etcd_argument(whole(2379), ClusterSettings()),
         msgspec.structs.replace(synod, quorums=None),
     )
     return msgspec.json.encode(made)

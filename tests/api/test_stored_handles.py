@@ -23,7 +23,7 @@ def handles(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 def test_handles_of_an_earlier_release_load(handles: Any) -> None:
-    assert [*map(type, handles)] == [passing.ArrivedCluster, passing.ArrivedKv, Cluster, Kv]
+    assert [*map(type, handles)] == [passing.UnpickledCluster, passing.UnpickledKv, Cluster, Kv]
     for handle in handles:
         passport = handle.__reduce__()[1][0]
         assert (passport.charter.name, passport.mark.revision) == ("prod", 7)

@@ -9,12 +9,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raycons.backups.file import BackupReader, BackupWriter, Header, header_of
+from raycons.backups.file import BackupHeader, BackupReader, BackupWriter, read_header
 from raycons.errors import BadArgument, StoreCorrupt, StoreFormatMismatch
 from raycons.machines.contract import VERSION
 from raycons.store.directory import FORMAT
 
-HEADER = Header(
+HEADER = BackupHeader(
     cluster="prod",
     uuid="u",
     settings="{}",
@@ -29,7 +29,7 @@ HEADER = Header(
 PIECES = [b"a" * 100_000, b"b", os.urandom(3000)]
 
 
-def written(file: Path, header: Header = HEADER) -> Path:
+def written(file: Path, header: BackupHeader = HEADER) -> Path:
     with BackupWriter(file) as writer:
         writer.begin(header)
         for piece in PIECES:
@@ -112,7 +112,7 @@ def test_any_flipped_bit_before_the_pieces_is_called_damage(tmp_path: Path) -> N
         for bit in range(8):
             file.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << bit]) + whole[place + 1 :])
             with pytest.raises(StoreCorrupt, match="damaged"):
-                header_of(file)
+                read_header(file)
 
 
 @pytest.mark.parametrize("length", [12, 18, 100, 1000, -33, -1])

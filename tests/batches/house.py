@@ -7,17 +7,17 @@ from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
-from raycons.batches.code.functions import stored_function
-from raycons.batches.core.planner import Planner
-from raycons.batches.inputs.digests import Recognition
-from raycons.batches.inputs.intake import Intake
-from raycons.batches.running.worker import Worker
-from raycons.batches.starting import Starting
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.code.functions import serialize_function
+from raycons.batches.core.planner import RunPlanner
+from raycons.batches.inputs.digests import InputHasher
+from raycons.batches.inputs.intake import InputMatcher
+from raycons.batches.running.worker import BatchWorker
+from raycons.batches.starting import BatchStarter
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import decode_failure, decode_result
-from raycons.batches.storage.records import BatchRecords, Pace
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.records import BatchRecords, Throughput
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
@@ -50,8 +50,8 @@ def house(**settings: Any) -> Iterator[BlockingClient]:
 
 def stored(function: Callable[[Any], Any]) -> bytes:
     """A function without the text of all tests, which this process has imported."""
-    with mock.patch("raycons.batches.code.functions._own_modules", tuple):
-        return stored_function(function).data
+    with mock.patch("raycons.batches.code.functions._user_modules", tuple):
+        return serialize_function(function).data
 
 
 def make(
@@ -66,23 +66,23 @@ def make(
     code = stored(function)
 
     async def store(client: AsyncClient) -> str:
-        batches = Batches(client)
+        batches = BatchCatalog(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
             draft = await batches.draft(lease)
-            await draft.put_pace(Pace())
-            intake, recognition = Intake(draft, is_keyed=False), Recognition(None)
+            await draft.put_pace(Throughput())
+            intake, recognition = InputMatcher(draft, is_keyed=False), InputHasher(None)
             for first in range(0, len(inputs), per_key):
                 await intake.take(map(recognition.input, inputs[first : first + per_key]))
                 await intake.end()
             packed = await draft.packed_separately(code)
-            description = Description(name, len(inputs), attempts, function=packed)
+            description = BatchSpec(name, len(inputs), attempts, function=packed)
             assert await batches.make(draft, description)
             return draft.id
 
     return client.run(store)
 
 
-async def take(starting: Starting, inputs: Iterable[Any]) -> None:
+async def take(starting: BatchStarter, inputs: Iterable[Any]) -> None:
     """Give a start its next inputs."""
     for each in inputs:
         starting.add(each)
@@ -92,9 +92,11 @@ async def take(starting: Starting, inputs: Iterable[Any]) -> None:
 def run_all(client: BlockingClient, id: str, total: int, attempts: int = 1) -> None:
     """Run what is left of a batch, with one worker."""
     pages = client.run(lambda client: BatchRecords(client, id).pages())
-    missing = Selection([(0, total)]).without({page: each.recorded for page, each in pages.items()})
-    planner = Planner(missing, slots=1, attempts=attempts)
-    worker = Worker(client, id, attempts=attempts)
+    missing = UnitSelection([(0, total)]).without(
+        {page: each.recorded for page, each in pages.items()}
+    )
+    planner = RunPlanner(missing, slots=1, attempts=attempts)
+    worker = BatchWorker(client, id, attempts=attempts)
     while run := planner.next_run(0.0):
         planner.finished(run, worker.carry_out(run), 0.0)
     assert planner.is_done

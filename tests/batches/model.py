@@ -11,11 +11,11 @@ from collections import Counter, defaultdict
 from collections.abc import Collection
 from typing import NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, spans
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.core.execution import Answer, Execute, Execution, Store
-from raycons.batches.core.planner import Planner, Report, Run
-from raycons.batches.storage.selection import Selection
+from raycons.batches.core.bitmaps import PAGE, bitmap_ranges
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.execution import ExecuteUnit, RunExecution, StoreResults, UnitResult
+from raycons.batches.core.planner import Run, RunPlanner, RunReport
+from raycons.batches.storage.selection import UnitSelection
 
 UNIT_S = 0.3
 
@@ -34,16 +34,18 @@ class Shelf:
     """The store, with the records and the coverage of each page."""
 
     def __init__(self, batch: Batch) -> None:
-        self.answers: dict[int, Answer] = {}
+        self.answers: dict[int, UnitResult] = {}
         self.records: list[tuple[int, int]] = []  # the first unit and the one after the last
-        self.pages: defaultdict[int, tuple[int, Coverage]] = defaultdict(lambda: (0, Coverage()))
+        self.pages: defaultdict[int, tuple[int, DoneBitmap]] = defaultdict(
+            lambda: (0, DoneBitmap())
+        )
         for first in range(0, batch.done, PAGE):
             end = min(batch.done, first + PAGE)
-            self.pages[first // PAGE] = 1, Coverage((1 << end - first) - 1)
-            self.answers.update(dict.fromkeys(range(first, end), Answer(b"")))
+            self.pages[first // PAGE] = 1, DoneBitmap((1 << end - first) - 1)
+            self.answers.update(dict.fromkeys(range(first, end), UnitResult(b"")))
             self.records.append((first, end))
 
-    def store(self, page: int, version: int, change: Store) -> bool:
+    def store(self, page: int, version: int, change: StoreResults) -> bool:
         """Carry out the worker's transaction; returns whether its condition held."""
         if self.pages[page][0] != version:
             return False
@@ -68,25 +70,27 @@ class Worker:
         self.run = run
         self.version, coverage = world.shelf.pages[run.page]
         attempts = world.batch.attempts
-        self.execution = Execution(run, coverage, attempts=attempts, now=world.now)
+        self.execution = RunExecution(run, coverage, attempts=attempts, now=world.now)
         self.next = self.execution.next_step(world.now)
 
-    def step(self) -> Report | None:
+    def step(self) -> RunReport | None:
         """Take the next step. Returns the report at the end of the run; raises Died."""
         world, shelf, step = self.world, self.world.shelf, self.next
         match step:
-            case Report():
+            case RunReport():
                 return step
-            case Execute(unit) if self.run.given_up:
+            case ExecuteUnit(unit) if self.run.given_up:
                 world.given_up.append(unit)
-                self.execution.answered(Answer(b"it killed its workers", failed=True), world.now)
-            case Execute(unit):
+                self.execution.answered(
+                    UnitResult(b"it killed its workers", failed=True), world.now
+                )
+            case ExecuteUnit(unit):
                 world.executed(unit)
                 if unit in world.batch.deadly:
                     raise Died
                 failed = unit in world.batch.raising
-                self.execution.answered(Answer(b"%d" % unit, failed), world.now)
-            case Store():
+                self.execution.answered(UnitResult(b"%d" % unit, failed), world.now)
+            case StoreResults():
                 if shelf.store(self.run.page, self.version, step):
                     self.version += 1
                     self.execution.stored(step, world.now)
@@ -107,8 +111,8 @@ class Coordinator:
     def __init__(self, world: World) -> None:
         self.world = world
         batch = world.batch
-        missing = Selection([(0, batch.total)]).without(world.shelf.recorded())
-        self.planner = Planner(missing, slots=world.slots, attempts=batch.attempts)
+        missing = UnitSelection([(0, batch.total)]).without(world.shelf.recorded())
+        self.planner = RunPlanner(missing, slots=world.slots, attempts=batch.attempts)
         self.workers: list[Worker] = []
         self.waiting: list[Run] = []
 
@@ -138,7 +142,7 @@ class World:
         self.executions: Counter[int] = Counter()
         self.repeated: list[int] = []  # units that ran again although they had an answer
         self.given_up: list[int] = []
-        self.late: list[tuple[int, int, Store]] = []  # changes on their way, of dead workers
+        self.late: list[tuple[int, int, StoreResults]] = []  # changes on their way, of dead workers
         self.orphans: list[Worker] = []  # workers whose coordinator has died
         self.coordinators = [Coordinator(self) for _ in range(coordinators)]
 
@@ -170,7 +174,7 @@ class World:
 
     def kill(self, worker: Worker, *, sent: bool = False) -> None:
         """End a worker; `sent`: its next change is on its way to the store."""
-        if sent and isinstance(worker.next, Store):
+        if sent and isinstance(worker.next, StoreResults):
             self.late.append((worker.run.page, worker.version, worker.next))
         if worker in self.orphans:
             self.orphans.remove(worker)
@@ -215,7 +219,7 @@ class World:
         for page, (_, coverage) in self.shelf.pages.items():
             failed = {
                 page * PAGE + place
-                for first, end in spans(coverage.failed)
+                for first, end in bitmap_ranges(coverage.failed)
                 for place in range(first, end)
             }
             assert failed == {unit for unit in bad if unit // PAGE == page}

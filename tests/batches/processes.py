@@ -21,18 +21,18 @@ from unittest.mock import patch
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.execution import Answer, Execute, Execution, Store
-from raycons.batches.core.planner import Report, Run
-from raycons.batches.failures import failures, retry_failures
-from raycons.batches.provenance import Fence, IfChanged, Stale
-from raycons.batches.reading import AsTheyCome, InOrder, Reading
-from raycons.batches.running.scheduler import Conductor, WorkerDied
-from raycons.batches.starting import Starting
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.core.execution import ExecuteUnit, RunExecution, StoreResults, UnitResult
+from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.failures import list_failures, retry_failures
+from raycons.batches.provenance import CodeVersionFence, IfChanged, StaleResultCount
+from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
+from raycons.batches.running.scheduler import BatchScheduler, WorkerDied
+from raycons.batches.starting import BatchStarter
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import decode_failure, decode_result, encode_failure
-from raycons.batches.storage.records import DATA, DRAFTS, BatchRecords, inlined, with_inlined
-from raycons.batches.storage.spec import Description
-from raycons.client.retrying import served
+from raycons.batches.storage.records import DATA, DRAFTS, BatchRecords, inline_value, inlined_value
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError
@@ -138,10 +138,10 @@ class Tasks:
         self.has_single_units = False
         self.free = asyncio.Semaphore(2)
 
-    async def slots(self, description: Description) -> int:
+    async def slots(self, description: BatchSpec) -> int:
         return 2
 
-    async def carry_out(self, run: Run, description: Description) -> Report:
+    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
         async with self.free:
             worker = Process(self.world)
             self.workers.append(worker)
@@ -152,7 +152,7 @@ class Tasks:
             self.world.workers.remove(worker)
             if worker.is_dead:
                 raise WorkerDied("killed")
-            report: Report = done.result()
+            report: RunReport = done.result()
             return report
 
     def stop(self) -> None:
@@ -160,42 +160,42 @@ class Tasks:
             worker.kill()
 
 
-async def work(process: Process, id: str, run: Run, attempts: int) -> Report:
+async def work(process: Process, id: str, run: Run, attempts: int) -> RunReport:
     """What `worker.Worker` does, for asyncio."""
     records, now = BatchRecords(process.client, id), time.monotonic
-    fence = Fence(records)
-    _, code = await served(fence.function)
-    page = await served(partial(records.page, run.page))
-    execution = Execution(run, page.coverage, attempts=attempts, now=now())
+    fence = CodeVersionFence(records)
+    _, code = await retry_until_served(fence.function)
+    page = await retry_until_served(partial(records.page, run.page))
+    execution = RunExecution(run, page.coverage, attempts=attempts, now=now())
     while True:
         match execution.next_step(now()):
-            case Execute(unit):
-                (packed,) = await served(partial(records.inputs, unit, unit + 1))
-                answer = await process.world.answer(loads(inlined(packed) or b""), code)
+            case ExecuteUnit(unit):
+                (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
+                answer = await process.world.answer(loads(inlined_value(packed) or b""), code)
                 execution.answered(answer, now())
-            case Store() as change:
+            case StoreResults() as change:
                 try:
                     stored, page = await fence.store(run.page, page, change)
                 except OutcomeUnknown:
-                    stored, page = False, await served(partial(records.page, run.page))
+                    stored, page = False, await retry_until_served(partial(records.page, run.page))
                 if stored:
                     execution.stored(change, now())
                 else:
                     execution.refused(page.coverage)
-            case Report() as report:
+            case RunReport() as report:
                 return report
 
 
 async def coordinate(process: Process) -> None:
     """Conduct all batches, as the coordinator's actor does."""
-    world, known = process.world, dict[str, tuple[Conductor, Description]]()
-    batches = Batches(process.client)
-    process.start(served(batches.keep_swept))
+    world, known = process.world, dict[str, tuple[BatchScheduler, BatchSpec]]()
+    batches = BatchCatalog(process.client)
+    process.start(retry_until_served(batches.keep_swept))
     while True:
-        present = await served(batches.all)
+        present = await retry_until_served(batches.all)
         for id, description in present.items():
             if id not in known:
-                conductor = Conductor(process.client, id, description, Tasks(world, id))
+                conductor = BatchScheduler(process.client, id, description, Tasks(world, id))
                 process.start(conductor.conduct())
             elif known[id][1] != description:
                 conductor = known[id][0]
@@ -223,12 +223,12 @@ class World:
         most = SLOW_S if self.draw.random() < 0.02 else QUICK_S
         return max(time.monotonic() + self.draw.uniform(0, most), last + 1e-6)
 
-    async def answer(self, page: Page, code: bytes) -> Answer:
+    async def answer(self, page: Page, code: bytes) -> UnitResult:
         """Run a unit."""
         await asyncio.sleep(self.draw.uniform(0, 0.3))
         if self.fails and is_bad(page):
-            return Answer(with_inlined(encode_failure(ValueError(page, code))), failed=True)
-        return Answer(with_inlined(dumps((page, code))))
+            return UnitResult(inline_value(encode_failure(ValueError(page, code))), failed=True)
+        return UnitResult(inline_value(dumps((page, code))))
 
     def begin_coordinator(self) -> Process:
         process = Process(self)
@@ -239,9 +239,9 @@ class World:
 
     async def start(
         self, client: AsyncClient, pages: list[Page], code: bytes, if_changed: IfChanged
-    ) -> tuple[str, Description, Stale]:
-        wanted = Description("a", 0, fingerprint=code.decode())
-        starting = Starting(client, wanted, code, lambda page: page[0], if_changed)
+    ) -> tuple[str, BatchSpec, StaleResultCount]:
+        wanted = BatchSpec("a", 0, fingerprint=code.decode())
+        starting = BatchStarter(client, wanted, code, lambda page: page[0], if_changed)
         await starting.begin()
         try:
             for first in range(0, len(pages), 15):
@@ -264,17 +264,17 @@ class World:
     async def retry(self, client: AsyncClient) -> None:
         id, description = await find_batch(client)
         records = BatchRecords(client, id)
-        await retry_failures(Batches(client), records, await records.selection(description))
+        await retry_failures(BatchCatalog(client), records, await records.selection(description))
 
     async def cancel(self, client: AsyncClient) -> None:
         id, _ = await find_batch(client)
-        await Batches(client).change(
+        await BatchCatalog(client).change(
             id, lambda now: msgspec.structs.replace(now, is_cancelled=True)
         )
 
     async def forget(self, client: AsyncClient) -> None:
         id, _ = await find_batch(client)
-        await Batches(client).delete("a", id)
+        await BatchCatalog(client).delete("a", id)
 
     # --- the story --------------------------------------------------------------------------------
 
@@ -304,9 +304,9 @@ class World:
         id, description, stale = await self.start(client, self.pages, code, if_changed)
         records = BatchRecords(client, id)
         selection = await records.selection(description)
-        found = await answers(InOrder(records, description))
+        found = await answers(OrderedReader(records, description))
         assert [each[:2] for each in found] == [(page, is_bad(page)) for page in self.pages]
-        assert sorted(await answers(AsTheyCome(records, description))) == sorted(found)
+        assert sorted(await answers(AsCompletedReader(records, description))) == sorted(found)
         others = [has_failed for _, has_failed, by in found if by != code]
         assert not (others and if_changed == "redo")
         assert stale.results == others.count(False)
@@ -320,9 +320,9 @@ class World:
         await asyncio.wait([retrying])
         if (await records.description())[1].retried == description.retried:
             await self.retry(client)
-        while await failures(records, selection):  # noqa: ASYNC110
+        while await list_failures(records, selection):  # noqa: ASYNC110
             await asyncio.sleep(0.5)
-        found = await answers(InOrder(records, description))
+        found = await answers(OrderedReader(records, description))
         assert [each[:2] for each in found] == [(page, False) for page in self.pages]
         *_, stale = await self.start(client, self.pages, code, "keep")
         assert stale == (sum(by != code for *_, by in found), 0)
@@ -352,8 +352,8 @@ def is_bad(page: Page) -> bool:
     return int(page[0].removeprefix("page ")) % 3 == 0
 
 
-async def find_batch(client: AsyncClient) -> tuple[str, Description]:
-    found = await Batches(client).find("a")
+async def find_batch(client: AsyncClient) -> tuple[str, BatchSpec]:
+    found = await BatchCatalog(client).find("a")
     if found is None:
         raise BadArgument("there is no batch")
     return found
@@ -365,7 +365,7 @@ async def unless_refused(deed: Coroutine[Any, Any, Any]) -> None:
         await deed
 
 
-async def answers(reading: Reading) -> list[tuple[Page, bool, bytes]]:
+async def answers(reading: ResultReader) -> list[tuple[Page, bool, bytes]]:
     """For each answer its input, whether it is a failure, and the version of the function."""
     found = []
     while some := await reading.next():

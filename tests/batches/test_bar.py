@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from raycons.batches import bar as batch_bar
-from raycons.batches.bar import Bar, Log, Terminal, find_screen
-from raycons.batches.core.execution import Answer
+from raycons.batches.bar import LogDisplay, ProgressBar, TerminalDisplay, find_display
+from raycons.batches.core.execution import UnitResult
 from raycons.batches.progress import Progress
 from raycons.batches.results import Results
-from raycons.batches.storage.records import with_inlined
+from raycons.batches.storage.records import inline_value
 from raycons.serialization.pickles import dumps
 
 HALF = Progress(5, 0, 10, per_second=2.0, left_s=2.5)
@@ -39,7 +39,7 @@ class Slow:
         self.done = self.fetches = 0
         self._looked = asyncio.Event()
 
-    async def next(self) -> list[tuple[int, Answer]]:
+    async def next(self) -> list[tuple[int, UnitResult]]:
         if self.done == 2:
             return []
         self.fetches += 1
@@ -47,7 +47,7 @@ class Slow:
             self._looked.clear()
             await self._looked.wait()
         self.done += 1
-        return [(self.done, Answer(with_inlined(dumps(self.done))))]
+        return [(self.done, UnitResult(inline_value(dumps(self.done))))]
 
     async def progress(self) -> Progress:
         self._looked.set()
@@ -56,11 +56,11 @@ class Slow:
 
 def test_the_output_of_the_loop_does_not_mix_with_the_bar(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_bar, "FIRST_S", 0.0)
-    monkeypatch.setattr(Terminal, "every_s", 0.001)
+    monkeypatch.setattr(TerminalDisplay, "every_s", 0.001)
     stream, slow = io.StringIO(), Slow()
 
     async def loop(batch: Any) -> None:
-        bar = Bar("embed", Terminal(stream))
+        bar = ProgressBar("embed", TerminalDisplay(stream))
         async for result in Results(batch, batch, "raise", bar, batch.progress):
             print(f"result {result}", file=stream)
 
@@ -78,11 +78,13 @@ def test_the_output_of_the_loop_does_not_mix_with_the_bar(monkeypatch: pytest.Mo
 
 def test_an_interrupted_wait_leaves_no_bar_and_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batch_bar, "FIRST_S", 0.0)
-    monkeypatch.setattr(Terminal, "every_s", 1000.0)
+    monkeypatch.setattr(TerminalDisplay, "every_s", 1000.0)
     stream = io.StringIO()
 
     async def loop(batch: Any) -> None:
-        results: Any = Results(batch, batch, "raise", Bar("a", Terminal(stream)), batch.progress)
+        results: Any = Results(
+            batch, batch, "raise", ProgressBar("a", TerminalDisplay(stream)), batch.progress
+        )
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(anext(results), 0.05)
         await asyncio.sleep(0)
@@ -94,7 +96,7 @@ def test_an_interrupted_wait_leaves_no_bar_and_no_task(monkeypatch: pytest.Monke
 
 def test_a_line_is_never_folded_and_commands_no_terminal() -> None:
     stream = io.StringIO()
-    Bar("\x1b[2J", Terminal(stream)).show(HALF._replace(trouble="no module\n" * 50))
+    ProgressBar("\x1b[2J", TerminalDisplay(stream)).show(HALF._replace(trouble="no module\n" * 50))
     (line,) = on_screen(stream.getvalue())
     assert len(line) < 80
     assert line.startswith(r"\x1b[2J: 5 of 10, 2.0 a second, 0:02 left, waits: no module\n")
@@ -111,7 +113,7 @@ def test_a_notebook_has_one_output_that_changes(monkeypatch: pytest.MonkeyPatch)
         display=SimpleNamespace(DisplayHandle=lambda: handle),
     )
     monkeypatch.setitem(sys.modules, "IPython", ipython)
-    bar = Bar("<b>", find_screen())
+    bar = ProgressBar("<b>", find_display())
     bar.show(HALF)
     bar.end(Progress(9, 1, 10))
     assert calls == [
@@ -126,8 +128,8 @@ def test_a_notebook_has_one_output_that_changes(monkeypatch: pytest.MonkeyPatch)
 def test_a_file_gets_no_bar_and_no_line_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = io.StringIO()
     monkeypatch.setattr(sys, "stderr", stream)
-    assert find_screen() is None
-    bar = Bar("a", Log(stream))
+    assert find_display() is None
+    bar = ProgressBar("a", LogDisplay(stream))
     for progress in (HALF, HALF._replace(left_s=9.0), Progress(10, 0, 10)):
         bar.show(progress)
     assert stream.getvalue() == "a: 5 of 10, 2.0 a second, 0:02 left\na: 10 of 10\n"

@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from raycons.batches.running.coroutines import SharedLoop
+from raycons.batches.running.coroutines import SharedEventLoop
 
 
 def test_coroutines_of_several_threads_run_concurrently_on_one_loop() -> None:
-    shared, barrier = SharedLoop(), asyncio.Barrier(8)
+    shared, barrier = SharedEventLoop(), asyncio.Barrier(8)
 
     async def meet(number: int) -> tuple[int, object]:
         await asyncio.wait_for(barrier.wait(), 20)
@@ -28,7 +28,7 @@ def test_the_loop_outlasts_a_unit_that_exits() -> None:
     async def leave() -> None:
         raise SystemExit(2)
 
-    shared = SharedLoop()
+    shared = SharedEventLoop()
     with pytest.raises(SystemExit):
         shared.run(leave())
     assert shared.run(asyncio.sleep(0, "next")) == "next"

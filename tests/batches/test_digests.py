@@ -13,12 +13,12 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raycons.batches.inputs.digests import Recognition
-from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.running.scheduler import Conductor
-from raycons.batches.starting import Starting
+from raycons.batches.inputs.digests import InputHasher
+from raycons.batches.reading import AsCompletedReader, OrderedReader
+from raycons.batches.running.scheduler import BatchScheduler
+from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.records import DATA, BatchRecords
-from raycons.batches.storage.spec import Description, Replaced
+from raycons.batches.storage.spec import BatchSpec, InputsReplaced
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
@@ -38,14 +38,14 @@ def read(page: Page) -> Page:
     return page[0], page[1]
 
 
-async def begun(client: AsyncClient) -> Starting:
+async def begun(client: AsyncClient) -> BatchStarter:
     function = stored(read)
-    starting = Starting(client, Description("a", 0), function, lambda page: page[0])
+    starting = BatchStarter(client, BatchSpec("a", 0), function, lambda page: page[0])
     await starting.begin()
     return starting
 
 
-async def start(client: AsyncClient, pages: Sequence[Page]) -> tuple[str, Description]:
+async def start(client: AsyncClient, pages: Sequence[Page]) -> tuple[str, BatchSpec]:
     starting = await begun(client)
     try:
         await take(starting, pages)
@@ -58,10 +58,10 @@ def finished(client: BlockingClient, pages: Sequence[Page]) -> list[Page]:
     """Start a batch with these pages, run it to its end, and return its results."""
 
     async def conduct(client: AsyncClient) -> list[Page]:
-        task = asyncio.create_task(Conductor(client, id, description, hands).conduct())
+        task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
         results: list[Page] = []
         async with asyncio.timeout(20):
-            reading = InOrder(BatchRecords(client, id), description)
+            reading = OrderedReader(BatchRecords(client, id), description)
             while answers := await reading.next():
                 results += [loads(answer.data[1:]) for _, answer in answers]
         task.cancel()
@@ -174,14 +174,14 @@ def test_readers_learn_that_their_inputs_have_vanished(monkeypatch: pytest.Monke
         records = BatchRecords(client, id)
         readings = [
             asyncio.create_task(units_of(kind(records, description)))
-            for kind in (InOrder, AsTheyCome)
+            for kind in (OrderedReader, AsCompletedReader)
         ]
         await start(client, pages[::-1])  # has the others, too
         await asyncio.sleep(0.05)
         assert not any(each.done() for each in readings)
         await start(client, pages[1:])
         for reading in readings:
-            with pytest.raises(Replaced, match="without some of these inputs"):
+            with pytest.raises(InputsReplaced, match="without some of these inputs"):
                 await reading
 
     with house() as client:
@@ -206,7 +206,7 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
 
 
 def test_keys_are_unique_and_stable() -> None:
-    same = Recognition(lambda value: value)
+    same = InputHasher(lambda value: value)
     with pytest.raises(BadArgument, match="inputs 0 and 1 have the same key, 'a'"):
         [*map(same.input, ["a", "a"])]
     with pytest.raises(BadArgument, match="return a text, a number"):
@@ -218,7 +218,7 @@ def test_keys_are_unique_and_stable() -> None:
 
 def test_a_batch_keeps_or_lacks_its_keys() -> None:
     async def start_without(client: AsyncClient) -> None:
-        await Starting(client, Description("a", 0), stored(read)).begin()
+        await BatchStarter(client, BatchSpec("a", 0), stored(read)).begin()
 
     with house() as client:
         client.run(lambda client: start(client, [("a", 1)]))
@@ -234,7 +234,9 @@ def test_a_handle_keeps_its_inputs_and_the_store_one_function() -> None:
         id, reversed_ = await start(client, pages[::-1])  # whose selection is long
         kv, sizes = AsyncKv(client), set()
         for number in range(3):
-            starting = Starting(client, Description("a", 0), bytes([number]) * 5000, itemgetter(0))
+            starting = BatchStarter(
+                client, BatchSpec("a", 0), bytes([number]) * 5000, itemgetter(0)
+            )
             await starting.begin()
             await take(starting, [("new", 0), *pages[::-1]])
             await starting.end()

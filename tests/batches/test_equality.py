@@ -16,7 +16,7 @@ import numpy
 import pandas
 import pytest
 
-from raycons.batches.inputs.equality import difference, same
+from raycons.batches.inputs.equality import first_difference, is_same
 from raycons.serialization.pickles import loads
 
 
@@ -66,7 +66,7 @@ class Document:
     ],
 )
 def test_equal_content_is_the_same(make: Any) -> None:
-    assert same(make(), make())
+    assert is_same(make(), make())
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_equal_content_is_the_same(make: Any) -> None:
     ],
 )
 def test_other_content_is_not(left: Any, right: Any) -> None:
-    assert not same(left, right)
+    assert not is_same(left, right)
 
 
 def local_instance(value: int, factor: int = 1) -> Any:
@@ -147,7 +147,7 @@ GRID = numpy.arange(6.0).reshape(2, 3)
     ],
 )
 def test_how_a_value_was_made_does_not_count(left: Any, right: Any) -> None:
-    assert difference(left, right) is None
+    assert first_difference(left, right) is None
 
 
 @pytest.mark.parametrize(
@@ -171,28 +171,28 @@ def test_how_a_value_was_made_does_not_count(left: Any, right: Any) -> None:
     ],
 )
 def test_a_difference_is_shown_at_its_place(left: Any, right: Any, shown: Any) -> None:
-    assert difference(left, right) == shown
+    assert first_difference(left, right) == shown
 
 
 @pytest.mark.parametrize(
     ("left", "right"), [(local_instance(1), local_instance(1, factor=2)), (adder(1), adder(2))]
 )
 def test_values_that_look_the_same_are_not_shown_so(left: Any, right: Any) -> None:
-    found = difference(left, right)
+    found = first_difference(left, right)
     assert found is not None
     assert found.left != found.right
 
 
 def test_the_order_of_a_dictionary_does_not_count() -> None:
-    assert same({"a": 1, "b": [2]}, {"b": [2], "a": 1})
+    assert is_same({"a": 1, "b": [2]}, {"b": [2], "a": 1})
 
 
 def test_an_attribute_that_was_computed_is_no_difference() -> None:
     read, unread, other = Document("a b"), Document("a b"), Document("a b")
     assert read.words
-    assert same(read, unread)
+    assert is_same(read, unread)
     other.words = ["c"]
-    assert not same(read, other)
+    assert not is_same(read, other)
 
 
 def test_a_value_can_contain_itself() -> None:
@@ -200,7 +200,7 @@ def test_a_value_can_contain_itself() -> None:
     right: list[Any] = [1]
     left.append(left)
     right.append(right)
-    assert same(left, right)
+    assert is_same(left, right)
 
 
 def test_two_runs_of_a_program_have_the_same_inputs() -> None:
@@ -217,4 +217,4 @@ def test_two_runs_of_a_program_have_the_same_inputs() -> None:
         for seed in ("1", "2")
     )
     assert one != other
-    assert same(loads(one), loads(other))
+    assert is_same(loads(one), loads(other))

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from raycons.batches import failures as module
-from raycons.batches.core.bitmaps import span
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.failures import failures, release_failures, retry_failures
-from raycons.batches.reading import InOrder
-from raycons.batches.running.scheduler import Conductor
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.core.bitmaps import range_bitmap
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.failures import clear_failures, list_failures, retry_failures
+from raycons.batches.reading import OrderedReader
+from raycons.batches.running.scheduler import BatchScheduler
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection
+from raycons.batches.storage.selection import UnitSelection
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from tests.batches.house import house, make, results, run_all
@@ -25,7 +25,7 @@ from tests.batches.test_scheduler import Killed, Threads, units_of
 ran: Counter[int] = Counter()  # a global, so that the pickled function counts here
 bad: set[int] = set()
 TOTAL = 1010
-ALL = Selection([(0, TOTAL)])
+ALL = UnitSelection([(0, TOTAL)])
 
 
 def count(number: int) -> int:
@@ -37,11 +37,11 @@ def count(number: int) -> int:
 
 
 async def retry(client: AsyncClient, id: str) -> int:
-    return await retry_failures(Batches(client), BatchRecords(client, id), ALL)
+    return await retry_failures(BatchCatalog(client), BatchRecords(client, id), ALL)
 
 
 def failed(client: BlockingClient, id: str) -> list[int]:
-    found = client.run(lambda client: failures(BatchRecords(client, id), ALL))
+    found = client.run(lambda client: list_failures(BatchRecords(client, id), ALL))
     return [each.place for each in found]
 
 
@@ -55,7 +55,7 @@ def test_failed_units_run_again_and_no_others() -> None:
         assert failed(client, id) == sorted(bad)
         assert [client.run(lambda client: retry(client, id)) for _ in range(2)] == [len(bad), 0]
         pages = client.run(lambda client: BatchRecords(client, id).pages())
-        assert pages[1] == Coverage(span(1, 9))
+        assert pages[1] == DoneBitmap(range_bitmap(1, 9))
         again = {*bad}
         bad.intersection_update({7, 1009})
         run_all(client, id, TOTAL)
@@ -75,7 +75,7 @@ def test_failures_are_those_of_the_present_inputs() -> None:
         id = make(client, "counts", count, range(5))
         run_all(client, id, 5)
         found = client.run(
-            lambda client: failures(BatchRecords(client, id), Selection([(3, 2), (0, 1)]))
+            lambda client: list_failures(BatchRecords(client, id), UnitSelection([(3, 2), (0, 1)]))
         )
         assert [(each.place, each.unit) for each in found] == [(0, 3)]
 
@@ -90,14 +90,14 @@ def test_a_late_release_changes_nothing() -> None:
         until = client.run(lambda client: BatchRecords(client, id).revision())
         assert client.run(lambda client: retry(client, id)) == 1
         run_all(client, id, 5)
-        client.run(lambda client: release_failures(BatchRecords(client, id), until))
+        client.run(lambda client: clear_failures(BatchRecords(client, id), until))
         assert [repr(each) for each in results(client, id)] == ["0", "1", "2", "ValueError(3)", "4"]
 
 
 @pytest.mark.parametrize("released", [0, 1, 2])
 def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its program died after it had released the failures of so many records."""
-    left, original = released, module._release
+    left, original = released, module._remove_from_record
 
     async def release(*arguments: Any) -> None:
         nonlocal left
@@ -109,11 +109,11 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
     async def conduct(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
         _, description = await records.description()
-        task = asyncio.create_task(Conductor(client, id, description, hands).conduct())
+        task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
         async with asyncio.timeout(20):
-            while await failures(records, ALL):  # noqa: ASYNC110
+            while await list_failures(records, ALL):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            await units_of(InOrder(records, description))
+            await units_of(OrderedReader(records, description))
         task.cancel()
 
     ran.clear()
@@ -124,7 +124,7 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
         run_all(client, id, TOTAL)
         bad.clear()
         with monkeypatch.context() as patch:
-            patch.setattr(module, "_release", release)
+            patch.setattr(module, "_remove_from_record", release)
             with pytest.raises(Killed):
                 client.run(lambda client: retry(client, id))
         hands = Threads(client, id, lambda: None)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from raycons.batches.running import instances as module
-from raycons.batches.running.instances import Instances
+from raycons.batches.running.instances import ActorPool
 from raycons.batches.running.worker import CannotRun
 
 
@@ -36,10 +36,10 @@ class Room:
         self.alive.remove(actor)
 
 
-def played(room: Room, story: Callable[[Instances], Awaitable[None]], most: int = 4) -> None:
+def played(room: Room, story: Callable[[ActorPool], Awaitable[None]], most: int = 4) -> None:
     async def play() -> None:
         async with asyncio.timeout(20):
-            await story(Instances(room, most))
+            await story(ActorPool(room, most))
 
     asyncio.run(play())
 
@@ -48,7 +48,7 @@ def test_runs_go_to_the_instances_for_which_there_is_room() -> None:
     room = Room(2)
     done: list[int] = []
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         async def run(number: int) -> None:
             actor = await instances.take()
             await asyncio.sleep(0)
@@ -67,7 +67,7 @@ def test_runs_go_to_the_instances_for_which_there_is_room() -> None:
 def test_no_more_instances_start_than_there_are_runs() -> None:
     room = Room(4)
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         for _ in range(5):
             instances.give_back(await instances.take())
 
@@ -79,7 +79,7 @@ def test_an_instance_ends_that_has_no_work(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(module, "IDLE_S", 0.01)
     room = Room(2)
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         busy, idle = await instances.take(), await instances.take()
         instances.give_back(idle)
         while idle in room.alive:  # noqa: ASYNC110
@@ -94,7 +94,7 @@ def test_an_instance_ends_that_has_no_work(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_failed_start_is_reported_only_if_no_instance_works() -> None:
     room = Room(2, faults=(MemoryError("too large"),))
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         with pytest.raises(MemoryError):
             await instances.take()
         actor = await instances.take()
@@ -111,7 +111,7 @@ def test_a_failed_start_is_reported_only_if_no_instance_works() -> None:
 def test_runs_that_wait_end_with_the_work() -> None:
     room = Room(0)
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         waiting = asyncio.create_task(instances.take())
         await asyncio.sleep(0)
         instances.end()
@@ -125,7 +125,7 @@ def test_runs_that_wait_end_with_the_work() -> None:
 def test_a_retired_instance_ends_after_its_run() -> None:
     room = Room(2)
 
-    async def story(instances: Instances) -> None:
+    async def story(instances: ActorPool) -> None:
         busy, idle = await asyncio.gather(instances.take(), instances.take())
         instances.give_back(idle)
         instances.retire()
@@ -141,7 +141,7 @@ def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
     room = Room(1)
 
     async def play() -> None:
-        instances = Instances(room, 1, concurrency=2)
+        instances = ActorPool(room, 1, concurrency=2)
         first, second, third = (asyncio.create_task(instances.take()) for _ in range(3))
         assert await first == await second == 1
         assert not third.done()

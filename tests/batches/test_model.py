@@ -7,7 +7,7 @@ import random
 import pytest
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.planner import LEAST_DEATHS, RUN_S
+from raycons.batches.core.planner import MIN_DEATHS, RUN_S
 from tests.batches.model import UNIT_S, Batch, World
 from tests.batches.processes import check_story
 
@@ -86,7 +86,7 @@ def test_anything_dies_again_and_again() -> None:
             coordinator = world.draw.choice(world.coordinators)
             if world.draw.random() < 0.2:
                 world.replace(coordinator, orphans=world.draw.random() < 0.5)
-            elif coordinator.workers and killed < LEAST_DEATHS - 1:  # more would look like a fault
+            elif coordinator.workers and killed < MIN_DEATHS - 1:  # more would look like a fault
                 killed += 1
                 world.kill(world.draw.choice(coordinator.workers), sent=world.draw.random() < 0.5)
             if world.draw.random() < 0.3:
@@ -112,7 +112,7 @@ def test_a_unit_that_kills_its_workers_is_given_up_alone(attempts: int) -> None:
         world = World(BATCH._replace(attempts=attempts, deadly=deadly), seed)
         world.finish()
         assert sorted(world.given_up) == sorted(deadly)
-        deaths = max(attempts, LEAST_DEATHS)
+        deaths = max(attempts, MIN_DEATHS)
         for unit, count in world.executions.items():
             # The first death may have been in company, when nothing shows which unit ran.
             assert count in ((deaths, deaths + 1) if unit in deadly else (1, 2, 3)), unit

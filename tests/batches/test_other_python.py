@@ -13,10 +13,10 @@ import pytest
 
 from raycons.batches.code.functions import load_function
 from raycons.batches.core.planner import Run
-from raycons.batches.running.worker import CannotRun, Worker
+from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.errors import PythonMismatch
 from raycons.serialization import bytecode
-from raycons.serialization.pickles import dumps, dumps_any, loads
+from raycons.serialization.pickles import dumps, dumps_with_references, loads
 from tests.batches.house import house, make, results, stored
 
 
@@ -25,7 +25,7 @@ def test_a_batch_waits_for_the_next_map(monkeypatch: pytest.MonkeyPatch) -> None
         id = make(client, "squares", lambda number: number * number, range(3))
         monkeypatch.setattr(bytecode, "PYTHON", "3.99")
         with pytest.raises(CannotRun, match=r"cannot run in Python 3\.99: call map again"):
-            Worker(client, id, attempts=1).carry_out(Run(1, 0, 0b111, {}))
+            BatchWorker(client, id, attempts=1).carry_out(Run(1, 0, 0b111, {}))
         assert results(client, id) == []
 
 
@@ -42,7 +42,7 @@ def test_the_python_of_a_function_from_an_earlier_release_is_recognized() -> Non
         assert load_function(as_released(bytecode.PYTHON)) is abs
 
 
-@pytest.mark.parametrize("encode", [dumps, dumps_any])
+@pytest.mark.parametrize("encode", [dumps, dumps_with_references])
 def test_only_values_with_code_are_refused(monkeypatch: pytest.MonkeyPatch, encode: Any) -> None:
     @dataclass
     class Row:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raycons.batches.progress import Progress, Speedometer, progress_of
-from raycons.batches.storage.catalogue import Batches
-from raycons.batches.storage.records import BatchRecords, Pace
-from raycons.batches.storage.selection import Selection
+from raycons.batches.progress import Progress, RateMeter, progress_of
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.records import BatchRecords, Throughput
+from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
@@ -22,12 +22,12 @@ def inverse(number: int) -> float:
 
 def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
     async def story(client: AsyncClient) -> None:
-        records, batches = BatchRecords(client, id), Batches(client)
-        everything = Selection([(0, 10)])
-        await records.put_pace(Pace(2.0))
+        records, batches = BatchRecords(client, id), BatchCatalog(client)
+        everything = UnitSelection([(0, 10)])
+        await records.put_pace(Throughput(2.0))
         assert await progress_of(records, everything) == Progress(3, 1, 10, 2.0, 3.0)
-        assert (await progress_of(records, Selection([(1, 3)]))).finished
-        await records.put_pace(Pace(2.0, "no GPU"))
+        assert (await progress_of(records, UnitSelection([(1, 3)]))).finished
+        await records.put_pace(Throughput(2.0, "no GPU"))
         assert await progress_of(records, everything) == Progress(3, 1, 10, trouble="no GPU")
         await batches.change(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
         assert await progress_of(records, everything) == Progress(3, 1, 10, cancelled=True)
@@ -46,10 +46,10 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
         raise NoRoom("full")
 
     async def story(client: AsyncClient) -> None:
-        records, everything = BatchRecords(client, id), Selection([(0, 10)])
+        records, everything = BatchRecords(client, id), UnitSelection([(0, 10)])
         assert not (await progress_of(records, everything)).trouble
         monkeypatch.setattr(records, "_write", refuse)
-        await records.put_pace(Pace(2.0))
+        await records.put_pace(Throughput(2.0))
         assert "full" in (await progress_of(records, everything)).trouble
 
     with house() as client:
@@ -59,7 +59,7 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
 
 @pytest.mark.parametrize("run_s", [0.05, 1.0, 3600.0])
 def test_the_rate_is_steady_between_runs_and_follows_a_change(run_s: float) -> None:
-    speedometer, now = Speedometer(0.0), 0.0
+    speedometer, now = RateMeter(0.0), 0.0
     for units in (1, 7):
         for _ in range(1000):
             now += run_s

@@ -11,18 +11,25 @@ import msgspec
 import pytest
 
 from raycons.batches import provenance
-from raycons.batches.bar import Bar
+from raycons.batches.bar import ProgressBar
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.execution import Answer, change_of
+from raycons.batches.core.execution import UnitResult, store_effect_for
 from raycons.batches.failures import retry_failures
-from raycons.batches.provenance import CodeChanged, Fence, IfChanged, Stale, Version, finish_change
-from raycons.batches.reading import InOrder
+from raycons.batches.provenance import (
+    CodeChanged,
+    CodeVersion,
+    CodeVersionFence,
+    IfChanged,
+    StaleResultCount,
+    finish_code_change,
+)
+from raycons.batches.reading import OrderedReader
 from raycons.batches.results import Results
-from raycons.batches.starting import Starting
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.starting import BatchStarter
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import DATA, BatchRecords
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
@@ -46,12 +53,12 @@ class Program:
 
     def start(
         self, code: str, inputs: Iterable[Any], if_changed: IfChanged = "keep", **more: Any
-    ) -> Stale:
-        wanted = Description("a", 0, source=more.pop("source", ""), fingerprint=code)
+    ) -> StaleResultCount:
+        wanted = BatchSpec("a", 0, source=more.pop("source", ""), fingerprint=code)
 
-        async def start(client: AsyncClient) -> Stale:
+        async def start(client: AsyncClient) -> StaleResultCount:
             function = stored(partial(label, code))
-            starting = Starting(client, wanted, function, if_changed=if_changed, **more)
+            starting = BatchStarter(client, wanted, function, if_changed=if_changed, **more)
             await starting.begin()
             await take(starting, inputs)
             self.id, _ = await starting.end()
@@ -69,8 +76,10 @@ class Program:
         return self.client.run(lambda client: function(BatchRecords(client, self.id)))
 
     def retry(self, total: int) -> None:
-        selection = Selection([(0, total)])
-        self.client.run(lambda c: retry_failures(Batches(c), BatchRecords(c, self.id), selection))
+        selection = UnitSelection([(0, total)])
+        self.client.run(
+            lambda c: retry_failures(BatchCatalog(c), BatchRecords(c, self.id), selection)
+        )
 
 
 @pytest.fixture
@@ -133,7 +142,7 @@ def test_redo_removes_the_answers_of_other_code_with_their_parts(program: Progra
         assert program.client.run(parts) == 0
         assert {each[:6] for each in program.run(len(inputs))} == {"mended"}
         assert program.start("a", inputs) == (len(inputs), 0)
-        program.client.run(lambda client: Batches(client).delete("a", program.id))
+        program.client.run(lambda client: BatchCatalog(client).delete("a", program.id))
 
 
 def test_only_the_present_inputs_count_and_run_again(program: Program) -> None:
@@ -169,7 +178,7 @@ def test_a_change_survives_the_death_of_its_program_at_each_write(
                     patch.setattr(BatchRecords, name, dying(getattr(BatchRecords, name)))
                 with pytest.raises(Killed):
                     program.start("b", range(total), if_changed)
-            program.call(finish_change)  # as the conductor does
+            program.call(finish_code_change)  # as the conductor does
             kept = PAGE + 1 if if_changed == "keep" else 0
             assert program.run(total) == ["a"] * kept + ["b"] * (total - kept)
             assert program.start("b", range(total)) == (kept, 0)
@@ -196,16 +205,18 @@ def test_a_process_that_finishes_a_redo_late_removes_nothing(
 
 
 def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Program) -> None:
-    async def loaded(records: BatchRecords) -> Fence:
-        fence = Fence(records)
+    async def loaded(records: BatchRecords) -> CodeVersionFence:
+        fence = CodeVersionFence(records)
         await fence.function()
         return fence
 
     async def store(records: BatchRecords) -> None:
         is_stored, page = False, await records.page(0)
-        answers = {page.coverage.recorded.bit_length(): Answer(b"=" + pickle.dumps("a"))}
+        answers = {page.coverage.recorded.bit_length(): UnitResult(b"=" + pickle.dumps("a"))}
         while not is_stored:
-            is_stored, page = await fence.store(0, page, change_of(0, page.coverage, answers))
+            is_stored, page = await fence.store(
+                0, page, store_effect_for(0, page.coverage, answers)
+            )
 
     program.start("a", range(3))
     fence = program.call(loaded)
@@ -226,13 +237,13 @@ def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> No
         program.run(3)
         assert program.start("b", range(4), source="other") == (3, 0)
         assert program.start("a", range(4), source=first_source) == (stale, 0)
-        program.client.run(lambda client: Batches(client).delete("a", program.id))
+        program.client.run(lambda client: BatchCatalog(client).delete("a", program.id))
 
 
 def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Program) -> None:
     def change(**fields: Any) -> None:
         edit = partial(msgspec.structs.replace, fingerprint="", **fields)
-        program.client.run(lambda client: Batches(client).change(program.id, edit))
+        program.client.run(lambda client: BatchCatalog(client).change(program.id, edit))
 
     program.start("a", range(4))
     program.run(2)
@@ -243,11 +254,11 @@ def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Pro
 
 
 def test_another_python_compares_the_text_and_the_data() -> None:
-    stored = Version("text", "instructions", "data", "3.11")
-    assert stored.matches(Version("text", "others", "data", "3.12"))
-    assert not stored.matches(Version("edited", "others", "data", "3.12"))
-    assert not stored.matches(Version("text", "others", "other data", "3.12"))
-    assert stored.matches(Version("text with a comment", "instructions", "data", "3.11"))
+    stored = CodeVersion("text", "instructions", "data", "3.11")
+    assert stored.matches(CodeVersion("text", "others", "data", "3.12"))
+    assert not stored.matches(CodeVersion("edited", "others", "data", "3.12"))
+    assert not stored.matches(CodeVersion("text", "others", "other data", "3.12"))
+    assert stored.matches(CodeVersion("text with a comment", "instructions", "data", "3.11"))
 
 
 def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: Program) -> None:
@@ -255,7 +266,7 @@ def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: 
         _, description = await records.description()
         progress: Any = None
         found = Results[str](
-            InOrder(records, description), records, "raise", Bar("", None), progress
+            OrderedReader(records, description), records, "raise", ProgressBar("", None), progress
         )
         assert await anext(found) == "a"
         return found

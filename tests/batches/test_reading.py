@@ -7,26 +7,26 @@ import asyncio
 import msgspec
 import pytest
 
-from raycons.batches.core.execution import Answer, change_of
-from raycons.batches.failures import release_failures
-from raycons.batches.liveness import Outlook
-from raycons.batches.reading import AsTheyCome, InOrder
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.core.execution import UnitResult, store_effect_for
+from raycons.batches.failures import clear_failures
+from raycons.batches.liveness import LivenessCheck
+from raycons.batches.reading import AsCompletedReader, OrderedReader
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.selection import Selection, encode
-from raycons.batches.storage.spec import Cancelled, Deleted, Description
+from raycons.batches.storage.selection import UnitSelection, encode
+from raycons.batches.storage.spec import BatchSpec, Cancelled, Deleted
 from raycons.client.shell import AsyncClient
 from tests.batches.house import house, make
 from tests.batches.test_scheduler import square, units_of
 
-TEN = Description("squares", 10)
+TEN = BatchSpec("squares", 10)
 
 
 async def store(records: BatchRecords, first: int, end: int, *failed: int) -> None:
     """Store the answers of some units together."""
     state = await records.page(0)
-    answers = {unit: Answer(b"=", unit in failed) for unit in range(first, end)}
-    assert (await records.store(0, state, change_of(0, state.coverage, answers)))[0]
+    answers = {unit: UnitResult(b"=", unit in failed) for unit in range(first, end)}
+    assert (await records.store(0, state, store_effect_for(0, state.coverage, answers)))[0]
 
 
 def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:
@@ -35,12 +35,12 @@ def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:
     async def scenario(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
         await store(records, 0, 6, 4, 5)
-        readings = [InOrder(records, TEN), AsTheyCome(records, TEN)]
+        readings = [OrderedReader(records, TEN), AsCompletedReader(records, TEN)]
         for reading in readings:
             assert [unit for unit, _ in await reading.next()] == [*range(6)]
         waiting = [asyncio.create_task(units_of(each)) for each in readings]
         await asyncio.sleep(0.02)
-        await release_failures(records, await records.revision())
+        await clear_failures(records, await records.revision())
         await store(records, 4, 8)
         await store(records, 8, 10)
         async with asyncio.timeout(10):
@@ -59,9 +59,9 @@ def test_any_selection_is_read_in_its_order(monkeypatch: pytest.MonkeyPatch) -> 
         records = BatchRecords(client, id)
         for first, end in ((3, 5), (0, 3), (5, 10)):
             await store(records, first, end)
-        selected = Description("squares", 7, is_keyed=True, selection=b"=" + encode(units))
-        assert await units_of(InOrder(records, selected)) == units
-        assert sorted(await units_of(AsTheyCome(records, selected))) == sorted(units)
+        selected = BatchSpec("squares", 7, is_keyed=True, selection=b"=" + encode(units))
+        assert await units_of(OrderedReader(records, selected)) == units
+        assert sorted(await units_of(AsCompletedReader(records, selected))) == sorted(units)
 
     with house() as client:
         id = make(client, "squares", square, range(10))
@@ -70,8 +70,8 @@ def test_any_selection_is_read_in_its_order(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_the_outlook_is_bad_for_a_cancelled_or_deleted_batch() -> None:
     async def scenario(client: AsyncClient) -> None:
-        batches, records = Batches(client), BatchRecords(client, id)
-        outlook = Outlook(records, Selection([(0, 10)]))
+        batches, records = BatchCatalog(client), BatchRecords(client, id)
+        outlook = LivenessCheck(records, UnitSelection([(0, 10)]))
         await outlook.check()
         await batches.change(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
         with pytest.raises(Cancelled):

@@ -10,12 +10,12 @@ from unittest.mock import ANY
 import pytest
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.core.execution import Answer, Record, Store
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
 from raycons.batches.running import worker
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import DATA, ROOT, BatchRecords
-from raycons.batches.storage.spec import Deleted, Description
+from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
 from raycons.kv.fencing import AsyncLease
@@ -55,8 +55,8 @@ def test_a_batch_runs_and_is_read_back() -> None:
         assert results(client, id) == []
         run_all(client, id, total)
         assert results(client, id) == [square(n) for n in range(total)]
-        found = client.run(lambda client: Batches(client).find("squares"))
-        assert found == (id, Description("squares", total, function=ANY))
+        found = client.run(lambda client: BatchCatalog(client).find("squares"))
+        assert found == (id, BatchSpec("squares", total, function=ANY))
 
 
 def test_a_unit_that_raises_is_recorded_with_its_traceback() -> None:
@@ -96,7 +96,7 @@ def test_answers_wait_for_room_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> 
         return await original(self, *change)
 
     monkeypatch.setattr(BatchRecords, "store", store)
-    monkeypatch.setattr(worker, "NO_ROOM_S", 0.0)
+    monkeypatch.setattr(worker, "DISK_FULL_RETRY_S", 0.0)
     ran.clear()
     with house() as client:
         id = make(client, "counts", count, range(3))
@@ -148,16 +148,16 @@ def test_nothing_is_written_for_a_deleted_batch() -> None:
         id = make(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
         page = client.run(lambda _: records.page(0))
-        assert client.run(lambda client: Batches(client).delete("squares", id))
-        assert not client.run(lambda client: Batches(client).delete("squares", id))
+        assert client.run(lambda client: BatchCatalog(client).delete("squares", id))
+        assert not client.run(lambda client: BatchCatalog(client).delete("squares", id))
         again = make(client, "squares", square, range(3))
-        late = Store(Coverage(1), [Record(0, [Answer(b"=late")])])
+        late = StoreResults(DoneBitmap(1), [ResultRecord(0, [UnitResult(b"=late")])])
         with pytest.raises(Deleted):
             client.run(lambda _: records.store(0, page, late))
         with pytest.raises(Deleted):
             client.run(lambda _: records.put_long(b"late"))
         assert results(client, again) == []
-        client.run(lambda client: Batches(client).delete("squares", again))
+        client.run(lambda client: BatchCatalog(client).delete("squares", again))
         assert (
             client.run(lambda client: AsyncKv(client).range(prefix=ROOT, counted=False)).entries
             == ()
@@ -169,8 +169,10 @@ def test_a_unit_has_one_answer() -> None:
         id = make(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
         before = client.run(lambda _: records.page(0))
-        first = Store(Coverage(0b01), [Record(0, [Answer(b"=first")])])
-        other = Store(Coverage(0b11), [Record(0, [Answer(b"=other"), Answer(b"=other")])])
+        first = StoreResults(DoneBitmap(0b01), [ResultRecord(0, [UnitResult(b"=first")])])
+        other = StoreResults(
+            DoneBitmap(0b11), [ResultRecord(0, [UnitResult(b"=other"), UnitResult(b"=other")])]
+        )
         stored, state = client.run(partial(_store, records, before, first))
         assert stored
         assert client.run(partial(_store, records, before, other)) == (False, state)
@@ -179,7 +181,7 @@ def test_a_unit_has_one_answer() -> None:
 
 def test_an_unfinished_batch_is_swept_away() -> None:
     async def scenario(client: AsyncClient) -> None:
-        batches, kv = Batches(client), AsyncKv(client)
+        batches, kv = BatchCatalog(client), AsyncKv(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
             draft = await batches.draft(lease)
             await draft.add_inputs(0, [b"=1"], b"")
@@ -188,7 +190,7 @@ def test_an_unfinished_batch_is_swept_away() -> None:
         with pytest.raises(Deleted):
             await draft.add_inputs(1, [b"=2"], b"")
         with pytest.raises(Deleted):
-            await batches.make(draft, Description("late", 2))
+            await batches.make(draft, BatchSpec("late", 2))
         assert len(await kv.range(prefix=DATA + draft.id.encode())) == 0
 
     with house() as client:

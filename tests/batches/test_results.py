@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from raycons.batches import results as batch_results
-from raycons.batches.bar import Bar
-from raycons.batches.core.execution import Answer
+from raycons.batches.bar import ProgressBar
+from raycons.batches.core.execution import UnitResult
 from raycons.batches.results import Results
-from raycons.batches.storage.records import with_inlined
+from raycons.batches.storage.records import inline_value
 from raycons.errors import Unavailable, Unreachable
 from raycons.serialization.pickles import dumps
 
@@ -22,13 +22,13 @@ class Read:
     def __init__(self, *answers: int | Exception) -> None:
         self._answers = [*answers]
 
-    async def next(self) -> list[tuple[int, Answer]]:
+    async def next(self) -> list[tuple[int, UnitResult]]:
         if not self._answers:
             return []
         answer = self._answers.pop(0)
         if isinstance(answer, Exception):
             raise answer
-        return [(answer, Answer(with_inlined(dumps(answer))))]
+        return [(answer, UnitResult(inline_value(dumps(answer))))]
 
 
 def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -36,7 +36,7 @@ def test_results_go_on_after_a_time_without_a_leader(monkeypatch: pytest.MonkeyP
     records: Any = None
 
     async def read(reading: Any) -> list[int]:
-        results: Any = Results(reading, records, "raise", Bar("a", None), records)
+        results: Any = Results(reading, records, "raise", ProgressBar("a", None), records)
         return [result async for result in results]
 
     assert asyncio.run(read(Read(1, Unavailable("no leader"), Unavailable("no leader"), 2))) == [

@@ -9,22 +9,22 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.batches.core.planner import LEAST_DEATHS, Report, Run
-from raycons.batches.failures import release_failures
-from raycons.batches.reading import AsTheyCome, InOrder, Reading
+from raycons.batches.core.planner import MIN_DEATHS, Run, RunReport
+from raycons.batches.failures import clear_failures
+from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
 from raycons.batches.running import scheduler as module
-from raycons.batches.running.scheduler import Conductor, SharedDeath, WorkerDied
-from raycons.batches.running.worker import Worker
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.running.scheduler import BatchScheduler, UnattributedDeath, WorkerDied
+from raycons.batches.running.worker import BatchWorker
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.spec import Deleted, Description
+from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom, UnitFailed
 from tests.batches.house import Killed, house, make, results
 
 TOTAL = 40
-SQUARES = Description("squares", TOTAL)
+SQUARES = BatchSpec("squares", TOTAL)
 
 
 class Threads:
@@ -34,13 +34,13 @@ class Threads:
     has_single_units = False
 
     def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
-        self._worker = Worker(client, id, attempts=1)
+        self._worker = BatchWorker(client, id, attempts=1)
         self._refuse = refuse
 
-    async def slots(self, description: Description) -> int:
+    async def slots(self, description: BatchSpec) -> int:
         return 2
 
-    async def carry_out(self, run: Run, description: Description) -> Report:
+    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
         self._refuse()
         try:
             return await asyncio.to_thread(self._worker.carry_out, run)
@@ -64,7 +64,7 @@ def square_or_die(number: int) -> int:
 
 
 def conducted(
-    story: Callable[[AsyncClient, BatchRecords, Conductor], Awaitable[Any]],
+    story: Callable[[AsyncClient, BatchRecords, BatchScheduler], Awaitable[Any]],
     function: Callable[[int], int] = square,
     refuse: Callable[[], None] = lambda: None,
 ) -> list[Any]:
@@ -75,7 +75,7 @@ def conducted(
 
         async def scenario(client: AsyncClient) -> None:
             records = BatchRecords(client, id)
-            conductor = Conductor(client, id, SQUARES, hands)
+            conductor = BatchScheduler(client, id, SQUARES, hands)
             task = asyncio.create_task(conductor.conduct())
             try:
                 async with asyncio.timeout(20):
@@ -87,21 +87,23 @@ def conducted(
         return results(client, id)
 
 
-async def units_of(reading: Reading) -> list[int]:
+async def units_of(reading: ResultReader) -> list[int]:
     units: list[int] = []
     while answers := await reading.next():
         units += [unit for unit, _ in answers]
     return units
 
 
-async def read(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+async def read(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
     """Read all answers while they come, in both orders."""
     in_order, as_they_come = await asyncio.gather(
-        units_of(InOrder(records, SQUARES)), units_of(AsTheyCome(records, SQUARES))
+        units_of(OrderedReader(records, SQUARES)), units_of(AsCompletedReader(records, SQUARES))
     )
     assert in_order == [*range(TOTAL)]
     assert sorted(as_they_come) == in_order
-    assert sorted(await units_of(AsTheyCome(records, SQUARES))) == in_order  # now all are there
+    assert (
+        sorted(await units_of(AsCompletedReader(records, SQUARES))) == in_order
+    )  # now all are there
     assert conductor.trouble == ""
 
 
@@ -118,7 +120,7 @@ def test_a_unit_that_kills_its_workers_is_recorded_as_failed() -> None:
 
 
 def test_a_missing_module_fails_no_unit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "FIRST_PAUSE_S", 0.01)
+    monkeypatch.setattr(module, "MIN_BACKOFF_S", 0.01)
     refusals = 5
 
     def refuse() -> None:
@@ -134,14 +136,14 @@ def test_a_missing_module_fails_no_unit(monkeypatch: pytest.MonkeyPatch) -> None
 def test_readers_learn_why_a_batch_waits(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(module, "LOOK_S", 0.01)
+    monkeypatch.setattr(module, "POLL_S", 0.01)
     monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.01)
 
     def never() -> None:
         raise ModuleNotFoundError("no module named 'torch'")
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
-        reading = asyncio.create_task(units_of(InOrder(records, SQUARES)))
+    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
+        reading = asyncio.create_task(units_of(OrderedReader(records, SQUARES)))
         while "raycons.batches.liveness" not in {each.name for each in caplog.records}:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         reading.cancel()
@@ -152,7 +154,7 @@ def test_readers_learn_why_a_batch_waits(
 
 @pytest.mark.parametrize("stopped", [{"is_cancelled": True}, {"paused": "it was restored"}])
 def test_a_cancelled_or_paused_batch_stops_until_it_goes_on(stopped: dict[str, Any]) -> None:
-    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
         conductor.update(msgspec.structs.replace(SQUARES, **stopped))
         await asyncio.sleep(0.05)
         assert await records.pages() == {}
@@ -170,7 +172,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
         free = asyncio.Lock()
         stopped = asyncio.Event()
 
-        async def carry_out(self, run: Run, description: Description) -> Report:
+        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
             async with self.free:
                 self.began += 1
                 await self.stopped.wait()
@@ -180,7 +182,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
             self.stopped.set()
 
     async def scenario(client: AsyncClient) -> None:
-        conductor = Conductor(client, id, SQUARES, hands)
+        conductor = BatchScheduler(client, id, SQUARES, hands)
         task = asyncio.create_task(conductor.conduct())
         async with asyncio.timeout(20):
             while not hands.began:  # noqa: ASYNC110
@@ -198,14 +200,14 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
 
 
 def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "FIRST_PAUSE_S", 0.01)
+    monkeypatch.setattr(module, "MIN_BACKOFF_S", 0.01)
     is_full = True
 
     async def release(records: BatchRecords, until: int) -> None:
         if is_full:
             raise NoRoom("the disks are full")
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
         nonlocal is_full
         retried = msgspec.structs.replace(SQUARES, retried=1)
         conductor.update(retried)
@@ -215,19 +217,20 @@ def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPat
         is_full = False
         await read(client, records, conductor)
 
-    monkeypatch.setattr(module, "release_failures", release)
+    monkeypatch.setattr(module, "clear_failures", release)
     assert conducted(story) == [square(n) for n in range(TOTAL)]
 
 
 def test_readers_of_a_deleted_batch_get_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raycons.batches.storage.records.CHECK_S", 0.05)
 
-    async def story(client: AsyncClient, records: BatchRecords, conductor: Conductor) -> None:
+    async def story(client: AsyncClient, records: BatchRecords, conductor: BatchScheduler) -> None:
         readings = [
-            asyncio.create_task(units_of(kind(records, SQUARES))) for kind in (InOrder, AsTheyCome)
+            asyncio.create_task(units_of(kind(records, SQUARES)))
+            for kind in (OrderedReader, AsCompletedReader)
         ]
         await asyncio.sleep(0.05)
-        await Batches(client).delete("squares", records.id)
+        await BatchCatalog(client).delete("squares", records.id)
         for reading in readings:
             with pytest.raises(Deleted):
                 await reading
@@ -243,7 +246,7 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         hanging: Run | None = None
         released = asyncio.Event()
 
-        async def carry_out(self, run: Run, description: Description) -> Report:
+        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
             self.hanging = self.hanging or run
             if description.attempts == 1:
                 await self.released.wait()
@@ -251,7 +254,7 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
 
     async def scenario(client: AsyncClient) -> None:
         records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
-        conductor = Conductor(client, id, two, hands)
+        conductor = BatchScheduler(client, id, two, hands)
         task = asyncio.create_task(conductor.conduct())
         async with asyncio.timeout(20):
             while hands.hanging is None:  # noqa: ASYNC110
@@ -270,14 +273,14 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         client.run(scenario)
 
 
-@pytest.mark.parametrize("death", [WorkerDied, SharedDeath])
+@pytest.mark.parametrize("death", [WorkerDied, UnattributedDeath])
 def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[WorkerDied]) -> None:
     class Deadly(Threads):
         deaths = 0
         has_died = False
         ended: asyncio.Event
 
-        async def carry_out(self, run: Run, description: Description) -> Report:
+        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
             if self.has_died:
                 self.ended.set()
                 await asyncio.Event().wait()
@@ -288,13 +291,13 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
                 self.has_died = True
                 raise death("out of memory") from None
 
-    async def conduct_until_failed(client: AsyncClient, description: Description) -> None:
+    async def conduct_until_failed(client: AsyncClient, description: BatchSpec) -> None:
         records = BatchRecords(client, id)
-        reading = asyncio.create_task(units_of(InOrder(records, description)))
+        reading = asyncio.create_task(units_of(OrderedReader(records, description)))
         while not reading.done():
-            assert hands.deaths <= 1 + LEAST_DEATHS  # the first one does not show the unit
+            assert hands.deaths <= 1 + MIN_DEATHS  # the first one does not show the unit
             hands.has_died, hands.ended = False, asyncio.Event()
-            task = asyncio.create_task(Conductor(client, id, description, hands).conduct())
+            task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
             ended = asyncio.create_task(hands.ended.wait())
             await asyncio.wait([reading, ended], return_when=asyncio.FIRST_COMPLETED)
             task.cancel()
@@ -304,11 +307,11 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
         records, one = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=1)
         async with asyncio.timeout(60):
             await conduct_until_failed(client, one)
-            assert hands.deaths == 1 + LEAST_DEATHS
+            assert hands.deaths == 1 + MIN_DEATHS
             hands.deaths, until = 0, await records.revision()
-            await release_failures(records, until)
+            await clear_failures(records, until)
             await conduct_until_failed(client, msgspec.structs.replace(one, retried=until))
-            assert hands.deaths == LEAST_DEATHS  # `retry` counts anew
+            assert hands.deaths == MIN_DEATHS  # `retry` counts anew
 
     with house() as client:
         id = make(client, "squares", square_or_die, range(TOTAL))

@@ -11,10 +11,10 @@ import pandas
 import pytest
 
 from raycons.batches import provenance
-from raycons.batches.inputs.digests import Recognition
-from raycons.batches.starting import Starting
+from raycons.batches.inputs.digests import InputHasher
+from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.records import DATA
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
@@ -29,8 +29,8 @@ def double(value: Any) -> Any:
     return value * 2
 
 
-async def begin(client: AsyncClient, name: str = "a") -> Starting:
-    starting = Starting(client, Description(name, 0), stored(double))
+async def begin(client: AsyncClient, name: str = "a") -> BatchStarter:
+    starting = BatchStarter(client, BatchSpec(name, 0), stored(double))
     await starting.begin()
     return starting
 
@@ -102,7 +102,7 @@ def test_the_rows_of_a_table_are_found_again_by_their_content() -> None:
 
 def test_a_row_has_the_same_few_bytes_in_each_run() -> None:
     table = pandas.DataFrame({"id": [1], "no name": ["a"]})
-    first, second = (Recognition(None).input(next(table.itertuples())) for _ in range(2))
+    first, second = (InputHasher(None).input(next(table.itertuples())) for _ in range(2))
     assert first == second
     assert len(first.pickled) < 500
     assert repr(loads(first.pickled)) == "Pandas(Index=0, id=1, _2='a')"
@@ -112,7 +112,7 @@ def test_rows_whose_class_was_stored_by_value_are_found(monkeypatch: pytest.Monk
     table = pandas.DataFrame({"id": [1, 2]})
     with house() as client:
         with monkeypatch.context() as patch:
-            patch.setattr(Recognition, "_define_row", lambda *_: None)
+            patch.setattr(InputHasher, "_define_row", lambda *_: None)
             first = started(client, [*table.itertuples()])
         assert started(client, [*table.itertuples()]) == first
 
@@ -158,7 +158,7 @@ def test_a_batch_without_inputs_has_nothing_to_do() -> None:
 
 def test_a_changed_function_runs_the_units_that_are_left() -> None:
     async def renew(client: AsyncClient) -> int:
-        starting = Starting(client, Description("a", 0, source="new"), stored(triple))
+        starting = BatchStarter(client, BatchSpec("a", 0, source="new"), stored(triple))
         await starting.begin()
         await take(starting, [1, 2])
         _, description = await starting.end()

@@ -21,7 +21,7 @@ from raycons.chaos.namespaces import BOTH_WAYS, SUBNET_6, Chain, Namespaces, mis
 from raycons.chaos.schedule import Planned
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, ClusterError
-from raycons.transport.ports import every_interface, listen_on_first_free
+from raycons.transport.ports import listen_on_first_free, wildcard_host
 from tests.chaos.test_rounds import status
 from tests.cli.sandbox import Sandbox
 
@@ -156,7 +156,7 @@ def test_what_is_reached_at_an_ipv6_address_listens_there() -> None:
     with Namespaces(2, SUBNET_6) as space:
         first, second = space.addresses
         with space.entered(second):
-            server = listen_on_first_free(every_interface(second), (0,))
+            server = listen_on_first_free(wildcard_host(second), (0,))
         with server, space.entered(first):
             socket.create_connection((second, server.getsockname()[1]), timeout=5).close()
 

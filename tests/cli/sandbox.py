@@ -89,11 +89,11 @@ class Sandbox(Runner):
         At once: asked to end, Ray would wait for the members that are still in it.
         """
         if (self.root / "data" / "local-ray.json").exists():
-            from raycons.cluster.runtime.ray_record import recorded
+            from raycons.cluster.runtime.ray_record import read_ray_record
 
             with pytest.MonkeyPatch.context() as patch:
                 patch.setenv("RAYCONS_HOME", str(self.root / "data"))
-                running = recorded()
+                running = read_ray_record()
                 if running is not None:
                     os.killpg(running.pid, signal.SIGKILL)
         shutil.rmtree(self.root, ignore_errors=True)

@@ -134,7 +134,7 @@ def test_without_a_ray_the_clusters_of_programs_count(monkeypatch: pytest.Monkey
         ClusterSummary(name="prod", state="stopped", replicas=3),
     ]
     monkeypatch.setattr("ray.is_initialized", lambda: False)
-    monkeypatch.setattr("raycons.cluster.listing.stored_here", list)
+    monkeypatch.setattr("raycons.cluster.listing.local_clusters", list)
     monkeypatch.setattr("raycons.cluster.listing.summaries", lambda *_: known)
     assert session._running() == ["nb"]
 

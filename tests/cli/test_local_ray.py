@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from raycons.cli import localray, main
-from raycons.cluster.runtime.ray_record import RECORD, LocalRay, recorded
+from raycons.cluster.runtime.ray_record import RECORD, LocalRay, read_ray_record
 from raycons.errors import ClusterError, ClusterHeld
 from raycons.system.processes import start_time
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
@@ -91,7 +91,7 @@ def test_a_ray_that_died_is_forgotten_but_not_the_next_one(
     note.write_text(noted)
     died = LocalRay(os.getpid(), 1, "1.2.3.4:5", str(note))
     record.write_bytes(msgspec.json.encode(died))
-    assert recorded() is None
+    assert read_ray_record() is None
     assert not record.exists()
     assert note.exists() == (noted != died.address)
 
@@ -143,7 +143,7 @@ def test_no_ray_is_started_for_a_cluster_that_a_program_runs(
     def refuse(name: str) -> None:
         raise ClusterHeld("a notebook runs it")
 
-    monkeypatch.setattr("raycons.cluster.store_holders.refuse_held", refuse)
+    monkeypatch.setattr("raycons.cluster.store_holders.check_not_held", refuse)
     assert main.run(["up"]) == 1
 
 
@@ -154,4 +154,4 @@ def test_the_record_of_an_earlier_release_is_read(
     running = LocalRay(os.getpid(), start_time(os.getpid()) or 0, "1.2.3.4:5", "a note")
     earlier = msgspec.structs.asdict(running) | {"auth_mode": "token"}
     (tmp_path / RECORD).write_text(json.dumps(earlier))
-    assert recorded() == running
+    assert read_ray_record() == running

@@ -10,16 +10,16 @@ import msgspec
 
 from raycons.machines.contract import Command
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.sessions import Sessions
+from raycons.machines.sessions import SessionTable
 from raycons.member.protocol import (
     Answer,
-    Code,
-    Holds,
-    Inspect,
-    Inspected,
-    Leader,
+    GetStatus,
+    HeldLeases,
+    LeaderHint,
     Read,
+    RefusalCode,
     Refused,
+    StatusReply,
     Submit,
 )
 from raycons.transport.contract import Address, ClientHandler, PeerId
@@ -34,7 +34,7 @@ class Cluster:
     def __init__(self) -> None:
         state = DictState()
         self.key_value = KeyValueMachine(state)
-        self.machine = Sessions(self.key_value, state)
+        self.machine = SessionTable(self.key_value, state)
         self.machine.load()
         self.leader: PeerId = 1
         self.term = 1
@@ -52,13 +52,13 @@ class Cluster:
         return made
 
     def carry_out(self, member: PeerId, message: Any) -> Any:
-        if isinstance(message, Inspect):
+        if isinstance(message, GetStatus):
             status = msgspec.msgpack.encode({"id": member})
-            return Inspected(message.request, status)
-        if isinstance(message, Holds):
+            return StatusReply(message.request, status)
+        if isinstance(message, HeldLeases):
             return None
         if member != self.leader:
-            return Refused(message.request, Code.NOT_LEADER, self.leader)
+            return Refused(message.request, RefusalCode.NOT_LEADER, self.leader)
         if isinstance(message, Read):
             return Answer(message.request, self.machine.query(message.payload), 0.25)
         assert isinstance(message, Submit)
@@ -120,7 +120,7 @@ class FakeTransport:
     def push(self, member: PeerId) -> None:
         told = tuple((id, at.host, at.port) for id, at in self.cluster.listed.items())
         self.handler.received(
-            member, Leader(self.cluster.term, self.cluster.leader, told, self.cluster.version)
+            member, LeaderHint(self.cluster.term, self.cluster.leader, told, self.cluster.version)
         )
 
     def drop(self, member: PeerId) -> None:

@@ -8,14 +8,28 @@ from typing import Any
 
 import msgspec
 
-from raycons.client.requests.calls import Pending
-from raycons.client.requests.core import ClientCore, KeepConnected, Output, Search, Transmit
-from raycons.client.requests.follower_reads import Bound
+from raycons.client.requests.calls import PendingOperation
+from raycons.client.requests.core import (
+    ClientCore,
+    DiscoverMembers,
+    KeepConnected,
+    Output,
+    Transmit,
+)
+from raycons.client.requests.follower_reads import StalenessBound
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import commands
-from raycons.member.protocol import Answer, Code, Leader, Read, ReadLevel, Refused, Submit
+from raycons.member.protocol import (
+    Answer,
+    LeaderHint,
+    Read,
+    ReadLevel,
+    RefusalCode,
+    Refused,
+    Submit,
+)
 
 encode = msgspec.msgpack.encode
 SESSION = 77
@@ -39,7 +53,7 @@ class Driver:
 
     # events
 
-    def put(self, name: str, deadline: float = FAR, value: bytes = b"v") -> Pending:
+    def put(self, name: str, deadline: float = FAR, value: bytes = b"v") -> PendingOperation:
         def done(result: Any) -> None:
             assert name not in self.results, "an operation ends once"
             self.results[name] = result
@@ -47,8 +61,11 @@ class Driver:
         return self.core.submit(commands.Put(name.encode(), value), deadline, done)
 
     def get(
-        self, name: str, deadline: float = FAR, level: ReadLevel | Bound = ReadLevel.LINEARIZABLE
-    ) -> Pending:
+        self,
+        name: str,
+        deadline: float = FAR,
+        level: ReadLevel | StalenessBound = ReadLevel.LINEARIZABLE,
+    ) -> PendingOperation:
         def done(result: Any) -> None:
             assert name not in self.results, "an operation ends once"
             self.results[name] = result
@@ -59,7 +76,7 @@ class Driver:
         """Ends the turn; gives what was sent, as (member, message)."""
         return self._carried_out(self.core.end_of_turn(self.now))
 
-    def frame_of(self, pending: Pending) -> list[tuple[int, Any]]:
+    def frame_of(self, pending: PendingOperation) -> list[tuple[int, Any]]:
         """Sends a frame of those that wait with `pending`; gives what was sent."""
         return self._carried_out(self.core.send_frame(pending, self.now))
 
@@ -68,7 +85,7 @@ class Driver:
         for output in outputs:
             if isinstance(output, KeepConnected):
                 self.known.append(output.addresses)
-            elif isinstance(output, Search):
+            elif isinstance(output, DiscoverMembers):
                 self.searches.append(self.now)
             else:
                 assert isinstance(output, Transmit)
@@ -93,7 +110,7 @@ class Driver:
     ) -> None:
         """`hosts`: each member is on a host of its own."""
         addresses = tuple((id, f"host-{id}" if hosts else "host", id) for id in (1, 2, 3))
-        self.receive(by or member, Leader(term, member, addresses, version))
+        self.receive(by or member, LeaderHint(term, member, addresses, version))
 
     def connect(self, *members: int) -> None:
         for member in members:
@@ -103,7 +120,7 @@ class Driver:
         self.core.lost(member, self.now)
 
     def refuse(
-        self, member: int, request: Any, code: Code, leader: int = 0, message: str = ""
+        self, member: int, request: Any, code: RefusalCode, leader: int = 0, message: str = ""
     ) -> None:
         self.receive(member, Refused(request.request, code, leader, message))
 
@@ -114,14 +131,14 @@ class Driver:
             self.receive(member, Answer(message.request, encode(results), 0.5))
             return
         match command(message):
-            case sessions.Open(_, ttl_s):
-                self.reply(member, message, sessions.Opened(SESSION, ttl_s))
-            case sessions.Do(_, number, _, _):
+            case sessions.OpenSession(_, ttl_s):
+                self.reply(member, message, sessions.SessionOpened(SESSION, ttl_s))
+            case sessions.Execute(_, number, _, _):
                 results = tuple(commands.PutDone(number) for _ in operations(message))
                 body = msgspec.Raw(encode(results))
-                self.reply(member, message, sessions.Done(body))
+                self.reply(member, message, sessions.Executed(body))
             case _:
-                self.reply(member, message, sessions.Alive())
+                self.reply(member, message, sessions.SessionOk())
 
     def reply(self, member: int, message: Any, answer: Any) -> None:
         self.receive(member, Answer(message.request, encode(answer)))

@@ -8,7 +8,7 @@ import msgspec
 
 from raycons.machines.contract import Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings, commands
-from raycons.machines.sessions import Expire, Sessions
+from raycons.machines.sessions import ExpireSessions, SessionTable
 from raycons.member.protocol import Answer, Read, Submit
 from tests.machines.dict_state import DictState
 
@@ -22,7 +22,7 @@ class Group:
         state = DictState()
         # Room for one pair: several reads in one message need several answers.
         self.machine = KeyValueMachine(state, KeyValueSettings(max_queries_bytes=0))
-        self.sessions = Sessions(self.machine, state)
+        self.sessions = SessionTable(self.machine, state)
         self._index = 0
         self._time_us = 0
 
@@ -35,7 +35,7 @@ class Group:
     def expire_sessions(self) -> None:
         """So much replicated time passes that every session ends."""
         self._time_us += 10**12
-        self._apply(self.sessions.apply, encode(Expire(0)))
+        self._apply(self.sessions.apply, encode(ExpireSessions(0)))
 
     def put(self, key: bytes, value: bytes) -> None:
         """Another client's write."""

@@ -10,24 +10,24 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client.requests.calls import Frame
-from raycons.client.requests.core import Lagging
+from raycons.client.requests.calls import CommandBatch
+from raycons.client.requests.core import StaleResult
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands
 from raycons.member.protocol import (
-    Add,
+    AddLearner,
     Answer,
-    Code,
-    Inspect,
-    Leader,
-    Manage,
-    Managed,
+    ChangeMembership,
+    GetStatus,
+    LeaderHint,
+    MembershipChanged,
     Read,
     ReadLevel,
+    RefusalCode,
     Refused,
     Submit,
-    Transfer,
+    TransferLeadership,
 )
 from raycons.transport.contract import Address
 
@@ -58,7 +58,7 @@ def test_the_first_command_opens_a_session() -> None:
     driver.put("a")
     [(member, opening)] = driver.turn()
     assert member == 1
-    assert isinstance(command(opening), sessions.Open)
+    assert isinstance(command(opening), sessions.OpenSession)
     assert len(command(opening).nonce) == 16
     assert driver.turn() == []
     driver.answer(1, opening)
@@ -218,8 +218,8 @@ def test_an_unknown_session_does_not_fail_a_command_that_had_no_effect(driver: D
     [(_, frame)] = driver.turn()
     driver.reply(1, frame, sessions.UnknownSession(SESSION))
     [(_, opening)] = driver.turn()
-    assert isinstance(command(opening), sessions.Open)
-    driver.reply(1, opening, sessions.Opened(78, 60.0))
+    assert isinstance(command(opening), sessions.OpenSession)
+    driver.reply(1, opening, sessions.SessionOpened(78, 60.0))
     [(_, again)] = driver.turn()
     assert command(again).session == 78
     assert operations(again) == operations(frame)
@@ -237,7 +237,7 @@ def test_an_unknown_session_fails_a_command_that_may_have_been_applied(driver: D
     driver.reply(2, again, sessions.UnknownSession(SESSION))
     assert isinstance(driver.results["a"], errors.SessionExpired)
     [(_, opening)] = driver.turn()
-    driver.reply(2, opening, sessions.Opened(78, 60.0))
+    driver.reply(2, opening, sessions.SessionOpened(78, 60.0))
     [(_, moved)] = driver.turn()
     assert (command(moved).session, operations(moved)[0].key) == (78, b"b")
 
@@ -245,10 +245,10 @@ def test_an_unknown_session_fails_a_command_that_may_have_been_applied(driver: D
 def test_a_crowded_session_acknowledges_its_answers_and_retries(driver: Driver) -> None:
     driver.put("a")
     [(_, frame)] = driver.turn()
-    driver.reply(1, frame, sessions.Crowded("full"))
+    driver.reply(1, frame, sessions.SessionTableFull("full"))
     assert driver.turn() == []
     sent = [message for _, message in driver.tick(0.02)]
-    assert {type(command(message)) for message in sent} == {sessions.KeepAlive, sessions.Do}
+    assert {type(command(message)) for message in sent} == {sessions.KeepAlive, sessions.Execute}
     assert frame.payload in [message.payload for message in sent]
 
 
@@ -272,7 +272,7 @@ def test_a_retry_is_byte_for_byte_the_same(driver: Driver) -> None:
 def test_a_redirect_is_followed_at_once(driver: Driver) -> None:
     driver.put("a")
     [(_, first)] = driver.turn()
-    driver.refuse(1, first, Code.NOT_LEADER, leader=3)
+    driver.refuse(1, first, RefusalCode.NOT_LEADER, leader=3)
     [(member, second)] = driver.turn()
     assert (member, second.payload) == (3, first.payload)
 
@@ -284,7 +284,7 @@ def test_a_follower_answers_reads_while_it_refuses_writes() -> None:
     [(_, message)] = driver.turn()
     driver.get("b")
     for _ in range(2):
-        driver.refuse(2, message, Code.NOT_LEADER, leader=3)  # which cannot be reached
+        driver.refuse(2, message, RefusalCode.NOT_LEADER, leader=3)  # which cannot be reached
         [(_, message)] = driver.tick(after=1.0)
     assert isinstance(message, Read)
     driver.answer(2, message)
@@ -298,7 +298,7 @@ def test_two_members_that_name_each_other_are_asked_ever_less_often(driver: Driv
     for _ in range(12):
         [(member, message)] = sent
         asked_at.append(driver.now)
-        driver.refuse(member, message, Code.NOT_LEADER, leader=2 if member == 1 else 1)
+        driver.refuse(member, message, RefusalCode.NOT_LEADER, leader=2 if member == 1 else 1)
         sent = driver.turn()
         if not sent:
             driver.now = driver.core.next_deadline()
@@ -336,9 +336,9 @@ def test_news_of_an_older_term_changes_nothing(driver: Driver) -> None:
 
 
 def test_a_leader_that_steps_down_is_believed_at_once(driver: Driver) -> None:
-    driver.receive(2, Leader(1, 0, ()))  # a follower that has not heard of the leader yet
+    driver.receive(2, LeaderHint(1, 0, ()))  # a follower that has not heard of the leader yet
     assert driver.core.routing.leader == 1
-    driver.receive(1, Leader(1, 0, ()))
+    driver.receive(1, LeaderHint(1, 0, ()))
     assert driver.core.routing.leader == 0
 
 
@@ -347,7 +347,7 @@ def test_a_hint_does_not_displace_better_news(driver: Driver) -> None:
     [(_, first)] = driver.turn()
     driver.lead(2, term=2)
     [(_, second)] = driver.turn()
-    driver.refuse(1, first, Code.NOT_LEADER, leader=3)
+    driver.refuse(1, first, RefusalCode.NOT_LEADER, leader=3)
     assert driver.turn() == []  # the attempt at 2 is under way
     driver.put("b")
     [(member, _)] = driver.turn()
@@ -362,7 +362,7 @@ def test_failover_waits_for_no_timer(driver: Driver) -> None:
     driver.lose(1)
     [(asked, probe)] = driver.turn()  # one member is asked, with one command
     assert asked in (2, 3)
-    driver.refuse(asked, probe, Code.NOT_LEADER)
+    driver.refuse(asked, probe, RefusalCode.NOT_LEADER)
     assert driver.turn() == []
     driver.lead(3, term=2, by=2)
     [(member, again)] = driver.turn()
@@ -374,7 +374,7 @@ def test_without_a_leader_each_member_is_asked_with_growing_pauses(driver: Drive
     [(member, frame)] = driver.turn()
     asked, pauses = [], []
     for _ in range(7):
-        driver.refuse(member, frame, Code.NOT_LEADER)
+        driver.refuse(member, frame, RefusalCode.NOT_LEADER)
         before = driver.now
         assert driver.turn() == []
         driver.now = driver.core.next_deadline()
@@ -419,7 +419,7 @@ def test_another_member_is_asked_if_one_is_silent(driver: Driver) -> None:
     [(member, again)] = driver.tick(0.6)
     assert member == 2
     assert again.payload == first.payload
-    driver.refuse(2, again, Code.NOT_LEADER, leader=1)
+    driver.refuse(2, again, RefusalCode.NOT_LEADER, leader=1)
     [(member, _)] = driver.turn()
     assert member == 1
 
@@ -427,7 +427,7 @@ def test_another_member_is_asked_if_one_is_silent(driver: Driver) -> None:
 def test_leadership_lost_is_retried_under_the_same_number(driver: Driver) -> None:
     driver.put("a")
     [(_, first)] = driver.turn()
-    driver.refuse(1, first, Code.LEADERSHIP_LOST, leader=2)
+    driver.refuse(1, first, RefusalCode.LEADERSHIP_LOST, leader=2)
     [(member, again)] = driver.turn()
     assert (member, again.payload) == (2, first.payload)
 
@@ -440,14 +440,14 @@ def test_a_write_refused_for_room_does_not_fail_the_rest_of_its_frame(
     for key in (b"b", b"c"):
         driver.core.submit(commands.Delete(key), FAR, partial(ended.__setitem__, key))
     [(_, frame)] = driver.turn()
-    driver.refuse(1, frame, Code.NO_ROOM)
+    driver.refuse(1, frame, RefusalCode.NO_ROOM)
     [(_, data), (_, deletions)] = driver.turn()
     assert operations(deletions) == (commands.Delete(b"b"), commands.Delete(b"c"))
     driver.answer(1, data)
     assert isinstance(driver.results["a"], commands.PutDone)
-    driver.refuse(1, deletions, Code.NO_ROOM)  # together, they delete too much at once
+    driver.refuse(1, deletions, RefusalCode.NO_ROOM)  # together, they delete too much at once
     [(_, first), (_, second)] = driver.turn()
-    driver.refuse(1, first, Code.NO_ROOM)
+    driver.refuse(1, first, RefusalCode.NO_ROOM)
     driver.answer(1, second)
     assert driver.turn() == []
     assert isinstance(ended[b"b"], errors.NoRoom)
@@ -457,7 +457,7 @@ def test_a_write_refused_for_room_does_not_fail_the_rest_of_its_frame(
 def test_an_overloaded_leader_is_given_a_pause(driver: Driver) -> None:
     driver.put("a")
     [(_, first)] = driver.turn()
-    driver.refuse(1, first, Code.OVERLOADED)
+    driver.refuse(1, first, RefusalCode.OVERLOADED)
     driver.put("b")
     assert driver.turn() == []
     sent = driver.tick(0.015)
@@ -474,7 +474,7 @@ def test_reads_share_a_frame_and_are_asked_again(driver: Driver) -> None:
     [(member, question)] = driver.turn()
     assert (member, question.level) == (1, ReadLevel.LINEARIZABLE)
     assert [query.key for query in queries(question)] == [b"a", b"b"]
-    driver.refuse(1, question, Code.LEADERSHIP_LOST, leader=2)
+    driver.refuse(1, question, RefusalCode.LEADERSHIP_LOST, leader=2)
     [(member, again)] = driver.turn()
     assert member == 2
     driver.answer(2, again)
@@ -488,13 +488,13 @@ def test_a_stale_read_needs_no_leader_and_reports_its_age() -> None:
     [(member, question)] = driver.turn()
     assert (member, question.level) == (2, ReadLevel.STALE)
     driver.answer(2, question)
-    assert driver.results["a"] == Lagging(commands.RangeDone(9, (), 0, False), 0.5)
+    assert driver.results["a"] == StaleResult(commands.RangeDone(9, (), 0, False), 0.5)
 
 
 def test_a_refused_stale_read_goes_elsewhere_after_a_pause(driver: Driver) -> None:
     driver.get("a", level=ReadLevel.STALE)
     [(first, question)] = driver.turn()
-    driver.refuse(first, question, Code.UNAVAILABLE)
+    driver.refuse(first, question, RefusalCode.UNAVAILABLE)
     assert driver.turn() == []
     driver.now = driver.core.next_deadline()
     [(second, _)] = driver.tick()
@@ -506,7 +506,7 @@ def test_a_stale_scan_goes_on_at_another_member_if_its_own_is_behind(driver: Dri
     [(first, question)] = driver.turn()
     driver.answer(first, question)  # as of revision 9
     ended: list[object] = []
-    future = commands.Failed(commands.Failure.FUTURE_REVISION, 8, "the newest is 8")
+    future = commands.Failed(commands.FailureCode.FUTURE_REVISION, 8, "the newest is 8")
     for revision in (9, 10):
         page = commands.Range(b"b", revision=revision)
         driver.core.read(page, ReadLevel.STALE, FAR, ended.append)
@@ -543,7 +543,7 @@ def test_operations_that_one_answer_had_no_room_for_are_sent_again_at_once(
         driver.put(name)
     [(member, message)] = driver.turn()
     body = msgspec.Raw(encode((commands.PutDone(8), commands.PutDone(9))))
-    driver.receive(member, Answer(message.request, encode(sessions.Done(body))))
+    driver.receive(member, Answer(message.request, encode(sessions.Executed(body))))
     assert set(driver.results) == {"a", "b"}
     [(member, message)] = driver.turn()
     assert [operation.key for operation in operations(message)] == [b"c"]
@@ -555,7 +555,7 @@ def test_a_refusal_that_stands_for_all_reads_is_not_asked_again(driver: Driver) 
     for name in "abc":
         driver.get(name)
     [(member, message)] = driver.turn()
-    alone = (commands.Failed(commands.Failure.INVALID, 0, "unreadable"),)
+    alone = (commands.Failed(commands.FailureCode.INVALID, 0, "unreadable"),)
     driver.receive(member, Answer(message.request, encode(alone)))
     assert set(driver.results) == {"a", "b", "c"}
     assert driver.turn() == []
@@ -581,15 +581,15 @@ def test_an_unanswered_command_has_an_unknown_outcome(driver: Driver) -> None:
 @pytest.mark.parametrize(
     ("code", "error"),
     [
-        (Code.NOT_LEADER, errors.Unavailable),
-        (Code.UNAVAILABLE, errors.Unavailable),
-        (Code.OVERLOADED, errors.Overloaded),
-        (Code.LEADERSHIP_LOST, errors.OutcomeUnknown),
-        (Code.INVALID, errors.Refused),
+        (RefusalCode.NOT_LEADER, errors.Unavailable),
+        (RefusalCode.UNAVAILABLE, errors.Unavailable),
+        (RefusalCode.OVERLOADED, errors.Overloaded),
+        (RefusalCode.LEADERSHIP_LOST, errors.OutcomeUnknown),
+        (RefusalCode.INVALID, errors.Refused),
     ],
 )
 def test_the_error_of_a_refusal_says_whether_the_outcome_is_known(
-    driver: Driver, code: Code, error: type[Exception]
+    driver: Driver, code: RefusalCode, error: type[Exception]
 ) -> None:
     driver.put("a", deadline=driver.now + 0.005)
     [(_, frame)] = driver.turn()
@@ -603,15 +603,20 @@ def test_the_error_of_an_operation_names_its_own_refusal(driver: Driver) -> None
     driver.put("c", deadline=driver.now + 0.005)
     driver.get("b", deadline=driver.now + 0.005)
     [(_, writing), (_, reading)] = driver.turn()
-    driver.refuse(1, writing, Code.OVERLOADED)
-    driver.refuse(1, reading, Code.UNAVAILABLE)
+    driver.refuse(1, writing, RefusalCode.OVERLOADED)
+    driver.refuse(1, reading, RefusalCode.UNAVAILABLE)
     driver.core.tick(driver.now + 0.02)
     assert kind_of(driver.results["a"]) is kind_of(driver.results["c"]) is errors.Overloaded
     assert kind_of(driver.results["b"]) is errors.Unavailable
 
 
-@pytest.mark.parametrize("code", [Code.OVERLOADED, Code.NOT_LEADER, Code.UNAVAILABLE, Code.INVALID])
-def test_a_refused_retry_leaves_an_unknown_outcome_unknown(driver: Driver, code: Code) -> None:
+@pytest.mark.parametrize(
+    "code",
+    [RefusalCode.OVERLOADED, RefusalCode.NOT_LEADER, RefusalCode.UNAVAILABLE, RefusalCode.INVALID],
+)
+def test_a_refused_retry_leaves_an_unknown_outcome_unknown(
+    driver: Driver, code: RefusalCode
+) -> None:
     driver.put("a", deadline=driver.now + 0.005)
     driver.turn()
     driver.lose(1)  # the first attempt may have taken effect
@@ -633,7 +638,7 @@ def test_a_retry_omits_operations_that_were_reported_as_not_applied(driver: Driv
     driver.put("brief", deadline=driver.now + 0.005)
     driver.put("patient")
     [(_, frame)] = driver.turn()
-    driver.refuse(1, frame, Code.UNAVAILABLE)
+    driver.refuse(1, frame, RefusalCode.UNAVAILABLE)
     [(_, again)] = driver.tick(0.02)
     assert isinstance(driver.results["brief"], errors.NotApplied)
     assert [operation.key for operation in operations(again)] == [b"patient"]
@@ -665,8 +670,8 @@ def test_a_failure_can_be_the_result_of_one_operation_or_a_whole_frame(driver: D
     driver.put("a")
     driver.put("b")
     [(_, frame)] = driver.turn()
-    failed = commands.Failed(commands.Failure.INVALID, 0, "malformed")
-    driver.reply(1, frame, sessions.Done(msgspec.Raw(encode((failed,)))))
+    failed = commands.Failed(commands.FailureCode.INVALID, 0, "malformed")
+    driver.reply(1, frame, sessions.Executed(msgspec.Raw(encode((failed,)))))
     assert driver.results == {"a": failed, "b": failed}
 
 
@@ -836,7 +841,7 @@ def test_a_finished_operation_frees_its_bytes_before_others_of_its_turn(driver: 
     assert driver.core.in_flight == 1
     del frame
     gc.collect()
-    frames = [thing for thing in gc.get_objects() if type(thing) is Frame]
+    frames = [thing for thing in gc.get_objects() if type(thing) is CommandBatch]
     assert not [at for at in frames for value in (b"<a", b"<c") if value in at.payload]
 
 
@@ -859,11 +864,11 @@ def test_a_frame_that_nobody_waits_for_is_given_up(driver: Driver) -> None:
 def test_pushed_addresses_are_passed_on(driver: Driver) -> None:
     assert driver.known[-1] == {id: Address("host", id) for id in (1, 2, 3)}
     driver.lose(3)
-    driver.receive(1, Leader(1, 1, ((1, "host", 1), (2, "moved", 22))))
+    driver.receive(1, LeaderHint(1, 1, ((1, "host", 1), (2, "moved", 22))))
     driver.turn()
     assert driver.known[-1] == {1: Address("host", 1), 2: Address("moved", 22)}
     # A follower that lags names an address that the leader replaced, and it does not come back.
-    driver.receive(2, Leader(1, 1, ((1, "host", 1), (2, "host", 2))))
+    driver.receive(2, LeaderHint(1, 1, ((1, "host", 1), (2, "host", 2))))
     assert driver.core.routing.addresses[2] == Address("moved", 22)
 
 
@@ -872,7 +877,7 @@ def test_a_client_of_one_member_knows_no_other() -> None:
     driver.core.update_addresses({id: Address("host", id) for id in (1, 2, 3)}, driver.now)
     driver.turn()
     assert driver.known[-1] == {2: Address("host", 2)}
-    driver.receive(2, Leader(1, 2, ((1, "host", 1), (2, "moved", 22))))
+    driver.receive(2, LeaderHint(1, 2, ((1, "host", 1), (2, "moved", 22))))
     driver.turn()
     assert driver.known[-1] == {2: Address("moved", 22)}
 
@@ -899,13 +904,13 @@ def test_a_search_adds_members_and_forgets_none_that_it_missed(driver: Driver) -
 
 def test_the_leader_removes_members_that_only_a_search_still_found(driver: Driver) -> None:
     driver.core.update_addresses({7: Address("removed", 7)}, driver.now)
-    driver.receive(1, Leader(1, 1, ((1, "host", 1), (2, "host", 2), (3, "host", 3))))
+    driver.receive(1, LeaderHint(1, 1, ((1, "host", 1), (2, "host", 2), (3, "host", 3))))
     driver.turn()
     assert driver.known[-1] == {id: Address("host", id) for id in (1, 2, 3)}
 
 
 def manage(driver: Driver, deadline: float = FAR) -> None:
-    action = Transfer(2)
+    action = TransferLeadership(2)
     driver.core.manage(action, 5, deadline, lambda result: driver.results.update(m=result))
 
 
@@ -940,7 +945,7 @@ def test_operations_fail_at_once_while_no_member_can_be_found(driver: Driver) ->
 def test_a_failed_search_overrides_an_earlier_refusal_in_the_error(driver: Driver) -> None:
     driver.put("a")
     [(member, request)] = driver.turn()
-    driver.refuse(member, request, Code.OVERLOADED)
+    driver.refuse(member, request, RefusalCode.OVERLOADED)
     for each in (1, 2, 3):
         driver.lose(each)
     driver.core.absence = "this process has left Ray"
@@ -952,12 +957,12 @@ def test_a_failed_search_overrides_an_earlier_refusal_in_the_error(driver: Drive
 def test_management_follows_redirects_and_gives_the_answer(driver: Driver) -> None:
     manage(driver)
     [(_, request)] = driver.turn()
-    assert isinstance(request, Manage)
-    assert (request.based_on, request.action) == (5, Transfer(2))
-    driver.refuse(1, request, Code.NOT_LEADER, leader=2)
+    assert isinstance(request, ChangeMembership)
+    assert (request.based_on, request.action) == (5, TransferLeadership(2))
+    driver.refuse(1, request, RefusalCode.NOT_LEADER, leader=2)
     [(member, again)] = driver.turn()
     assert member == 2
-    managed = Managed(again.request, 6, 2)
+    managed = MembershipChanged(again.request, 6, 2)
     driver.receive(2, managed)
     assert driver.results["m"] == managed
 
@@ -974,16 +979,16 @@ def test_management_is_not_repeated_once_its_outcome_is_unknown(driver: Driver) 
 @pytest.mark.parametrize(
     ("code", "error"),
     [
-        (Code.CONFIGURATION_CHANGED, errors.ConfigurationChanged),
-        (Code.CHANGE_IN_PROGRESS, errors.ChangeInProgress),
-        (Code.NO_SUCH_MEMBER, errors.NoSuchMember),
-        (Code.LAST_VOTER, errors.LastVoter),
+        (RefusalCode.CONFIGURATION_CHANGED, errors.ConfigurationChanged),
+        (RefusalCode.CHANGE_IN_PROGRESS, errors.ChangeInProgress),
+        (RefusalCode.NO_SUCH_MEMBER, errors.NoSuchMember),
+        (RefusalCode.LAST_VOTER, errors.LastVoter),
     ],
 )
 def test_broken_rules_of_management_have_their_errors(
-    driver: Driver, code: Code, error: type[Exception]
+    driver: Driver, code: RefusalCode, error: type[Exception]
 ) -> None:
-    action = Add(4, 99, "host")
+    action = AddLearner(4, 99, "host")
     driver.core.manage(action, 5, FAR, lambda result: driver.results.update(m=result))
     [(_, request)] = driver.turn()
     driver.receive(1, Refused(request.request, code, 0, "why"))
@@ -994,13 +999,13 @@ def test_broken_rules_of_management_have_their_errors(
 def test_inspect_addresses_the_given_member_and_waits_for_it(driver: Driver) -> None:
     driver.lose(3)
     driver.core.inspect(
-        3, Inspect(0, digest=True), FAR, lambda result: driver.results.update(i=result)
+        3, GetStatus(0, digest=True), FAR, lambda result: driver.results.update(i=result)
     )
     assert driver.turn() == []
     driver.connect(3)
     [(member, request)] = driver.turn()
     assert member == 3
-    assert isinstance(request, Inspect)
+    assert isinstance(request, GetStatus)
     assert request.digest
     assert driver.tick(5.0) == []  # a digest is slow, and not asked for twice
     assert driver.core.routing.leader == 1  # nor is the leader doubted for it
@@ -1012,7 +1017,7 @@ def test_close_ends_everything_and_the_session(driver: Driver) -> None:
     driver.put("queued")
     driver.get("read")
     [ending] = driver.core.close(driver.now)
-    assert command(ending.message) == sessions.Close(SESSION)
+    assert command(ending.message) == sessions.CloseSession(SESSION)
     assert kind_of(driver.results["sent"]) is errors.OutcomeUnknown
     assert kind_of(driver.results["queued"]) is errors.Closed
     assert kind_of(driver.results["read"]) is errors.Closed

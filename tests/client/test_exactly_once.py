@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from raycons import errors
-from raycons.client.requests.calls import Call, Pending
+from raycons.client.requests.calls import Call, PendingOperation
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
-from raycons.member.protocol import Answer, Code, Read, ReadLevel, Submit
+from raycons.member.protocol import Answer, Read, ReadLevel, RefusalCode, Submit
 
 from .driver import Driver, operations
 from .group import Group
@@ -69,7 +69,7 @@ def test_an_unknown_session_while_a_refused_retry_waits_repeats_nothing(group: G
     [(_, frame)] = driver.turn()
     [(member, retry)] = driver.tick(1.02)
     assert member != 1
-    driver.refuse(member, retry, Code.UNAVAILABLE)
+    driver.refuse(member, retry, RefusalCode.UNAVAILABLE)
     assert driver.turn() == []  # held back
     group.expire_sessions()
     driver.receive(1, group.carry_out(frame))
@@ -135,7 +135,7 @@ class Weather:
         self.connections = dict.fromkeys(MEMBERS, 0)
         self.requests: list[Sent] = []
         self.answers: list[tuple[int, int, Answer]] = []
-        self.pending: dict[str, Pending] = {}
+        self.pending: dict[str, PendingOperation] = {}
         self.reads: set[str] = set()
         self.answered: list[str] = []  # the reads that ended
         self.term = 0
@@ -203,7 +203,9 @@ class Weather:
         """A refusal that says: not done, and it will not be."""
         if self.requests:
             member, connection, message = self.take(self.requests)
-            code = self.random.choice([Code.NOT_LEADER, Code.OVERLOADED, Code.UNAVAILABLE])
+            code = self.random.choice(
+                [RefusalCode.NOT_LEADER, RefusalCode.OVERLOADED, RefusalCode.UNAVAILABLE]
+            )
             if connection == self.connections[member]:
                 self.driver.refuse(member, message, code, self.random.choice([0, *MEMBERS]))
 
@@ -212,7 +214,7 @@ class Weather:
         if self.requests:
             sent = self.random.choice(self.requests)
             if sent.connection == self.connections[sent.member]:
-                self.driver.refuse(sent.member, sent.message, Code.LEADERSHIP_LOST)
+                self.driver.refuse(sent.member, sent.message, RefusalCode.LEADERSHIP_LOST)
             if isinstance(sent.message, Read) or self.random.random() < 0.5:
                 self.requests.remove(sent)
 

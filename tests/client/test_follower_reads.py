@@ -8,20 +8,20 @@ import pytest
 from msgspec import Raw
 
 from raycons import errors
-from raycons.client.requests.core import Lagging
-from raycons.client.requests.follower_reads import SESSION, Bound, newest_revision
+from raycons.client.requests.core import StaleResult
+from raycons.client.requests.follower_reads import SESSION, StalenessBound, newest_revision
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import (
-    AsideDone,
-    Claimants,
-    Claimed,
-    Lengths,
-    LengthsDone,
-    Renewed,
+    ClaimsListed,
+    ClaimState,
+    DeadLetters,
+    GetQueueLengths,
+    LeasesRenewed,
+    QueueLengths,
 )
-from raycons.member.protocol import BOUNDED, NO_LOG, Answer, Code, Read, ReadLevel
+from raycons.member.protocol import BOUNDED, NO_LOG, Answer, Read, ReadLevel, RefusalCode
 from tests.client.driver import Driver, encode
 
 ADDRESSES = {1: ("far", 1), 2: ("far", 2), 3: ("far", 3)}
@@ -38,7 +38,7 @@ def driver() -> Driver:
     return driver
 
 
-def read(driver: Driver, name: str, bound: Bound = SESSION) -> tuple[int, Read]:
+def read(driver: Driver, name: str, bound: StalenessBound = SESSION) -> tuple[int, Read]:
     driver.get(name, deadline=driver.now + 5, level=bound)
     [(member, message)] = driver.turn()
     assert isinstance(message, Read)
@@ -55,7 +55,7 @@ def test_a_session_read_goes_to_a_follower_and_carries_what_was_seen(driver: Dri
     assert (first.level, first.revision, first.max_lag_s) == (BOUNDED, 1, None)
     assert member in (2, 3)
     answer(driver, member, first, 40)
-    assert driver.results["a"] == Lagging(commands.RangeDone(40, (), 0, False), 0.25)
+    assert driver.results["a"] == StaleResult(commands.RangeDone(40, (), 0, False), 0.25)
     again, second = read(driver, "b")
     assert (again, second.revision) == (member, 40)
 
@@ -94,7 +94,7 @@ def test_a_lost_connection_does_not_end_the_session(driver: Driver) -> None:
 
 def test_the_leader_is_asked_at_once_if_a_member_is_behind(driver: Driver) -> None:
     member, message = read(driver, "a")
-    driver.refuse(member, message, Code.UNAVAILABLE)
+    driver.refuse(member, message, RefusalCode.UNAVAILABLE)
     [(leader, _)] = driver.turn()
     assert leader == 1
     assert read(driver, "b")[0] not in (1, member)  # the third member serves for a while
@@ -160,7 +160,7 @@ def test_a_leader_that_lost_a_request_is_asked_again(driver: Driver) -> None:
     asked: list[int] = []
     while asked.count(1) < 2 and len(asked) < 10:
         if member != 1:
-            driver.refuse(member, message, Code.UNAVAILABLE)
+            driver.refuse(member, message, RefusalCode.UNAVAILABLE)
         sent = driver.turn()
         while not sent:
             sent = driver.tick(0.05)
@@ -234,11 +234,14 @@ def test_a_cancelled_write_is_one_of_unknown_outcome(driver: Driver) -> None:
 @pytest.mark.parametrize(
     ("results", "level"),
     [
-        ((commands.Failed(commands.Failure.INVALID, 0, "not a number"),), ReadLevel.LINEARIZABLE),
-        ((Renewed((3,)),), ReadLevel.LINEARIZABLE),  # the keys of lease 3 are gone
-        ((Claimed(0, False),), ReadLevel.LINEARIZABLE),  # somebody else has the lock
-        ((Claimed(0, True),), BOUNDED),
-        ((Renewed(()),), BOUNDED),
+        (
+            (commands.Failed(commands.FailureCode.INVALID, 0, "not a number"),),
+            ReadLevel.LINEARIZABLE,
+        ),
+        ((LeasesRenewed((3,)),), ReadLevel.LINEARIZABLE),  # the keys of lease 3 are gone
+        ((ClaimState(0, False),), ReadLevel.LINEARIZABLE),  # somebody else has the lock
+        ((ClaimState(0, True),), BOUNDED),
+        ((LeasesRenewed(()),), BOUNDED),
         ((commands.PutDone(9),), BOUNDED),
     ],
 )
@@ -247,15 +250,15 @@ def test_a_session_read_is_no_older_than_an_answer_without_a_revision(
 ) -> None:
     driver.put("a")
     [(leader, write)] = driver.turn()
-    driver.receive(leader, Answer(write.request, encode(sessions.Done(Raw(encode(results))))))
+    driver.receive(leader, Answer(write.request, encode(sessions.Executed(Raw(encode(results))))))
     assert read(driver, "b")[1].level == level
 
 
-@pytest.mark.parametrize("reply", [Claimants(0, ()), LengthsDone(()), AsideDone(())])
+@pytest.mark.parametrize("reply", [ClaimsListed(0, ()), QueueLengths(()), DeadLetters(())])
 def test_a_session_read_is_no_older_than_the_answer_of_a_queue_or_lock(
     driver: Driver, reply: Any
 ) -> None:
-    driver.core.ask(Lengths(b""), driver.now + 5, lambda result: None)
+    driver.core.ask(GetQueueLengths(b""), driver.now + 5, lambda result: None)
     [(leader, question)] = driver.turn()
     driver.receive(leader, Answer(question.request, encode((reply,))))
     assert read(driver, "b")[1].level == ReadLevel.LINEARIZABLE
@@ -281,7 +284,12 @@ def test_a_revision_that_was_not_seen_is_read_at_the_leader(driver: Driver) -> N
 
 
 def test_reads_of_one_limit_share_a_frame(driver: Driver) -> None:
-    for name, bound in (("a", SESSION), ("b", Bound(0.5)), ("c", Bound(0.5)), ("d", Bound(0.1))):
+    for name, bound in (
+        ("a", SESSION),
+        ("b", StalenessBound(0.5)),
+        ("c", StalenessBound(0.5)),
+        ("d", StalenessBound(0.1)),
+    ):
         driver.get(name, level=bound)
     limits = [message.max_lag_s for _, message in driver.turn()]
     assert sorted(limits, key=str) == [0.1, 0.5, None]
@@ -313,12 +321,12 @@ def test_without_a_log_session_reads_are_linearizable() -> None:
 
 
 def test_the_error_says_how_far_each_member_was_behind(driver: Driver) -> None:
-    driver.get("a", deadline=driver.now + 1, level=Bound(0.5))
+    driver.get("a", deadline=driver.now + 1, level=StalenessBound(0.5))
     asked = set()
     for _ in range(100):
         for member, message in driver.turn():
             asked.add(member)
-            driver.refuse(member, message, Code.UNAVAILABLE, message=f"{member} s old")
+            driver.refuse(member, message, RefusalCode.UNAVAILABLE, message=f"{member} s old")
         if "a" in driver.results:
             break
         driver.now = max(driver.now, driver.core.next_deadline())
@@ -330,7 +338,7 @@ def test_the_error_says_how_far_each_member_was_behind(driver: Driver) -> None:
 
 
 def test_the_newest_revision_is_read_from_each_kind_of_answer() -> None:
-    failed = commands.Failed(commands.Failure.INVALID, 0, "")
+    failed = commands.Failed(commands.FailureCode.INVALID, 0, "")
     assert newest_revision((commands.PutDone(3), commands.PutDone(4), failed)) == 4
-    assert newest_revision((Claimed(9, False),)) == 9  # whoever gets a lock reads what it guards
-    assert newest_revision((Renewed(()), failed)) == 0
+    assert newest_revision((ClaimState(9, False),)) == 9  # whoever gets a lock reads what it guards
+    assert newest_revision((LeasesRenewed(()), failed)) == 0

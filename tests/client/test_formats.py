@@ -9,7 +9,7 @@ import pytest
 
 from raycons.errors import Unsupported
 from raycons.machines.kv import formats
-from raycons.machines.kv.coordination import Add, Changes, Grant, Holding
+from raycons.machines.kv.coordination import FencedWrite, GetChanges, GrantLease, Increment
 from raycons.machines.kv.formats import AnyOperations
 from raycons.member.protocol import AWAITED, NO_LOG, Read, Submit
 
@@ -24,11 +24,11 @@ def driver() -> Driver:
 
 
 def add(driver: Driver) -> None:
-    driver.core.submit(Add(b"n", 1), FAR, lambda result: told(driver, "add", result))
+    driver.core.submit(Increment(b"n", 1), FAR, lambda result: told(driver, "add", result))
 
 
 def ask(driver: Driver) -> None:
-    driver.core.ask(Changes(b"n", None, 0), FAR, lambda result: told(driver, "ask", result))
+    driver.core.ask(GetChanges(b"n", None, 0), FAR, lambda result: told(driver, "ask", result))
 
 
 def told(driver: Driver, name: str, result: Any) -> None:
@@ -44,7 +44,7 @@ def test_a_counter_has_a_frame_of_its_own(driver: Driver) -> None:
     assert [type(message) for message in sent] == [Submit, Submit, Read]
     assert sent[2].level == AWAITED
     body = command(sent[1]).body
-    assert msgspec.msgpack.decode(body, type=AnyOperations) == (Add(b"n", 1),)
+    assert msgspec.msgpack.decode(body, type=AnyOperations) == (Increment(b"n", 1),)
 
 
 @pytest.mark.parametrize(
@@ -80,14 +80,16 @@ def test_a_waiting_operation_is_sent_once_the_group_is_upgraded() -> None:
 def test_an_operation_of_a_later_format_waits_for_that_format(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setitem(formats._FIRST_FORMATS, Add, 3)
+    monkeypatch.setitem(formats._FIRST_FORMATS, Increment, 3)
     driver = Driver()
     driver.open(version=2)
-    driver.core.submit(Holding((), Add(b"n", 1)), FAR, lambda result: told(driver, "held", result))
+    driver.core.submit(
+        FencedWrite((), Increment(b"n", 1)), FAR, lambda result: told(driver, "held", result)
+    )
     add(driver)
-    driver.core.submit(Grant(1), FAR, lambda result: told(driver, "grant", result))
+    driver.core.submit(GrantLease(1), FAR, lambda result: told(driver, "grant", result))
     [(_, message)] = driver.turn()
-    assert msgspec.msgpack.decode(command(message).body, type=AnyOperations) == (Grant(1),)
+    assert msgspec.msgpack.decode(command(message).body, type=AnyOperations) == (GrantLease(1),)
     for result in (driver.results["held"], driver.results["add"]):
         assert isinstance(result, Unsupported)
         assert "some members still run a release without this operation" in str(result)

@@ -18,11 +18,11 @@ from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.shell import AsyncClient
 from raycons.kv.fencing import AsyncLease
 from raycons.locks.blocking import Lease, Lock
-from raycons.locks.handles import wanted
-from raycons.machines.kv.coordination import Claimants, Lengths, LengthsDone, Who
+from raycons.locks.handles import lock_claim_request
+from raycons.machines.kv.coordination import ClaimsListed, GetQueueLengths, ListClaims, QueueLengths
 from raycons.machines.kv.formats import Replies
 from raycons.queues.blocking import Queue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
 
 from .cluster import ADDRESSES, Cluster
@@ -87,7 +87,7 @@ class Town:
     def lock(self) -> Lock:
         self.locks += 1  # another one each time, so that a lock left behind blocks nobody
         name = f"lock {self.locks}"
-        return Lock(self.client, name, wanted("lock", name, 1, 1, None), None)
+        return Lock(self.client, name, lock_claim_request("lock", name, 1, 1, None), None)
 
     def lease(self) -> Lease:
         def make(client: AsyncClient, lose: Callable[[str], object]) -> AsyncLease:
@@ -97,14 +97,18 @@ class Town:
 
     def queue(self) -> Queue[bytes]:
         codec = codec_named("bytes")
-        return Queue(self.client, QueueBuilder("q", codec, self.client.settings, attempts=0))
+        return Queue(
+            self.client, QueueOperationBuilder("q", codec, self.client.settings, attempts=0)
+        )
 
     def held(self) -> int:
         """How many locks, items and leases are held, without the lease of the locks."""
-        answer = self.cluster.machine.query(msgspec.msgpack.encode((Who(b""), Lengths(b""))))
+        answer = self.cluster.machine.query(
+            msgspec.msgpack.encode((ListClaims(b""), GetQueueLengths(b"")))
+        )
         claims, lengths = msgspec.msgpack.decode(answer, type=Replies)
-        assert isinstance(claims, Claimants)
-        assert isinstance(lengths, LengthsDone)
+        assert isinstance(claims, ClaimsListed)
+        assert isinstance(lengths, QueueLengths)
         leases = len(self.cluster.key_value._leases._leases) - 1
         return len(claims.claims) + sum(each.taken for each in lengths.queues) + leases
 

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from raycons.client.claims.presence import LEARN_S
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.settings import ClientSettings
 from raycons.errors import LockLost, NotHeld, OutcomeUnknown, QueueEmpty, Unsupported
 from raycons.locks.handles import AsyncLock
 from raycons.machines.kv.coordination import Push, Release
 from raycons.machines.kv.formats import AnyOperation, first_format
 from raycons.queues import AsyncItem, AsyncQueue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.claims import ItemClaim
 from raycons.serialization.codecs import codec_named
 from tests.client.test_presence import TTL_S, Client
@@ -49,7 +49,7 @@ def worker(town: Town) -> tuple[Worker, AsyncQueue[bytes]]:
     """A program, and its handle of the queue."""
     client = Worker(town, len(town.clients) + 1)
     shell: Any = SimpleNamespace(coordinator=client)
-    builder = QueueBuilder("jobs", codec_named("bytes"), ClientSettings(), attempts=0)
+    builder = QueueOperationBuilder("jobs", codec_named("bytes"), ClientSettings(), attempts=0)
     return client, AsyncQueue(shell, builder)
 
 
@@ -151,7 +151,7 @@ async def test_ending_many_items_can_be_repeated_after_a_timeout() -> None:
 async def test_a_block_that_released_its_lock_does_not_raise() -> None:
     town = Town()
     client = Worker(town, 1)
-    lock = AsyncLock(client.presence, "reindex", Wanted(b"lock/reindex"))
+    lock = AsyncLock(client.presence, "reindex", ClaimRequest(b"lock/reindex"))
 
     async def work() -> None:
         async with lock:
@@ -182,7 +182,7 @@ def test_an_item_that_no_program_has_seen_is_not_set_aside(
     client = kind(town, 1)
     attempts = 5 if kind is Worker else 0
     *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
-    client.presence.claim(Wanted(b"lock/any").holder())  # for the lease
+    client.presence.claim(ClaimRequest(b"lock/any").holder())  # for the lease
     town.run(1.0)
     town.group.do(Push(b"queue/jobs", b"work"))
     for each in abandoned:

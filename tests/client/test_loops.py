@@ -13,7 +13,7 @@ from raycons.client.shell import AsyncClient
 from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv
 from raycons.locks.handles import AsyncLock
-from raycons.member.protocol import Transfer
+from raycons.member.protocol import TransferLeadership
 
 from .cluster import ADDRESSES, Cluster
 from .test_locks import Town
@@ -39,7 +39,7 @@ USES: dict[str, Use] = {
     "range": lambda kv: kv.range(),
     "scan": lambda kv: _listed(kv.scan()),
     "inspect": lambda kv: kv._client.inspect(),
-    "manage": lambda kv: kv._client.manage(Transfer(0)),
+    "manage": lambda kv: kv._client.manage(TransferLeadership(0)),
 }
 
 

@@ -11,14 +11,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.client.claims.coordinator import Owner
+from raycons.client.claims.coordinator import LeaseOwner
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, RayconsError
 from raycons.kv.handle import AsyncKv
-from raycons.locks.handles import AsyncLock, wanted
+from raycons.locks.handles import AsyncLock, lock_claim_request
 from raycons.machines.kv.formats import COORDINATION
 from raycons.queues import AsyncQueue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
 from raycons.steps.handle import AsyncOnce
 
@@ -33,11 +33,11 @@ for _ in range(100_000):
 
 
 def lock(client: AsyncClient, name: str, kind: str = "lock") -> AsyncLock:
-    return AsyncLock(client.coordinator.presence, name, wanted(kind, name, 1, 1, None))
+    return AsyncLock(client.coordinator.presence, name, lock_claim_request(kind, name, 1, 1, None))
 
 
 def queue(client: AsyncClient, name: str, codec: str = "cloudpickle") -> AsyncQueue[Any]:
-    return AsyncQueue(client, QueueBuilder(name, codec_named(codec), client.settings))
+    return AsyncQueue(client, QueueOperationBuilder(name, codec_named(codec), client.settings))
 
 
 def with_client(use: Callable[[AsyncClient, Cluster], Coroutine[Any, Any, None]]) -> None:
@@ -129,7 +129,7 @@ def test_a_name_that_is_not_utf8_is_the_same_everywhere() -> None:
 
 def test_a_program_whose_file_is_not_utf8_can_hold_locks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", [f"/home/ada/{FILE}"])
-    assert Owner.here().program == r"caf\udce9.csv"
+    assert LeaseOwner.here().program == r"caf\udce9.csv"
 
     async def use(client: AsyncClient, cluster: Cluster) -> None:
         async with lock(client, "reindex") as held:

@@ -13,14 +13,14 @@ import msgspec
 import pytest
 
 from raycons import errors
-from raycons.client.claims.leases import RETRY_S, Lease, Leases
-from raycons.client.claims.presence import Holder, Presence
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.leases import RETRY_S, ClientLease, LeaseKeeper
+from raycons.client.claims.presence import ClaimHandle, ClaimSession
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.machines.kv.commands import Put, PutDone
-from raycons.machines.kv.coordination import End, Holding
+from raycons.machines.kv.coordination import FencedWrite, RevokeLease
 from raycons.machines.kv.formats import AnyOperation, Question, Replies
 from raycons.member.protocol import AWAITED, Answer, Read
-from raycons.member.serving.watches import HOLD_S, Watches
+from raycons.member.serving.watches import LONG_POLL_S, PendingPolls
 from tests.machines.test_leases import Group
 
 TTL_S = 10.0
@@ -36,7 +36,7 @@ class World:
         self.now = 0.0
         self.loss = 0.0
         self.group = Group()
-        self.watches = Watches(self.group.machine, self)  # type: ignore[arg-type]
+        self.watches = PendingPolls(self.group.machine, self)  # type: ignore[arg-type]
         self.clients: dict[int, Client] = {}
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
@@ -89,8 +89,8 @@ class Client:
         self.unheard: list[Callable[[], None]] = []
         self.asks_late_s = 0.0
         self.questions: dict[int, Callable[[Any], None]] = {}
-        self.leases = Leases(self)
-        self.presence = Presence(self, self.leases, TTL_S)
+        self.leases = LeaseKeeper(self)
+        self.presence = ClaimSession(self, self.leases, TTL_S)
         world.clients[id] = self
 
     def now(self) -> float:
@@ -179,10 +179,10 @@ class Locker(Client):
         self.tokens: list[int] = []
         self.losses: list[str] = []
         self.held: list[bool] = []  # whether it was, of each release
-        self.holder: Holder | None = None
+        self.holder: ClaimHandle | None = None
 
     def acquire(self, *, waits: bool = True, **wanted: Any) -> None:
-        self.holder = holder = Wanted(self.name, **wanted).holder(waits=waits)
+        self.holder = holder = ClaimRequest(self.name, **wanted).holder(waits=waits)
         holder.granted, holder.lost = self.tokens.append, self.losses.append
         self.presence.claim(holder)
 
@@ -301,7 +301,7 @@ def test_a_grant_that_was_read_late_is_confirmed_first(world: World) -> None:
 
 
 def test_an_older_renewal_that_is_answered_later_shortens_no_lease() -> None:
-    lease = Lease(1, TTL_S, 0.0, lambda reason: None)
+    lease = ClientLease(1, TTL_S, 0.0, lambda reason: None)
     lease.renewed(5.0)
     lease.renewed(4.0)
     assert lease.expires_at == 5.0 + TTL_S
@@ -310,7 +310,7 @@ def test_an_older_renewal_that_is_answered_later_shortens_no_lease() -> None:
 def test_a_waiter_that_lost_its_lease_queues_again(world: World) -> None:
     first, second = lockers(world, 2)
     assert second.holder is not None
-    world.group.do(End(second.holder.claim[0]))
+    world.group.do(RevokeLease(second.holder.claim[0]))
     world.run(1.0)
     first.release()
     world.run(1.0)
@@ -333,11 +333,11 @@ def test_a_stuck_holder_is_notified_when_its_time_limit_ends(world: World) -> No
 def test_a_lock_for_a_long_time_is_not_lost_because_nothing_happens(world: World) -> None:
     [first] = lockers(world, 1)
     first.release()
-    first.acquire(at_most_s=3 * HOLD_S)
-    world.run(2 * HOLD_S)
+    first.acquire(at_most_s=3 * LONG_POLL_S)
+    world.run(2 * LONG_POLL_S)
     assert len(first.tokens) == 2
     assert not first.losses
-    world.run(2 * HOLD_S)
+    world.run(2 * LONG_POLL_S)
     assert len(first.losses) == 1
 
 
@@ -369,7 +369,7 @@ def test_a_waiter_queues_again_if_its_grant_expired_before_it_arrived(world: Wor
 def test_giving_up_between_two_attempts_leaves_no_claim(seed: int) -> None:
     world = World(seed)
     first, second = Locker(world, 1), Locker(world, 2)
-    first.presence.claim(Wanted(b"another").holder())
+    first.presence.claim(ClaimRequest(b"another").holder())
     world.run(0.5)
     first.deaf = True
     first.acquire()
@@ -419,7 +419,7 @@ def test_everybody_gets_its_turn_though_messages_are_lost(seed: int) -> None:
                 fate = world.random.random()
                 assert locker.holder is not None
                 done = world.group.do(
-                    Holding((locker.holder.claim,), Put(b"log", b"%d" % locker.id))
+                    FencedWrite((locker.holder.claim,), Put(b"log", b"%d" % locker.id))
                 )
                 if isinstance(done, PutDone):
                     writes.append(locker.tokens[0])

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raycons.client.shared_questions import SharedQuestions
+from raycons.client.shared_questions import SharedLongPolls
 
 
 class Leader:
@@ -14,7 +14,7 @@ class Leader:
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, Future[str]]] = []
-        self.questions: SharedQuestions[str] = SharedQuestions(self._ask)
+        self.questions: SharedLongPolls[str] = SharedLongPolls(self._ask)
 
     async def _ask(self, question: str) -> str:
         answer: Future[str] = Future()

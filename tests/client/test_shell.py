@@ -19,7 +19,7 @@ from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
 from raycons.machines import sessions
 from raycons.machines.kv import commands
-from raycons.machines.kv.coordination import Who
+from raycons.machines.kv.coordination import ListClaims
 from raycons.member.clock import boottime
 from raycons.member.protocol import Answer, Submit
 from raycons.serialization import codecs
@@ -373,7 +373,7 @@ def test_failures_of_a_clients_background_work_are_silent(caplog: pytest.LogCapt
 
         client = AsyncClient(Cluster().transport, {}, rediscover)
         with pytest.raises(errors.Unavailable, match="the cluster was stopped"):
-            await client.ask(Who(b""), 0.02)
+            await client.ask(ListClaims(b""), 0.02)
         await client.close()
 
     asyncio.run(main())
@@ -592,7 +592,7 @@ class InstantTransport:
         if count not in self.replies:
             results = tuple(commands.PutDone(n + 1_000_000) for n in range(count))
             body = msgspec.Raw(msgspec.msgpack.encode(results))
-            self.replies[count] = msgspec.msgpack.encode(sessions.Done(body))
+            self.replies[count] = msgspec.msgpack.encode(sessions.Executed(body))
         self.handler.received(member, Answer(message.request, self.replies[count]))
 
 

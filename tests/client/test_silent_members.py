@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from random import Random
 
-from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.settings import ClientSettings
 
 SETTINGS = ClientSettings(attempt_timeout_s=1.0)
 
 
-def routing_to(*members: int) -> Routing:
-    routing = Routing(Random(1), SETTINGS)
+def routing_to(*members: int) -> Router:
+    routing = Router(Random(1), SETTINGS)
     for member in members:
         routing.connect(member)
     return routing
@@ -19,9 +19,9 @@ def routing_to(*members: int) -> Routing:
 
 def test_a_silent_member_is_asked_again_after_a_while() -> None:
     routing = routing_to(1)
-    assert [routing.next_to_ask(now=10.0) for _ in range(2)] == [1, NOBODY]
+    assert [routing.next_to_ask(now=10.0) for _ in range(2)] == [1, NO_MEMBER]
     assert routing.may_send_at() == 11.0
-    assert routing.next_to_ask(now=10.9) == NOBODY
+    assert routing.next_to_ask(now=10.9) == NO_MEMBER
     assert routing.next_to_ask(now=11.0) == 1
 
 

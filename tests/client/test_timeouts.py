@@ -22,13 +22,13 @@ import pytest
 
 import raycons
 from raycons.api.handle import AsyncCluster
-from raycons.batches.handle import AsyncBatch, Reader
-from raycons.batches.storage.spec import Description
+from raycons.batches.handle import AsyncBatch, ResultOptions
+from raycons.batches.storage.spec import BatchSpec
 from raycons.cli import session
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster import connection, joining, member_actors
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, OutcomeUnknown, QueueEmpty, Unavailable
 from raycons.kv.fencing import AsyncLease
@@ -41,7 +41,7 @@ from raycons.steps.handle import AsyncOnce
 from tests.api.test_deadlines import BOUNDED, HANDLES
 from tests.client import cluster as fakes
 
-CHARTER = Charter(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
+CHARTER = ClusterSpec(name="prod", uuid="1", secret=b"", settings=ClusterSettings())
 SETTINGS = ClientSettings(timeout_s=0.5)  # of a request without a timeout of its own
 TIMEOUT_S = 1.5
 LATEST_S = 8.0  # the limits of parts, which a call must not wait for, are 10 s and more
@@ -172,7 +172,7 @@ async def prepared(members: fakes.Cluster) -> Handles:
     await lease.begin()
     item, items = await queue.take(), await queue.take_many(2)
     batch: AsyncBatch[Any] = AsyncBatch(
-        client, "prod", "id", Description("a", 1), Reader(bar=False)
+        client, "prod", "id", BatchSpec("a", 1), ResultOptions(bar=False)
     )
     return Handles(cluster, AsyncKv(client), held, lease, queue, ticket, item, items, batch)
 
@@ -217,7 +217,7 @@ def paused(monkeypatch: pytest.MonkeyPatch) -> dict[int, Any]:
     for module in (member_actors, connection):
         monkeypatch.setattr(module, "find_members", find_members)
         monkeypatch.setattr(module, "running_members", lambda name: [1])
-    monkeypatch.setattr(connection, "is_head_away", lambda: False)
+    monkeypatch.setattr(connection, "is_head_down", lambda: False)
     return answering
 
 
@@ -269,7 +269,7 @@ def test_connect_waits_for_a_member_that_is_paused(
             paused[1] = SimpleNamespace(introduction=said)
         return [1]
 
-    async def opened(charter: Charter, *_: object) -> Charter:
+    async def opened(charter: ClusterSpec, *_: object) -> ClusterSpec:
         return charter
 
     monkeypatch.setattr(member_actors, "running_members", running_members)

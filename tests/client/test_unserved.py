@@ -7,8 +7,8 @@ import pytest
 from raycons.client.requests.searching import PATIENCE
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
-from raycons.machines.kv.coordination import Changes, Grant, Renew
-from raycons.member.protocol import HOLD_S, Code, Leader, Read, Submit
+from raycons.machines.kv.coordination import GetChanges, GrantLease, RenewLeases
+from raycons.member.protocol import LONG_POLL_S, LeaderHint, Read, RefusalCode, Submit
 from raycons.transport.contract import Address
 
 from .driver import FAR, Driver, command
@@ -40,7 +40,7 @@ def refused_until(driver: Driver, present: int, hints: dict[int, int]) -> float:
     while all(member != present for member, _ in sent):
         for member, message in sent:
             if member in hints:
-                driver.refuse(member, message, Code.NOT_LEADER, leader=hints[member])
+                driver.refuse(member, message, RefusalCode.NOT_LEADER, leader=hints[member])
         sent = driver.turn()
         if not sent:
             driver.now = driver.core.next_deadline()
@@ -64,11 +64,11 @@ def test_removed_members_that_name_a_silent_one_do_not_hide_the_present_one() ->
 def test_a_client_that_knows_only_a_silent_member_searches_for_others() -> None:
     driver = Driver()
     driver.connect(2)  # which is paused, so that it does not even say what it accepts
-    driver.core.submit(Grant(2_000_000, b"me"), driver.now + 2.0, print)
+    driver.core.submit(GrantLease(2_000_000, b"me"), driver.now + 2.0, print)
     assert driver.turn() == []
     driver.searches.clear()
     driver.tick(after=PATIENCE[1] * SETTINGS.attempt_timeout_s)
-    driver.core.submit(Grant(2_000_000, b"me"), driver.now + 2.0, print)
+    driver.core.submit(GrantLease(2_000_000, b"me"), driver.now + 2.0, print)
     driver.turn()
     assert len(driver.searches) == 1
 
@@ -94,8 +94,8 @@ def test_a_member_that_answers_only_keep_alives_does_not_count_as_serving() -> N
     assert driver.core.routing.unserved_since == began  # so it searches for other members
 
 
-@pytest.mark.parametrize("code", [Code.OVERLOADED, Code.UNAVAILABLE])
-def test_a_leader_that_only_refuses_is_doubted(code: Code) -> None:
+@pytest.mark.parametrize("code", [RefusalCode.OVERLOADED, RefusalCode.UNAVAILABLE])
+def test_a_leader_that_only_refuses_is_doubted(code: RefusalCode) -> None:
     driver = Driver()
     driver.open()
     began = driver.now
@@ -107,7 +107,7 @@ def test_a_leader_that_only_refuses_is_doubted(code: Code) -> None:
         [(member, message)] = driver.tick()
         assert driver.now < began + 30.0
     assert driver.now >= began + SETTINGS.attempt_timeout_s  # not at once: it may be a moment's
-    driver.refuse(member, message, Code.NOT_LEADER, leader=1)
+    driver.refuse(member, message, RefusalCode.NOT_LEADER, leader=1)
     assert [member for member, _ in driver.turn()] == [1]  # it leads, the others say
 
 
@@ -136,7 +136,7 @@ def test_a_refusal_after_the_deadline_is_no_sign_of_life() -> None:
         asked += [member for member, _ in sent]
         driver.tick(after=0.2)
         for member, message in sent:
-            driver.refuse(member, message, Code.UNAVAILABLE)
+            driver.refuse(member, message, RefusalCode.UNAVAILABLE)
     assert asked[:2] == [2, 2]
     assert {1, 3} & set(asked)
 
@@ -148,7 +148,7 @@ def test_a_member_that_stays_overloaded_is_left_where_others_serve_too() -> None
     sent = driver.turn()
     while all(member == 2 for member, _ in sent):
         for member, message in sent:
-            driver.refuse(member, message, Code.OVERLOADED)
+            driver.refuse(member, message, RefusalCode.OVERLOADED)
         driver.now = driver.core.next_deadline()
         sent = driver.tick()
         assert driver.now < began + 30.0
@@ -164,7 +164,7 @@ def refuse_all(driver: Driver, seconds: float) -> None:
     sent = driver.turn()
     while driver.now < end:
         for member, message in sent:
-            driver.refuse(member, message, Code.NOT_LEADER)
+            driver.refuse(member, message, RefusalCode.NOT_LEADER)
         driver.now = driver.core.next_deadline()
         sent = driver.tick()
 
@@ -186,21 +186,21 @@ def test_a_client_that_only_waits_for_news_searches_too() -> None:
     driver = Driver()
     driver.connect(1)
     driver.lead(0, term=1, by=1)
-    driver.core.ask(Changes(b"k", None, 0), FAR, lambda result: None)
+    driver.core.ask(GetChanges(b"k", None, 0), FAR, lambda result: None)
     refuse_all(driver, 5.0)
     assert driver.searches
     driver.connect(2)
     driver.lead(2, term=2)
     driver.turn()
     searches = len(driver.searches)
-    driver.tick(HOLD_S / 2)  # the leader holds the question, which is no lack of service
+    driver.tick(LONG_POLL_S / 2)  # the leader holds the question, which is no lack of service
     assert len(driver.searches) == searches
 
 
 def test_a_question_leaves_a_silent_member_together_with_the_client() -> None:
     driver = Driver()
     driver.open()
-    driver.core.ask(Changes(b"k", None, 0), FAR, lambda result: None)
+    driver.core.ask(GetChanges(b"k", None, 0), FAR, lambda result: None)
     driver.put("a")
     asked = {member for member, _ in driver.turn()}
     assert asked == {1}
@@ -219,11 +219,11 @@ def test_a_question_that_a_member_holds_keeps_no_renewal_waiting(after_s: float)
     for member in (1, 3):
         driver.lose(member)
     driver.core.routing.doubt(2)  # as after a lost answer
-    driver.core.ask(Changes(b"k", None, 0), FAR, lambda result: None)
+    driver.core.ask(GetChanges(b"k", None, 0), FAR, lambda result: None)
     if after_s:
         assert [type(message) for _, message in driver.turn()] == [Read]
     driver.now += after_s
-    driver.core.submit(Renew((7,)), FAR, lambda result: None)
+    driver.core.submit(RenewLeases((7,)), FAR, lambda result: None)
     assert [type(message) for _, message in driver.turn()] == [Submit]
 
 
@@ -234,7 +234,7 @@ def test_an_outdated_member_names_others_to_a_client_that_lost_its_leader() -> N
     driver.lose(2)
     driver.core.update_addresses({1: Address("host", 1)}, driver.now)
     driver.connect(1)
-    driver.receive(1, Leader(3, 0, ((2, "host", 2), (4, "host", 4))))
+    driver.receive(1, LeaderHint(3, 0, ((2, "host", 2), (4, "host", 4))))
     driver.turn()
     assert driver.known[-1] == {id: Address("host", id) for id in (1, 2, 3, 4)}
 
@@ -246,7 +246,7 @@ def test_a_follower_names_the_new_address_of_a_leader_that_the_search_missed() -
         driver.lose(member)  # all members restart, and listen at other ports
     driver.core.update_addresses({1: Address("host", 11)}, driver.now)
     driver.connect(1)
-    driver.receive(1, Leader(7, 2, ((1, "host", 11), (2, "host", 12))))
+    driver.receive(1, LeaderHint(7, 2, ((1, "host", 11), (2, "host", 12))))
     driver.turn()
     assert driver.known[-1][2] == Address("host", 12)
 
@@ -283,6 +283,6 @@ def test_a_member_that_the_search_found_is_asked_though_others_answer() -> None:
     driver.put("a")
     refuse_all(driver, 5.0)
     driver.connect(7)
-    driver.receive(7, Leader(9, 7, ((7, "new", 7),)))
+    driver.receive(7, LeaderHint(9, 7, ((7, "new", 7),)))
     [(member, _)] = driver.turn()
     assert member == 7

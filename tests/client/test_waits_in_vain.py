@@ -8,13 +8,13 @@ from collections.abc import Awaitable, Callable, Mapping
 import pytest
 
 from raycons import errors
-from raycons.client.retrying import served
+from raycons.client.retrying import retry_until_served
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
-from raycons.locks.handles import AsyncLock, wanted
+from raycons.locks.handles import AsyncLock, lock_claim_request
 from raycons.queues import AsyncQueue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
 from raycons.transport.contract import Address, PeerId
 
@@ -44,11 +44,13 @@ class Town:
                 await asyncio.sleep(0)
 
     def lock(self, kind: str) -> AsyncLock:
-        return AsyncLock(self.client.coordinator.presence, "a", wanted(kind, "a", 1, 1, None))
+        return AsyncLock(
+            self.client.coordinator.presence, "a", lock_claim_request(kind, "a", 1, 1, None)
+        )
 
     def queue(self) -> AsyncQueue[bytes]:
         return AsyncQueue(
-            self.client, QueueBuilder("a", codec_named("bytes"), self.client.settings)
+            self.client, QueueOperationBuilder("a", codec_named("bytes"), self.client.settings)
         )
 
     def waits(self) -> dict[str, Callable[[], Awaitable[object]]]:
@@ -125,7 +127,7 @@ def test_a_result_that_can_never_be_stored_is_not_stored_for_ever() -> None:
         raise next(failures)
 
     with pytest.raises(errors.Unreachable):
-        asyncio.run(served(store))
+        asyncio.run(retry_until_served(store))
 
 
 def told(wait: asyncio.Future[object]) -> BaseException | None:

@@ -7,11 +7,11 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.requests.outcome import failed as error_of
+from raycons.client.requests.outcome import failure_to_exception as error_of
 from raycons.client.settings import ClientSettings
 from raycons.machines import sessions
 from raycons.machines.kv import commands
-from raycons.member.protocol import Code, Submit
+from raycons.member.protocol import RefusalCode, Submit
 
 from .driver import SESSION, Driver, command, encode, operations
 
@@ -34,7 +34,7 @@ def opened() -> Driver:
 
 def tell(driver: Driver, message: Submit, *results: commands.Result) -> None:
     body = msgspec.Raw(encode(results))
-    driver.reply(2, message, sessions.Done(body))
+    driver.reply(2, message, sessions.Executed(body))
 
 
 def test_a_client_stays_with_the_member_that_serves_it() -> None:
@@ -54,7 +54,7 @@ def test_the_client_changes_members_after_a_loss_or_a_redirect() -> None:
     [(member, again)] = driver.turn()
     assert member == 3
     assert (command(again).number, operations(again)) == (command(frame).number, operations(frame))
-    driver.refuse(3, again, Code.NOT_LEADER)
+    driver.refuse(3, again, RefusalCode.NOT_LEADER)
     [(member, _)] = driver.tick(after=1.0)
     assert member == 1
 
@@ -65,7 +65,7 @@ def test_the_client_changes_members_if_its_member_cannot_serve() -> None:
     asked = []
     for _ in range(3):
         [(member, frame)] = driver.tick(after=1.0)
-        driver.refuse(member, frame, Code.UNAVAILABLE)
+        driver.refuse(member, frame, RefusalCode.UNAVAILABLE)
         asked.append(member)
     assert asked == [2, 3, 1]
 
@@ -80,7 +80,7 @@ def test_another_member_is_asked_soon_when_the_one_that_serves_is_silent() -> No
     [(member, again)] = driver.tick(after=0.2 * silence)
     assert member == 3
     assert (command(again).number, operations(again)) == (command(frame).number, operations(frame))
-    driver.reply(2, frame, sessions.Done(msgspec.Raw(encode([commands.PutDone(5)] * 2))))
+    driver.reply(2, frame, sessions.Executed(msgspec.Raw(encode([commands.PutDone(5)] * 2))))
     assert driver.results["a"] == commands.PutDone(5)  # a late answer is as good
 
 
@@ -116,7 +116,7 @@ def test_a_command_sent_once_moves_from_a_forgotten_session_to_a_new_one() -> No
     tell(driver, frame, commands.PutDone(5), commands.FORGOTTEN, commands.PutDone(6))
     assert driver.results == {"a": commands.PutDone(5), "c": commands.PutDone(6)}
     [(_, opening)] = driver.turn()
-    driver.reply(2, opening, sessions.Opened(SESSION + 1, 60.0))
+    driver.reply(2, opening, sessions.SessionOpened(SESSION + 1, 60.0))
     [(_, again)] = driver.turn()
     assert (command(again).session, command(again).number) == (SESSION + 1, 1)
     assert [operation.key for operation in operations(again)] == [b"b"]
@@ -129,7 +129,7 @@ def test_a_command_sent_twice_in_a_forgotten_session_has_an_unknown_outcome() ->
     driver.put("a")
     driver.put("b")
     [(_, frame)] = driver.turn()
-    driver.refuse(2, frame, Code.LEADERSHIP_LOST)
+    driver.refuse(2, frame, RefusalCode.LEADERSHIP_LOST)
     again: list[tuple[int, Any]] = driver.tick(after=1.0)
     [(member, message)] = again
     tell_from(driver, member, message, commands.PutDone(5), commands.FORGOTTEN)
@@ -137,7 +137,7 @@ def test_a_command_sent_twice_in_a_forgotten_session_has_an_unknown_outcome() ->
     assert isinstance(driver.results["b"], errors.SessionExpired)
     driver.put("c")
     [(_, opening)] = driver.turn()
-    assert isinstance(command(opening), sessions.Open)
+    assert isinstance(command(opening), sessions.OpenSession)
 
 
 def test_an_attempt_that_may_have_been_applied_has_an_unknown_outcome() -> None:
@@ -148,17 +148,17 @@ def test_an_attempt_that_may_have_been_applied_has_an_unknown_outcome() -> None:
     tell(driver, frame, commands.DOUBTFUL, commands.FORGOTTEN)
     assert isinstance(driver.results["a"], errors.SessionExpired)
     [(_, opening)] = driver.turn()
-    driver.reply(2, opening, sessions.Opened(SESSION + 1, 60.0))
+    driver.reply(2, opening, sessions.SessionOpened(SESSION + 1, 60.0))
     [(_, again)] = driver.turn()
     assert [operation.key for operation in operations(again)] == [b"b"]
 
 
 def tell_from(driver: Driver, member: int, message: Submit, *results: commands.Result) -> None:
-    driver.reply(member, message, sessions.Done(msgspec.Raw(encode(results))))
+    driver.reply(member, message, sessions.Executed(msgspec.Raw(encode(results))))
 
 
 def test_an_unsupported_operation_is_refused_by_name() -> None:
-    failed = commands.Failed(commands.Failure.UNSUPPORTED, 0, "a transaction is not possible")
+    failed = commands.Failed(commands.FailureCode.UNSUPPORTED, 0, "a transaction is not possible")
     error = error_of(failed)
     assert isinstance(error, errors.Unsupported)
     assert isinstance(error, errors.Refused)

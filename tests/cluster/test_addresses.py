@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from raycons.cluster.runtime import addresses, tokens
-from raycons.cluster.runtime.addresses import address_to_join, is_head_away
+from raycons.cluster.runtime.addresses import address_to_join, is_head_down
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay
 from raycons.errors import ClusterError
 from raycons.system.processes import start_time
@@ -36,7 +36,7 @@ def modes(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[str]:
     monkeypatch.setattr("ray._private.services.find_gcs_addresses", frozenset)
     monkeypatch.setattr("ray._private.services.find_node_ids", lambda: {"node"})
     told: list[str] = []
-    monkeypatch.setattr(tokens, "_set_mode", told.append)
+    monkeypatch.setattr(tokens, "_set_auth_mode", told.append)
     return told
 
 
@@ -217,7 +217,7 @@ import os
 import sys
 from ray._private import services
 from ray._raylet import get_authentication_mode
-from raycons.cluster.runtime.addresses import address_to_join, is_head_away
+from raycons.cluster.runtime.addresses import address_to_join, is_head_down
 
 services.find_node_ids = lambda: {"node"}
 modes = [int(get_authentication_mode())]
@@ -294,8 +294,8 @@ def test_a_head_is_away_if_nothing_listens_there(monkeypatch: pytest.MonkeyPatch
 
     with serving(head(None)) as port:
         monkeypatch.setattr("ray._private.worker.global_worker", joined(port))
-        assert not is_head_away()
+        assert not is_head_down()
     monkeypatch.setattr("ray._private.worker.global_worker", joined(closed_port()))
-    assert is_head_away()
+    assert is_head_down()
     monkeypatch.setattr("ray._private.worker.global_worker", SimpleNamespace())  # with Ray Client
-    assert not is_head_away()
+    assert not is_head_down()

@@ -22,7 +22,7 @@ class Firewall:
 
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.shut: set[int] = set()
-        attempt, takes = Dialer._attempt, connection._takes_connections
+        attempt, takes = Dialer._attempt, connection._accepts_connections
 
         async def attempt_if_open(dialer: Dialer) -> None:
             if dialer.address.port not in self.shut:
@@ -32,7 +32,7 @@ class Firewall:
             return at.port not in self.shut and await takes(at)
 
         patch.setattr(Dialer, "_attempt", attempt_if_open)
-        patch.setattr(connection, "_takes_connections", takes_if_open)
+        patch.setattr(connection, "_accepts_connections", takes_if_open)
 
     def shut_out(self, client: Any, members: set[int]) -> None:
         """End what is open to `members`, and let nothing through any more."""
@@ -53,7 +53,7 @@ async def eventually(condition: Any, what: str) -> None:
 def test_members_out_of_reach_are_called_until_their_ports_answer_again(
     yard: Yard, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fallback_client, "PATIENCE_S", 0.3)
+    monkeypatch.setattr(fallback_client, "GRACE_S", 0.3)
     firewall = Firewall(monkeypatch)
     yard.start(storage="memory")
 

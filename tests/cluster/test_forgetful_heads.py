@@ -13,7 +13,7 @@ from ray._common.usage import usage_lib
 from raycons.cluster import host_count
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import supervising
-from raycons.cluster.supervision.repair import Losses, Moves
+from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
 from raycons.consensus.configuration import Configuration, Peer, Role
 
 
@@ -35,20 +35,20 @@ def test_a_head_that_forgets_is_named_while_there_is_time(
     monkeypatch.setattr(worker, "gcs_client", None, raising=False)
     monkeypatch.setattr(usage_lib, "get_extra_usage_tags_to_report", tags)
     monkeypatch.setattr(host_count, "ray_nodes", lambda: [{"Alive": each} for each in alive])
-    assert asyncio.run(host_count.notes_on_head()) == (host_count.FORGETFUL,) * warned
+    assert asyncio.run(host_count.head_warnings()) == (host_count.NO_PERSISTENCE_WARNING,) * warned
 
 
 def test_the_status_warns_when_hosts_have_joined_since_the_start(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     several = False
-    monkeypatch.setattr(host_count, "_is_head_forgetful", lambda: several)
+    monkeypatch.setattr(host_count, "_head_lacks_persistence", lambda: several)
     peer = Peer(id=1, nonce=1, role=Role.VOTER, host="a")
     configuration = Configuration(peers=(peer,), next_id=2)
     view = {"id": 1, "commit": 5, "configuration_index": 1, "state": "serving"}
-    monkeypatch.setattr(supervising, "view_of_leader", lambda _: view)
+    monkeypatch.setattr(supervising, "leader_status", lambda _: view)
     monkeypatch.setattr(supervising, "configuration_of", lambda _: configuration)
-    monkeypatch.setattr(supervising, "slow_disks", lambda *_: ())
+    monkeypatch.setattr(supervising, "slow_disk_warning", lambda *_: ())
 
     async def refresh() -> None: ...
 
@@ -62,10 +62,10 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
         cautions=(),
         charter=SimpleNamespace(settings=ClusterSettings(), uuid="u"),
     )
-    keeper: Any = supervising.Supervising.__new__(supervising.Supervising)
+    keeper: Any = supervising.SupervisorLoop.__new__(supervising.SupervisorLoop)
     keeper._name, keeper._fleet, keeper._hosts = "prod", fleet, []
-    keeper._losses, keeper._moves, keeper._leader = Losses(), Moves(), 0
+    keeper._losses, keeper._moves, keeper._leader = DowntimeTracker(), Rebalancer(), 0
     keeper.gateways = SimpleNamespace(learn=lambda *_: None, notes=())
     for several in (False, True):
         assert asyncio.run(keeper._look_at_everyone(fleet))
-        assert keeper.notes() == (host_count.FORGETFUL,) * several
+        assert keeper.notes() == (host_count.NO_PERSISTENCE_WARNING,) * several

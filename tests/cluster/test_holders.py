@@ -19,12 +19,17 @@ from pathlib import Path
 import pytest
 
 from raycons.cluster import hosts
-from raycons.cluster.markers import Marker, write_marker
-from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.markers import ClusterMarker, write_marker
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings, Storage
-from raycons.cluster.store_holders import end_orphan, hold, holder_of, ray_of
+from raycons.cluster.store_holders import (
+    holding_ray_address,
+    kill_orphan,
+    lock_cluster,
+    lock_holder_of,
+)
 from raycons.cluster.supervision import membership, opening
-from raycons.cluster.supervision.supervising import Supervising
+from raycons.cluster.supervision.supervising import SupervisorLoop
 from raycons.errors import ClusterExists, ClusterHeld, StoreLocked
 from raycons.member.runtime.raylet import RAYLET_PID
 from raycons.store import directory
@@ -34,12 +39,13 @@ Start = Callable[..., subprocess.Popen[bytes]]
 WAIT = "import sys; print(flush=True); sys.stdin.read()"
 HOLD = "import pathlib, sys; from raycons.store import directory as d; "
 HOLD += "held = d.open(pathlib.Path(sys.argv[1]), 'prod', 1); " + WAIT
-SUPERVISE = "import sys; from raycons.cluster import holders; holders.hold('prod'); " + WAIT
+SUPERVISE = "import sys; from raycons.cluster.store_holders import lock_cluster; "
+SUPERVISE += "lock_cluster('prod'); " + WAIT
 WATCH = """
 import asyncio
-from raycons.member.runtime.raylet import end_with_raylet
+from raycons.member.runtime.raylet import exit_with_raylet
 async def live():
-    end_with_raylet()
+    exit_with_raylet()
     print(flush=True)
     await asyncio.sleep(60)
 asyncio.run(live())
@@ -131,10 +137,10 @@ def test_an_orphan_makes_way(
     monkeypatch.delattr(signal, "pidfd_send_signal")
     orphan = start(HOLD, str(store.parent.parent), raylet=raylet.pid)
     kill_unreaped(raylet)
-    held = holder_of(store)
+    held = lock_holder_of(store)
     assert held is not None
     assert (held.pid, held.orphaned) == (orphan.pid, True)
-    assert end_orphan(store)
+    assert kill_orphan(store)
     assert orphan.wait(10) == -9
     directory.open(store.parent.parent, "prod", 1).close()
 
@@ -143,7 +149,7 @@ def test_a_cluster_that_runs_in_another_ray_is_left_alone_and_named(
     start: Start, raylet: subprocess.Popen[bytes], store: Path
 ) -> None:
     member = start(HOLD, str(store.parent.parent), raylet=raylet.pid)
-    assert not end_orphan(store)
+    assert not kill_orphan(store)
     here = hosts.look_here("prod", None, "n1")
     with pytest.raises(ClusterHeld) as refused:
         asyncio.run(opening.create_or_resume("prod", ClusterSettings(), [here]))
@@ -158,17 +164,17 @@ def test_a_cluster_that_runs_in_another_ray_is_left_alone_and_named(
 def test_a_cluster_is_found_by_its_members(
     start: Start, raylet: subprocess.Popen[bytes], store: Path, tmp_path: Path, path: str | None
 ) -> None:
-    assert ray_of("prod") == ""
+    assert holding_ray_address("prod") == ""
     root = tmp_path
     if path is not None:
         root = store.parent.parent / path
         root.mkdir()
         store.parent.rename(root / "prod")
-        write_marker(Marker(name="prod", uuid="u", path=str(root)))
+        write_marker(ClusterMarker(name="prod", uuid="u", path=str(root)))
     start(HOLD, str(root), raylet=raylet.pid)
-    assert ray_of("prod") == "192.0.2.7:6379"
+    assert holding_ray_address("prod") == "192.0.2.7:6379"
     kill_unreaped(raylet)
-    assert ray_of("prod") == ""  # its member is an orphan
+    assert holding_ray_address("prod") == ""  # its member is an orphan
 
 
 def test_two_rays_never_run_one_cluster(
@@ -177,14 +183,14 @@ def test_two_rays_never_run_one_cluster(
     """Not even while they create it, and neither has a store."""
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
     supervisor = start(SUPERVISE, raylet=raylet.pid)
-    assert ray_of("prod") == "192.0.2.7:6379"
+    assert holding_ray_address("prod") == "192.0.2.7:6379"
     with pytest.raises(ClusterHeld, match=r"ray\.shutdown\(\).*RAY_ADDRESS=192\.0\.2\.7:6379"):
-        hold("prod")
+        lock_cluster("prod")
     supervisor.kill()
     supervisor.wait(10)
-    assert ray_of("prod") == ""
-    hold("prod")
-    hold("prod")  # the lock is this Ray's own
+    assert holding_ray_address("prod") == ""
+    lock_cluster("prod")
+    lock_cluster("prod")  # the lock is this Ray's own
     assert (tmp_path / "prod" / "lock").read_text() == f"{os.getpid()}\n"
     hosts.destroy_here("prod", None, "")
     assert not (tmp_path / "prod").exists()
@@ -208,15 +214,15 @@ def test_only_a_cluster_on_disk_that_started_is_kept_from_other_rays(
         return None
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
-    monkeypatch.setattr(membership, "adopt", adopt)
+    monkeypatch.setattr(membership, "find_member_actors", adopt)
     monkeypatch.setattr(membership, "create_or_resume", create)
-    monkeypatch.setattr(membership, "look_everywhere", survey)
+    monkeypatch.setattr(membership, "inspect_hosts", survey)
 
     async def start() -> None:
-        keeper = membership.Upkeep("prod")
+        keeper = membership.MemberManager("prod")
         with contextlib.suppress(ClusterExists):
             await keeper._opened(ClusterSettings(storage=storage), deadline=0.0)
-        other = hold("prod")  # None: the lock is taken
+        other = lock_cluster("prod")  # None: the lock is taken
         assert (other is None) == held
         for lock in filter(None, (other, keeper._lock)):
             os.close(lock)
@@ -231,15 +237,15 @@ def test_a_restarted_supervisor_keeps_other_rays_away_also_if_a_start_reached_it
         return True
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
-    monkeypatch.setattr(Supervising, "_look_at_everyone", look)
-    charter = Charter(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+    monkeypatch.setattr(SupervisorLoop, "_look_at_everyone", look)
+    charter = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 
     async def supervise() -> None:
-        supervisor = Supervising("prod")
+        supervisor = SupervisorLoop("prod")
         supervisor._task.cancel()
-        supervisor._fleet = Fleet(charter)  # the start has found it
+        supervisor._fleet = MemberActors(charter)  # the start has found it
         await supervisor._look()
-        assert hold("prod") is None  # the lock is taken
+        assert lock_cluster("prod") is None  # the lock is taken
         assert supervisor._lock is not None
         os.close(supervisor._lock)
 
@@ -251,8 +257,8 @@ def test_a_cluster_starts_where_nothing_can_be_locked(
 ) -> None:
     (tmp_path / "file").touch()
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path / "file"))
-    hold("prod")
-    assert ray_of("prod") == ""
+    lock_cluster("prod")
+    assert holding_ray_address("prod") == ""
 
 
 def test_another_process_with_the_holders_pid_is_not_killed(start: Start, store: Path) -> None:
@@ -260,8 +266,8 @@ def test_another_process_with_the_holders_pid_is_not_killed(start: Start, store:
     stranger = start(WAIT)
     held = directory.open(store.parent.parent, "prod", 1)
     (store / "lock").write_text(f"{stranger.pid}\n")
-    assert holder_of(store) is None
-    assert not end_orphan(store)
+    assert lock_holder_of(store) is None
+    assert not kill_orphan(store)
     assert stranger.poll() is None
     with pytest.raises(StoreLocked):
         directory.open(store.parent.parent, "prod", 1)

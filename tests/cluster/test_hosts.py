@@ -14,7 +14,7 @@ import pytest
 import ray
 
 from raycons.cluster import hosts
-from raycons.cluster.markers import MARKER, Marker, write_marker
+from raycons.cluster.markers import MARKER, ClusterMarker, write_marker
 from raycons.cluster.settings import ClusterSettings
 from raycons.store import directory
 from tests.cluster.heads import closed_port
@@ -44,7 +44,7 @@ def test_a_disk_that_hangs_takes_no_thread_from_the_rest(hung_disk: threading.Ev
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
         async with asyncio.timeout(10):
             for _ in range(3):
-                [report] = await hosts.look_everywhere("prod", ClusterSettings())
+                [report] = await hosts.inspect_hosts("prod", ClusterSettings())
                 assert (report.node, report.silent) == ("here", True)
             assert hung_disk.is_set()
             assert await asyncio.to_thread(lambda: "answered") == "answered"
@@ -83,7 +83,7 @@ def test_a_host_that_accepts_no_connection_is_not_waited_for(
             return await hosts.on_every_node(hosts.look_here, ())
 
     monkeypatch.setattr(hosts, "in_worker", lambda: False)
-    monkeypatch.setattr(hosts, "connection", lambda: b"a Ray")
+    monkeypatch.setattr(hosts, "ray_connection_id", lambda: b"a Ray")
     monkeypatch.setattr(ray, "remote", lambda **_: lambda function: Task())
     with socket.create_server(("127.0.0.1", 0)) as server:
         answers = asyncio.run(ask(server.getsockname()[1]))
@@ -101,7 +101,7 @@ def test_nodes_of_one_machine_remove_the_same_cluster_at_once(
         held = directory.open(tmp_path, cluster, 1)
         held.retire("damaged")
         held.close()
-        assert write_marker(Marker(name=cluster, uuid="uuid")) == ""
+        assert write_marker(ClusterMarker(name=cluster, uuid="uuid")) == ""
         with ThreadPoolExecutor(3) as nodes:
             told = nodes.map(
                 lambda _, name=cluster: hosts.destroy_here(name, str(tmp_path), "uuid"), range(3)
@@ -119,17 +119,17 @@ def report(node: str, host: str, place: str, *, occupied: bool = False) -> hosts
 
 def test_of_clones_all_but_one_need_another_id() -> None:
     one = report("1", "x", "a")
-    assert hosts.clones([one, report("2", "x", "a")]) == {}  # two Ray nodes of one machine
-    assert hosts.clones([one, report("2", "y", "b")]) == {}
-    assert hosts.clones([report("1", "", ""), report("2", "", "")]) == {}  # no usable disk
+    assert hosts.cloned_hosts([one, report("2", "x", "a")]) == {}  # two Ray nodes of one machine
+    assert hosts.cloned_hosts([one, report("2", "y", "b")]) == {}
+    assert hosts.cloned_hosts([report("1", "", ""), report("2", "", "")]) == {}  # no usable disk
     twice = [report("2", "x", "b"), report("3", "x", "b")]
-    assert hosts.clones([one, *twice, report("4", "x", "c")]) == {"2": "x", "4": "x"}
+    assert hosts.cloned_hosts([one, *twice, report("4", "x", "c")]) == {"2": "x", "4": "x"}
 
 
 def test_the_clone_that_holds_stores_keeps_the_id() -> None:
     last = report("3", "x", "c", occupied=True)
-    assert hosts.clones([report("1", "x", "a"), report("2", "x", "b"), last]) == {
+    assert hosts.cloned_hosts([report("1", "x", "a"), report("2", "x", "b"), last]) == {
         "1": "x",
         "2": "x",
     }
-    assert hosts.clones([report("1", "x", "a", occupied=True), last]) == {}
+    assert hosts.cloned_hosts([report("1", "x", "a", occupied=True), last]) == {}

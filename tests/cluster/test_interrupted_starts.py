@@ -12,30 +12,30 @@ import pytest
 
 import raycons
 from raycons.cluster import hosts, member_actors
-from raycons.cluster.hosts import HostReport, StoreReport, look_everywhere
-from raycons.cluster.markers import Marker, write_marker
-from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.hosts import HostReport, StoreReport, inspect_hosts
+from raycons.cluster.markers import ClusterMarker, write_marker
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings, Storage
 from raycons.cluster.supervision import creation, interrupted_start, lost_settings, opening
 from raycons.cluster.supervision.interrupted_start import never_served
-from raycons.cluster.supervision.lost_settings import none_began
+from raycons.cluster.supervision.lost_settings import no_member_started
 from raycons.errors import ClusterError, MembersMissing
 from raycons.store import directory
 from tests.cluster.yard import Yard, serving
 from tests.recording import Recordings
 
-CHARTER = Charter(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))
+CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))
 UNTOLD = HostReport(host="h1", node="n1", hostname="one", root="/data", remembers=True)
 UNABLE = HostReport(host="h1", node="n1", hostname="one", root="/data", remembers=False)
 TOLD = HostReport(
-    host="h1", node="n1", hostname="one", root="/data", marker=Marker(name="prod", uuid="u")
+    host="h1", node="n1", hostname="one", root="/data", marker=ClusterMarker(name="prod", uuid="u")
 )
 DAMAGED = HostReport(
     host="h1",
     node="n1",
     hostname="one",
     root="/data",
-    marker=Marker(name="prod", problem="it is empty"),
+    marker=ClusterMarker(name="prod", problem="it is empty"),
     remembers=True,
 )
 
@@ -79,24 +79,24 @@ def test_no_founder_begins_if_a_reachable_host_could_not_be_marked(
 
     async def nothing(*asked: object) -> None: ...
 
-    async def begin(self: Fleet, id: int, *asked: object) -> None:
+    async def begin(self: MemberActors, id: int, *asked: object) -> None:
         begun.append(id)
 
     async def untold(*asked: object) -> dict[str, str]:
         return {"n1": "no space left"}
 
     for step in ("spawn", "make"):
-        monkeypatch.setattr(Fleet, step, nothing)
-    monkeypatch.setattr(Fleet, "begin", begin)
+        monkeypatch.setattr(MemberActors, step, nothing)
+    monkeypatch.setattr(MemberActors, "begin", begin)
     monkeypatch.setattr(hosts, "on_every_node", untold)
-    monkeypatch.setattr(creation, "clear_away", nothing)
+    monkeypatch.setattr(creation, "discard_cluster", nothing)
     refused = nullcontext() if begins else pytest.raises(ClusterError, match="no space left")
     with refused:
-        asyncio.run(creation.found_cluster(CHARTER, [host]))
+        asyncio.run(creation.create_cluster(CHARTER, [host]))
     assert bool(begun) is begins
 
 
-def seen(id: int, marker: Marker | None, *, remembers: bool = True) -> HostReport:
+def seen(id: int, marker: ClusterMarker | None, *, remembers: bool = True) -> HostReport:
     """A host with the store of a member that never began; its settings are lost."""
     store = StoreReport(path=f"/data/prod/replica-{id}", id=id, uuid="u")
     return HostReport(
@@ -110,8 +110,8 @@ def seen(id: int, marker: Marker | None, *, remembers: bool = True) -> HostRepor
     )
 
 
-def marked(*ids: int) -> Marker:
-    return Marker(name="prod", uuid="u", hosts=tuple(f"h{id}" for id in ids))
+def marked(*ids: int) -> ClusterMarker:
+    return ClusterMarker(name="prod", uuid="u", hosts=tuple(f"h{id}" for id in ids))
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def marked(*ids: int) -> Marker:
 def test_founders_whose_number_is_lost_are_looked_for_where_the_marker_says(
     hosts: list[HostReport], unbegun: list[int], expected: bool
 ) -> None:
-    assert none_began("u", hosts, unbegun) is expected
+    assert no_member_started("u", hosts, unbegun) is expected
 
 
 @pytest.mark.parametrize("others_away", [True, False])
@@ -143,29 +143,29 @@ def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
         directory.create(tmp_path, cluster_name="prod", cluster_id="u", replica=id)
         (tmp_path / f"prod/replica-{id}/settings.json").write_bytes(b"")
     homes = [directory.host_id(tmp_path), *(["h3", "h4", "h5"] if others_away else [])]
-    assert write_marker(Marker(name="prod", uuid="u").with_hosts(homes)) == ""
+    assert write_marker(ClusterMarker(name="prod", uuid="u").with_hosts(homes)) == ""
 
     async def on_every_node(function: Any, arguments: Sequence[Any]) -> dict[str, Any]:
         return {"n1": function(*arguments, "n1")}
 
-    async def statuses(self: Fleet) -> dict[int, dict[str, object]]:
+    async def statuses(self: MemberActors) -> dict[int, dict[str, object]]:
         return {id: {"id": id, "state": "made"} for id in (1, 2)}
 
     async def nothing(*asked: object) -> None: ...
 
-    async def found_cluster(charter: Charter, *asked: object) -> Fleet:
-        return Fleet(charter)
+    async def found_cluster(charter: ClusterSpec, *asked: object) -> MemberActors:
+        return MemberActors(charter)
 
     for module in (hosts, lost_settings):
         monkeypatch.setattr(module, "on_every_node", on_every_node)
-    monkeypatch.setattr(Fleet, "statuses", statuses)
-    monkeypatch.setattr(Fleet, "gone", nothing)
+    monkeypatch.setattr(MemberActors, "statuses", statuses)
+    monkeypatch.setattr(MemberActors, "gone", nothing)
     monkeypatch.setattr(opening, "resume_members", nothing)
-    monkeypatch.setattr(opening, "found_cluster", found_cluster)
+    monkeypatch.setattr(opening, "create_cluster", found_cluster)
 
-    async def start() -> Fleet:
+    async def start() -> MemberActors:
         settings = ClusterSettings()
-        here = await look_everywhere("prod", settings)
+        here = await inspect_hosts("prod", settings)
         return await opening.create_or_resume("prod", settings, here, ())
 
     if others_away:
@@ -183,20 +183,20 @@ def test_members_that_begin_during_the_look_at_the_hosts_stay(
 ) -> None:
     states = iter(["made", "serving"])
 
-    async def statuses(self: Fleet) -> dict[int, dict[str, object]]:
+    async def statuses(self: MemberActors) -> dict[int, dict[str, object]]:
         state = next(states)
         return {id: {"id": id, "state": state} for id in (1, 2, 3)}
 
     async def look(*asked: object) -> list[HostReport]:
         return [TOLD]
 
-    async def clear_away(cluster: Fleet) -> None:
+    async def clear_away(cluster: MemberActors) -> None:
         pytest.fail("it was cleared away")
 
-    monkeypatch.setattr(Fleet, "statuses", statuses)
-    monkeypatch.setattr(interrupted_start, "look_everywhere", look)
-    monkeypatch.setattr(interrupted_start, "clear_away", clear_away)
-    assert not asyncio.run(interrupted_start.clear_unfinished(Fleet(CHARTER)))
+    monkeypatch.setattr(MemberActors, "statuses", statuses)
+    monkeypatch.setattr(interrupted_start, "inspect_hosts", look)
+    monkeypatch.setattr(interrupted_start, "discard_cluster", clear_away)
+    assert not asyncio.run(interrupted_start.clear_interrupted_start(MemberActors(CHARTER)))
 
 
 class _Killed(BaseException):
@@ -206,23 +206,23 @@ class _Killed(BaseException):
 def found_until(step: str, yard: Yard, storage: Storage, patch: pytest.MonkeyPatch) -> None:
     """Found the cluster from this process, and end on the way, after its first `step`."""
     settings = ClusterSettings(replicas=3, storage=storage, path=str(yard.root))
-    original = getattr(Fleet, step)
+    original = getattr(MemberActors, step)
 
-    async def last(self: Fleet, id: int, *arguments: object) -> object:
+    async def last(self: MemberActors, id: int, *arguments: object) -> object:
         if id == 1:
             await original(self, id, *arguments)
         raise _Killed
 
     async def story() -> None:
-        hosts = await look_everywhere(yard.name, settings)
-        charter = Charter(
+        hosts = await inspect_hosts(yard.name, settings)
+        charter = ClusterSpec(
             name=yard.name, uuid=member_actors.new_uuid(), secret=b"s", settings=settings
         )
         with pytest.raises(_Killed):
-            await creation.found_cluster(charter, hosts)
+            await creation.create_cluster(charter, hosts)
 
     with patch.context() as patched:
-        patched.setattr(Fleet, step, last)
+        patched.setattr(MemberActors, step, last)
         asyncio.run(story())
 
 

@@ -11,13 +11,13 @@ import pytest
 from ray.exceptions import ActorUnavailableError, RayTaskError
 
 from raycons.cluster import member_actors
-from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import creation
 from raycons.errors import ClusterError, StoreError
-from raycons.member.spec import Introduction, MemberState
+from raycons.member.spec import MemberInfo, MemberState
 
-CHARTER = Charter(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 BEFORE, AFTER, LATE, SOUND = "before", "after", "late", "sound"
 
 
@@ -47,7 +47,7 @@ class FakeMember:
         self.make = Remote(self._make)
         self.introduce = Remote(self._introduce)
 
-    async def _make(self) -> Introduction:
+    async def _make(self) -> MemberInfo:
         told = self._makes.pop(0) if self._makes else SOUND
         if self._under_way:
             self._carry_out()
@@ -67,17 +67,17 @@ class FakeMember:
         self._under_way = False
         self.state = MemberState.MADE
 
-    async def _introduce(self) -> Introduction:
+    async def _introduce(self) -> MemberInfo:
         self._lost_introductions -= 1
         if self._lost_introductions >= 0:
             raise ActorUnavailableError("lost", None)
-        fields = dict.fromkeys(Introduction.__struct_fields__, None)
-        return msgspec.structs.replace(Introduction(**fields), state=self.state)  # type: ignore[arg-type]
+        fields = dict.fromkeys(MemberInfo.__struct_fields__, None)
+        return msgspec.structs.replace(MemberInfo(**fields), state=self.state)  # type: ignore[arg-type]
 
 
-def made(member: FakeMember, monkeypatch: pytest.MonkeyPatch) -> Introduction:
+def made(member: FakeMember, monkeypatch: pytest.MonkeyPatch) -> MemberInfo:
     monkeypatch.setattr(member_actors, "PAUSE_S", 0.0)
-    one = Fleet(CHARTER)
+    one = MemberActors(CHARTER)
     one._handles[1] = member
     return asyncio.run(one.make(1))
 
@@ -123,10 +123,10 @@ def test_a_member_that_no_call_reaches_is_given_up(monkeypatch: pytest.MonkeyPat
 def test_a_beginning_that_may_have_happened_is_not_undone(
     failures: tuple[str, ...], raised: type[ClusterError]
 ) -> None:
-    fields = dict.fromkeys(Introduction.__struct_fields__, None)
-    began = Introduction(**fields)  # type: ignore[arg-type]
+    fields = dict.fromkeys(MemberInfo.__struct_fields__, None)
+    began = MemberInfo(**fields)  # type: ignore[arg-type]
 
-    async def call(outcome: str) -> Introduction:
+    async def call(outcome: str) -> MemberInfo:
         if outcome == "began":
             return began
         error = ClusterError(outcome)
@@ -139,7 +139,7 @@ def test_a_beginning_that_may_have_happened_is_not_undone(
         raise error
 
     async def run() -> None:
-        await creation._all(
+        await creation._gather_members(
             (call(each) for each in ("began", *failures)), enough=lambda ids: len(ids) >= 2
         )
 

@@ -7,7 +7,7 @@ import os
 import ray
 
 from raycons.cluster import connection
-from raycons.member.runtime.lookup import resolver
+from raycons.member.runtime.lookup import member_resolver
 from raycons.transport.greeting import encode_greeting
 from tests.cluster.yard import Yard
 
@@ -17,7 +17,7 @@ def test_clients_that_wait_by_actor_calls_leave_room_for_others(yard: Yard) -> N
     cluster = yard.start(storage="memory", replicas=1)
     charter = cluster._cluster.charter
     greeting = encode_greeting(connection._greeting(charter))
-    member = resolver(yard.name)(1)
+    member = member_resolver(yard.name)(1)
     tokens = [os.urandom(16) for _ in range(1100)]
     ray.get([member.collect.remote(token, greeting) for token in tokens])  # who leads
     waiting = [member.collect.remote(token, greeting) for token in tokens]

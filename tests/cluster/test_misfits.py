@@ -13,9 +13,9 @@ import ray
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.client.background import background
-from raycons.cluster.connection import find
+from raycons.cluster.connection import find_live_members
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.supervision.slow_disks import slow_disks
+from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.config import RaftSettings
 from raycons.store.directory import FORMAT
 from tests.cluster.yard import Yard
@@ -40,19 +40,19 @@ def members(*syncs_s: float) -> Mapping[int, Mapping[str, Any]]:
 def test_disks_that_keep_up_are_not_complained_of(
     syncs_s: tuple[float, ...], settings: ClusterSettings
 ) -> None:
-    assert slow_disks("c", settings, members(*syncs_s)) == ()
+    assert slow_disk_warning("c", settings, members(*syncs_s)) == ()
 
 
 def test_what_is_advised_for_slow_disks_is_enough() -> None:
-    (told,) = slow_disks("c", ClusterSettings(), members(0.001, 0.43, 0.41))
+    (told,) = slow_disk_warning("c", ClusterSettings(), members(0.001, 0.43, 0.41))
     assert "take 0.41 s for a sync" in told
     assert "raft=raycons.RaftSettings(election_timeout_s=2, disk_stall_s=10)" in told
     advised = ClusterSettings(raft=RaftSettings(election_timeout_s=2, disk_stall_s=10))
-    assert slow_disks("c", advised, members(0.001, 0.43, 0.41)) == ()
+    assert slow_disk_warning("c", advised, members(0.001, 0.43, 0.41)) == ()
 
 
 def slow_down(cluster: Cluster, delay_s: float) -> None:
-    found = background().run(find(cluster._cluster.charter))
+    found = background().run(find_live_members(cluster._cluster.charter))
     ray.get([each.handle.slow_disk.remote(delay_s) for each in found.values()])
 
 

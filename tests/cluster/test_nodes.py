@@ -32,7 +32,7 @@ import ray
 from ray.cluster_utils import Cluster
 
 import raycons
-from raycons.cluster.runtime.connecting import _hush_death_notices
+from raycons.cluster.runtime.connecting import _log_worker_deaths
 from raycons.verify import Operation, Recorder, encoded, read_history
 
 home = Path(sys.argv[1])
@@ -82,7 +82,7 @@ def some_nodes(head, *others, joined=True):
     nodes = [add_node(ray_cluster, name) for name in others]
     if joined:
         ray.init(address=ray_cluster.address, log_to_driver=False)
-        _hush_death_notices()
+        _log_worker_deaths()
     return ray_cluster, nodes
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster.lifecycle import _warn_of_another_home
+from raycons.cluster.lifecycle import _warn_of_other_root
 
 
 class Method:
@@ -32,11 +32,11 @@ class Answering:
 def test_a_home_that_is_not_used_is_said(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("RAYCONS_HOME", "/mine")
     with pytest.warns(UserWarning, match="/mine is not used.* 'prod' lies in /theirs"):
-        asyncio.run(_warn_of_another_home("prod", Answering("/theirs")))
+        asyncio.run(_warn_of_other_root("prod", Answering("/theirs")))
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        asyncio.run(_warn_of_another_home("prod", Answering("/mine")))
-        asyncio.run(_warn_of_another_home("prod", Answering("/theirs", tells=False)))  # older
+        asyncio.run(_warn_of_other_root("prod", Answering("/mine")))
+        asyncio.run(_warn_of_other_root("prod", Answering("/theirs", tells=False)))  # older
         monkeypatch.chdir(tmp_path)
         monkeypatch.setenv("RAYCONS_HOME", "mine")  # as only former releases took it
-        asyncio.run(_warn_of_another_home("prod", Answering(str(tmp_path / "mine"))))
+        asyncio.run(_warn_of_other_root("prod", Answering(str(tmp_path / "mine"))))

@@ -39,10 +39,10 @@ class Inits:
 def alone(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that no Ray has been connected to, on a machine without one."""
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
-    for name in connecting.ENVIRONMENT | connecting.OF_DRIVERS:
+    for name in connecting.ENVIRONMENT | connecting.DRIVER_ENVIRONMENT:
         monkeypatch.setenv(name, "7")
     monkeypatch.setattr(connecting, "address_to_join", lambda *_: None)
-    monkeypatch.setattr(connecting, "_hush_death_notices", lambda: None)
+    monkeypatch.setattr(connecting, "_log_worker_deaths", lambda: None)
 
 
 def test_notices_of_dead_workers_are_logged_and_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -51,7 +51,7 @@ def test_notices_of_dead_workers_are_logged_and_not_shown(monkeypatch: pytest.Mo
     shown: list[Any] = []
     monkeypatch.setattr(connecting, "_output", {})  # as before any command ran in this process
     monkeypatch.setattr(worker, "print_to_stdstream", lambda data, *_: shown.append(data["lines"]))
-    connecting._hush_death_notices()
+    connecting._log_worker_deaths()
     died = "A worker died or was killed while executing a task"
     worker.print_to_stdstream({"pid": "raylet", "lines": [died]}, False)
     worker.print_to_stdstream({"pid": "raylet", "lines": ["Out of memory"]}, False)
@@ -116,7 +116,7 @@ class Started(Inits):
         monkeypatch.setattr(ray, "init", self)
         monkeypatch.setattr(ray, "is_initialized", lambda: self.number > 0)
         monkeypatch.setattr(ray, "shutdown", self.leave)
-        monkeypatch.setattr(connecting, "connection", lambda: b"%d" % self.number)
+        monkeypatch.setattr(connecting, "ray_connection_id", lambda: b"%d" % self.number)
         monkeypatch.setattr(connecting, "running_clusters", lambda: ["prod"])
         monkeypatch.setattr(connecting, "running_members", lambda name: self.members)
 
@@ -134,7 +134,7 @@ def test_a_ray_ends_that_was_started_for_a_cluster_that_did_not_start(
     started = Started(monkeypatch)
 
     def goes_on() -> bool:
-        connecting.end_unused_ray()
+        connecting.shutdown_unused_ray()
         return ray.is_initialized()
 
     connecting.join_or_start_ray("prod")
@@ -163,7 +163,7 @@ def test_the_slower_of_two_programs_joins_the_faster(
         return "started"
 
     monkeypatch.setattr(lifecycle, "_start_here", start)
-    monkeypatch.setattr(lifecycle, "end_unused_ray", lambda: None)
+    monkeypatch.setattr(lifecycle, "shutdown_unused_ray", lambda: None)
     monkeypatch.setattr(lifecycle, "join_ray", lambda *cluster: joined.append(cluster))
     monkeypatch.setattr(ray, "is_initialized", lambda: has_ray)
     starting = lifecycle.start_cluster("prod", ClusterSettings(path="/data"), timeout_s=1.0)
@@ -180,11 +180,11 @@ def test_only_a_ray_that_was_started_to_last_is_for_several_hosts(
 ) -> None:
     node = SimpleNamespace(head=False, gcs_address="192.0.2.7:6379")
     monkeypatch.setattr(ray._private.worker, "_global_node", node)
-    monkeypatch.setattr(host_count, "recorded", lambda: None)
+    monkeypatch.setattr(host_count, "read_ray_record", lambda: None)
     monkeypatch.setattr(services, "find_bootstrap_address", lambda _: "192.0.2.7:6379")
-    assert not host_count._keeps_to_itself()
+    assert not host_count._is_single_host_ray()
     node.gcs_address = "127.0.0.1:50007"  # of another program
-    assert host_count._keeps_to_itself()
+    assert host_count._is_single_host_ray()
 
 
 def test_a_program_leaves_a_ray_that_has_ended(
@@ -216,7 +216,7 @@ def test_a_program_that_joins_outlasts_an_absent_head(
     monkeypatch.setattr(connecting, "address_to_join", lambda *_: "127.0.0.1:6379")
     read: list[str] = []
     monkeypatch.setattr(
-        connecting, "read_settings_again", lambda: read.append(connecting.os.environ[name])
+        connecting, "reload_ray_settings", lambda: read.append(connecting.os.environ[name])
     )
     monkeypatch.setattr(ray, "init", Inits())
     monkeypatch.delenv(name, raising=False)
@@ -324,7 +324,7 @@ def test_a_ray_that_keeps_silent_does_not_keep_a_program_from_ending(
     for question in (
         member_actors.find_cluster("prod"),
         hosts.on_every_node(ask, ()),
-        joining.not_found("prod", ""),
+        joining.not_found_error("prod", ""),
         listing.list_clusters(with_ray=True),
     ):
         with pytest.raises(errors.Unavailable):

@@ -13,19 +13,23 @@ import pytest
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import membership, supervising
-from raycons.cluster.supervision.placement import home_for_addition, home_for_replacement, spread
-from raycons.cluster.supervision.repair import (
-    Discard,
-    Losses,
-    Moves,
-    Plan,
-    Replace,
-    Revive,
-    Sweep,
-    plan,
-    spreading,
+from raycons.cluster.supervision.placement import (
+    host_for_addition,
+    host_for_replacement,
+    spread_replicas,
 )
-from raycons.cluster.supervision.supervising import Supervising
+from raycons.cluster.supervision.repair import (
+    DiscardLearner,
+    DowntimeTracker,
+    KillStrayActor,
+    Rebalancer,
+    RepairPlan,
+    ReplaceReplica,
+    RestartReplica,
+    next_rebalancing_step,
+    plan_repair,
+)
+from raycons.cluster.supervision.supervising import SupervisorLoop
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.consensus.shapes import Weights
 from raycons.member.clock import boottime
@@ -52,9 +56,9 @@ def decide(
     *,
     lost_for_s: Mapping[int, float] | None = None,
     alive: tuple[str, ...] = ("a", "b", "c"),
-) -> Plan:
+) -> RepairPlan:
     now = 1000.0
-    return plan(
+    return plan_repair(
         configuration=members,
         states=states,
         lost_since={id: now - ago for id, ago in (lost_for_s or {}).items()},
@@ -68,7 +72,7 @@ HEALTHY = {1: "serving", 2: "serving", 3: "serving"}
 
 
 def test_nothing_is_done_while_all_serve() -> None:
-    assert decide(configuration("a", "b", "c"), HEALTHY) == Plan((), ())
+    assert decide(configuration("a", "b", "c"), HEALTHY) == RepairPlan((), ())
 
 
 def test_a_replica_that_is_away_is_given_time() -> None:
@@ -86,12 +90,12 @@ def test_after_the_grace_period_it_is_replaced_on_a_free_host() -> None:
         lost_for_s={2: 31.0},
         alive=("a", "c", "d"),
     )
-    assert decided.steps == (Replace(2, "d", "replica 2 is gone"),)
+    assert decided.steps == (ReplaceReplica(2, "d", "replica 2 is gone"),)
 
 
 def lost_for_most(cycle: list[str], seconds: int) -> float:
     """The longest loss that counts against a replica that repeats these states, one a second."""
-    losses, longest = Losses(), 0.0
+    losses, longest = DowntimeTracker(), 0.0
     for second in range(seconds):
         losses.note({1, 2}, {1: "serving", 2: cycle[second % len(cycle)]}, second)
         assert 1 not in losses.since
@@ -123,13 +127,13 @@ def test_on_one_machine_the_machine_is_used_again() -> None:
     decided = decide(
         configuration("a", "a", "a"), HEALTHY | {2: "vacant"}, lost_for_s={2: 2.0}, alive=("a",)
     )
-    assert decided.steps == (Replace(2, "a", "replica 2 is vacant"),)
+    assert decided.steps == (ReplaceReplica(2, "a", "replica 2 is vacant"),)
 
 
 def test_a_vacant_or_retired_member_is_replaced_at_once() -> None:
     for state in ("vacant", "retired"):
         decided = decide(configuration("a", "b", "c"), HEALTHY | {2: state}, lost_for_s={2: 1.5})
-        assert decided.steps == (Replace(2, "b", f"replica 2 is {state}"),)
+        assert decided.steps == (ReplaceReplica(2, "b", f"replica 2 is {state}"),)
 
 
 def test_one_replacement_at_a_time() -> None:
@@ -141,7 +145,7 @@ def test_one_replacement_at_a_time() -> None:
         lost_for_s=away,
         alive=("c", "d", "e", "f", "g"),
     )
-    assert decided.steps == (Replace(1, "f", "replica 1 is unreachable"),)
+    assert decided.steps == (ReplaceReplica(1, "f", "replica 1 is unreachable"),)
 
 
 def test_the_lost_member_with_the_most_weight_is_replaced_first() -> None:
@@ -149,7 +153,7 @@ def test_the_lost_member_with_the_most_weight_is_replaced_first() -> None:
     members = msgspec.structs.replace(configuration("a", "b", "c", "d", "e"), shape=weights)
     states = {1: "serving", 2: "unreachable", 3: "unreachable", 4: "serving", 5: "serving"}
     decided = decide(members, states, lost_for_s={2: 100.0, 3: 100.0}, alive=("a", "d", "e", "f"))
-    assert decided.steps == (Replace(3, "f", "replica 3 is unreachable"),)
+    assert decided.steps == (ReplaceReplica(3, "f", "replica 3 is unreachable"),)
 
 
 def test_a_change_under_way_is_left_to_finish() -> None:
@@ -157,7 +161,7 @@ def test_a_change_under_way_is_left_to_finish() -> None:
     states = {1: "serving", 2: "unreachable", 3: "serving", 4: "serving"}
     joining = Peer(4, 7, Role.JOINING, replaces=2, host="d")
     decided = decide(configuration("a", "b", "c", joining=joining), states, lost_for_s=lost)
-    assert decided == Plan((), ("replica 4 joins in place of replica 2",))
+    assert decided == RepairPlan((), ("replica 4 joins in place of replica 2",))
     joint = configuration("a", "b", "c", outgoing=2)
     assert decide(joint, HEALTHY, lost_for_s=lost).steps == ()
 
@@ -168,7 +172,7 @@ def test_a_joining_replica_that_was_lost_is_taken_out_again() -> None:
     decided = decide(
         configuration("a", "b", "c", joining=joining), states, lost_for_s={2: 100.0, 4: 2.0}
     )
-    assert [type(step) for step in decided.steps] == [Discard]
+    assert [type(step) for step in decided.steps] == [DiscardLearner]
 
 
 def test_a_replica_without_an_actor_is_revived_where_its_host_lives() -> None:
@@ -176,30 +180,35 @@ def test_a_replica_without_an_actor_is_revived_where_its_host_lives() -> None:
         configuration("a", "b", "c"), {1: "serving", 2: "gone"}, lost_for_s={2: 1.0, 3: 1.0},
         alive=("a", "b"),
     )  # fmt: skip
-    assert decided.steps == (Revive(2, "b"),)
+    assert decided.steps == (RestartReplica(2, "b"),)
 
 
 def test_actors_outside_the_configuration_are_swept_but_not_newer_ones() -> None:
     members = configuration("a", "b", "c", reserved=(5,))
     states = HEALTHY | {4: "serving", 5: "made", 10: "serving"}
-    assert decide(members, states).steps == (Sweep(4), Sweep(5))
+    assert decide(members, states).steps == (KillStrayActor(4), KillStrayActor(5))
 
 
 def test_members_that_share_a_host_move_one_by_one_to_free_ones() -> None:
     shared = configuration("a", "a", "a")
-    assert spreading(shared, ["a"], leader=1) is None
-    assert spreading(shared, ["a", "b", "c"], leader=1) == Replace(
+    assert next_rebalancing_step(shared, ["a"], leader=1) is None
+    assert next_rebalancing_step(shared, ["a", "b", "c"], leader=1) == ReplaceReplica(
         2, "b", "replica 2 shares host a, and b is free"
     )
     for leader, moves in ((1, 3), (3, 1)):
-        step = spreading(configuration("a", "b", "a"), ["a", "b", "c"], leader)
+        step = next_rebalancing_step(configuration("a", "b", "a"), ["a", "b", "c"], leader)
         assert step is not None and (step.lost, step.host) == (moves, "c")
 
 
 def test_nobody_moves_where_members_are_spread_as_far_as_the_hosts_go() -> None:
-    assert spreading(configuration("a", "b", "c"), ["a", "b", "c", "d"], leader=1) is None
-    assert spreading(configuration("a", "b", "a"), ["a", "b"], leader=1) is None
-    assert spreading(configuration("a", "b", "a", "b", "c"), ["a", "b", "c"], leader=1) is None
+    assert (
+        next_rebalancing_step(configuration("a", "b", "c"), ["a", "b", "c", "d"], leader=1) is None
+    )
+    assert next_rebalancing_step(configuration("a", "b", "a"), ["a", "b"], leader=1) is None
+    assert (
+        next_rebalancing_step(configuration("a", "b", "a", "b", "c"), ["a", "b", "c"], leader=1)
+        is None
+    )
 
 
 def test_roles_apart_are_spread_each_for_itself() -> None:
@@ -213,22 +222,22 @@ def test_roles_apart_are_spread_each_for_itself() -> None:
         ),
         next_id=7,
     )
-    step = spreading(members, ["a", "b", "c"], leader=1)
+    step = next_rebalancing_step(members, ["a", "b", "c"], leader=1)
     assert step is not None and (step.lost, step.host) == (2, "b")
 
 
 def test_a_move_waits_for_the_grace_period_and_the_next_for_another() -> None:
-    move, moves = Replace(2, "b", "why"), Moves()
-    assert moves.due(move, 100.0, GRACE_S) == Plan((), ("why; it moves there in 30 s",))
+    move, moves = ReplaceReplica(2, "b", "why"), Rebalancer()
+    assert moves.due(move, 100.0, GRACE_S) == RepairPlan((), ("why; it moves there in 30 s",))
     assert moves.due(move, 129.0, GRACE_S).steps == ()
     assert moves.due(move, 130.0, GRACE_S).steps == (move,)
     assert moves.due(move, 159.0, GRACE_S).steps == ()
-    assert moves.due(None, 160.0, GRACE_S) == Plan((), ())
+    assert moves.due(None, 160.0, GRACE_S) == RepairPlan((), ())
     assert moves.due(move, 161.0, GRACE_S).steps == ()
 
 
 def test_nobody_moves_to_a_host_that_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    keeper: Any = Supervising.__new__(Supervising)
+    keeper: Any = SupervisorLoop.__new__(SupervisorLoop)
     keeper._hosts = [
         HostReport(host=host, node=host, hostname=host, root="/") for host in ("a", "b")
     ]
@@ -237,13 +246,13 @@ def test_nobody_moves_to_a_host_that_has_left(monkeypatch: pytest.MonkeyPatch) -
     for there in (True, False):
         nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
         monkeypatch.setattr(supervising, "ray_nodes", lambda nodes=nodes: nodes)
-        keeper._moves = Moves()
+        keeper._moves = Rebalancer()
         planned = asyncio.run(keeper._spread(fleet, configuration("a", "a", "a")))
         assert bool(planned.notes) == there
 
 
 def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.MonkeyPatch) -> None:
-    keeper: Any = Supervising.__new__(Supervising)
+    keeper: Any = SupervisorLoop.__new__(SupervisorLoop)
     keeper._name, keeper._surveyed_at, keeper._nodes = "prod", boottime(), frozenset("a")
     looks = []
 
@@ -251,7 +260,7 @@ def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.Monkey
         looks.append(name)
         return []
 
-    monkeypatch.setattr(membership, "look_everywhere", look)
+    monkeypatch.setattr(membership, "inspect_hosts", look)
     for there, looked in ((False, 0), (True, 1), (True, 1)):
         nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
         monkeypatch.setattr(membership, "ray_nodes", lambda nodes=nodes: nodes)
@@ -260,8 +269,8 @@ def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.Monkey
 
 
 def test_placement() -> None:
-    assert spread(3, ["a", "b", "c", "d"]) == ["a", "b", "c"]
-    assert home_for_replacement(["a", "b"], ["a", "a", "b"], "a") == "a"
-    assert home_for_replacement([], ["a"], "a") is None
-    assert home_for_addition(["a", "b", "c"], ["a", "b"]) == "c"
-    assert home_for_addition([], []) is None
+    assert spread_replicas(3, ["a", "b", "c", "d"]) == ["a", "b", "c"]
+    assert host_for_replacement(["a", "b"], ["a", "a", "b"], "a") == "a"
+    assert host_for_replacement([], ["a"], "a") is None
+    assert host_for_addition(["a", "b", "c"], ["a", "b"]) == "c"
+    assert host_for_addition([], []) is None

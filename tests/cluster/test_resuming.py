@@ -14,8 +14,8 @@ from raycons.api.arguments import settings_of_start
 from raycons.cli.quorums import quorums_of
 from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
-from raycons.cluster.markers import Marker, write_marker
-from raycons.cluster.member_actors import Fleet
+from raycons.cluster.markers import ClusterMarker, write_marker
+from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import opening
 from raycons.consensus.quorum import QuorumSystem
@@ -39,9 +39,9 @@ def stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path / "usual"))
     directory.create(root, cluster_name="prod", cluster_id="u", replica=1)
     (root / "prod/replica-1/settings.json").write_bytes(hosts.encode_settings(FIVE))
-    assert write_marker(Marker(name="prod", uuid="u", path=str(root))) == ""
+    assert write_marker(ClusterMarker(name="prod", uuid="u", path=str(root))) == ""
 
-    async def resume_members(fleet: Fleet, reports: Sequence[HostReport]) -> None: ...
+    async def resume_members(fleet: MemberActors, reports: Sequence[HostReport]) -> None: ...
 
     async def on_every_node(function: Any, arguments: Sequence[Any]) -> dict[str, Any]:
         return {"n1": function(*arguments, "n1")}
@@ -50,7 +50,7 @@ def stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         return False
 
     monkeypatch.setattr(opening, "resume_members", resume_members)
-    monkeypatch.setattr(opening, "clear_unfinished", clear_unfinished)
+    monkeypatch.setattr(opening, "clear_interrupted_start", clear_unfinished)
     monkeypatch.setattr(hosts, "on_every_node", on_every_node)
     return root
 
@@ -59,8 +59,8 @@ def resume(**arguments: Any) -> ClusterSettings:
     """The settings of "prod" after a start with these arguments."""
     settings, asked = settings_of_start(**NOTHING | arguments)
 
-    async def story() -> Fleet:
-        reports = await hosts.look_everywhere("prod", settings)
+    async def story() -> MemberActors:
+        reports = await hosts.inspect_hosts("prod", settings)
         return await opening.create_or_resume("prod", settings, reports, asked)
 
     return asyncio.run(story()).charter.settings

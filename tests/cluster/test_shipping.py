@@ -39,7 +39,8 @@ def run_bare(code: str, *places: Path, stdin: bytes = b"") -> str:
 
 
 @pytest.mark.parametrize(
-    ("task", "answer"), [(shipping.packages_missing(), "False"), (shipping.nothing(), "True")]
+    ("task", "answer"),
+    [(shipping.missing_packages_task(), "False"), (shipping.noop_task(), "True")],
 )
 def test_the_probe_of_a_bare_worker_needs_no_raycons(
     task: Callable[..., bool], answer: str
@@ -72,7 +73,7 @@ def test_a_call_is_made_again_once_the_workers_have_raycons(
         sent.append(with_packages)
 
     monkeypatch.setattr(hosts, "_on_every_node", on_every_node)
-    monkeypatch.setattr(shipping, "send", send)
+    monkeypatch.setattr(shipping, "upload_raycons", send)
     assert asyncio.run(hosts.on_every_node(hosts.look_here, ("prod", None))) == {"n1": True}
     assert sent == [True]
 
@@ -100,7 +101,7 @@ def test_a_synod_is_made_again_once_the_workers_have_raycons(
     async def nothing(*asked: Any) -> None: ...
 
     monkeypatch.setattr(synods, "_start", start)
-    for step in ("end_actors", "remove_everywhere", "bring_raycons"):
+    for step in ("end_actors", "remove_everywhere", "install_raycons"):
         monkeypatch.setattr(synods, step, nothing)
     settings: Any = None
     codec: Any = None

@@ -33,11 +33,11 @@ def test_silence_is_not_absence(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_actors, "find_members", silent)
     monkeypatch.setattr(member_actors, "running_members", lambda name: [1, 3])
     with pytest.raises(errors.MembersMissing, match=r"'prod' answers, though replicas \[1, 3\]"):
-        asyncio.run(member_actors.adopt("prod"))
+        asyncio.run(member_actors.find_member_actors("prod"))
     with pytest.raises(errors.Unavailable, match="starting, paused or overloaded"):
         asyncio.run(connect_cluster("prod", timeout_s=0.2))
     monkeypatch.setattr(member_actors, "running_members", lambda name: [])
-    assert asyncio.run(member_actors.adopt("prod")) is None
+    assert asyncio.run(member_actors.find_member_actors("prod")) is None
 
 
 def test_a_start_finds_the_cluster_whose_members_are_starting_anew(

@@ -17,15 +17,15 @@ import ray
 
 import raycons
 from raycons.api.handle import AsyncCluster
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import (
-    lost_with_memory,
-    shared_machines,
+    is_lost_in_memory,
+    leader_status,
+    shared_host_warning,
     summarize,
     tolerated_in,
     tolerated_losses,
-    view_of_leader,
 )
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
@@ -33,7 +33,7 @@ from raycons.consensus.shapes import Shape, Sizes, Weights
 from tests.cluster.yard import Yard, eventually, whole
 from tests.recording import Recordings
 
-CHARTER = Charter(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
+CHARTER = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
 THREE = Configuration(
     peers=tuple(Peer(id, 100 + id, Role.VOTER, host=f"h{id}") for id in (1, 2, 3)), next_id=4
 )
@@ -151,8 +151,8 @@ def test_while_nobody_answers_the_last_known_members_are_listed() -> None:
 
 def test_of_two_members_that_claim_to_lead_the_newer_is_shown() -> None:
     answers = {1: serving(1, role="leader", term=5), 2: serving(2, role="leader", term=6)}
-    assert view_of_leader(answers) is answers[2]
-    assert view_of_leader({3: serving(3)}) is None
+    assert leader_status(answers) is answers[2]
+    assert leader_status({3: serving(3)}) is None
 
 
 def test_without_a_leader_the_status_uses_the_newest_configuration_of_a_quorum() -> None:
@@ -165,8 +165,8 @@ def test_without_a_leader_the_status_uses_the_newest_configuration_of_a_quorum()
         }
 
     answers = {1: said(4), 2: said(6), 3: {"state": "unreachable"}}
-    assert view_of_leader(answers) is answers[2]
-    assert view_of_leader({1: said(4), 2: {"state": "gone"}}) is None
+    assert leader_status(answers) is answers[2]
+    assert leader_status({1: said(4), 2: {"state": "gone"}}) is None
 
 
 def test_roles_apart_tolerate_what_the_weakest_of_them_does() -> None:
@@ -200,7 +200,7 @@ def test_a_machine_takes_all_its_members_along(hosts: str, machines: int, surviv
     }
     status = summarize(CHARTER, answers, ())
     assert (status.machines, status.tolerates_machines) == (machines, survived)
-    told = shared_machines("prod", members)
+    told = shared_host_warning("prod", members)
     assert bool(told) == (survived < status.tolerates)
     if told:
         assert f"the loss of {survived or 'no'} host" in told
@@ -235,19 +235,19 @@ def test_losses_are_counted_by_the_quorums(shape: Shape, healthy: set[int], loss
 
 def test_a_memory_cluster_is_lost_once_a_majority_has_lost_its_data() -> None:
     one = {1: serving(1)}
-    assert lost_with_memory(one | {2: away(2, "vacant"), 3: away(3, "vacant")})
-    assert lost_with_memory(one | {2: away(2, "vacant")})  # the third has no actor at all
-    assert not lost_with_memory(one | {2: away(2, "vacant"), 3: away(3, "unreachable")})
-    assert not lost_with_memory(one | {2: serving(2)})
-    assert lost_with_memory({1: away(1, "vacant"), 2: away(2, "gone")})
-    assert not lost_with_memory({1: away(1, "vacant"), 2: away(2, "opening")})
-    assert lost_with_memory({})
+    assert is_lost_in_memory(one | {2: away(2, "vacant"), 3: away(3, "vacant")})
+    assert is_lost_in_memory(one | {2: away(2, "vacant")})  # the third has no actor at all
+    assert not is_lost_in_memory(one | {2: away(2, "vacant"), 3: away(3, "unreachable")})
+    assert not is_lost_in_memory(one | {2: serving(2)})
+    assert is_lost_in_memory({1: away(1, "vacant"), 2: away(2, "gone")})
+    assert not is_lost_in_memory({1: away(1, "vacant"), 2: away(2, "opening")})
+    assert is_lost_in_memory({})
 
 
 def test_memory_is_not_lost_while_a_leader_may_live() -> None:
     flexible = msgspec.structs.replace(THREE, shape=Sizes(prepare=3, accept=1))
     alone = serving(1) | {"configuration": msgspec.to_builtins(flexible)}
-    assert not lost_with_memory({1: alone, 2: away(2, "vacant"), 3: away(3, "vacant")})
+    assert not is_lost_in_memory({1: alone, 2: away(2, "vacant"), 3: away(3, "vacant")})
 
 
 @pytest.mark.parametrize("storage", ["disk", pytest.param("memory", marks=pytest.mark.long)])

@@ -10,9 +10,9 @@ import pytest
 
 import raycons
 from raycons.cluster import hosts, joining, lifecycle, listing
-from raycons.cluster.listing import Stored, stored_here, summaries
-from raycons.cluster.markers import Marker, write_marker
-from raycons.cluster.store_holders import Holder
+from raycons.cluster.listing import StoredCluster, local_clusters, summaries
+from raycons.cluster.markers import ClusterMarker, write_marker
+from raycons.cluster.store_holders import LockHolder
 from raycons.errors import ClusterError, ClusterHeld, ClusterNotFound
 from raycons.store import directory
 from raycons.store.host import host_id
@@ -27,7 +27,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         for id in range(1, replicas + 1):
             directory.create(root, cluster_name=name, cluster_id=name, replica=id)
         path = None if root == usual else str(root)
-        marker = Marker(name=name, uuid=name, path=path, hosts=(host_id(root),))
+        marker = ClusterMarker(name=name, uuid=name, path=path, hosts=(host_id(root),))
         assert write_marker(marker) == ""
 
     def no_ray(*cluster: Any) -> None:
@@ -75,17 +75,17 @@ def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
 
     monkeypatch.setattr(lifecycle, "running_clusters", lambda: ["prod"])
     monkeypatch.setattr(joining, "running_clusters", lambda: ["prod"])
-    for step in ("_end_supervisor", "_answering", "end_members", "_freed"):
+    for step in ("_stop_supervisor", "_responsive_members", "kill_members", "_has_data_left"):
         monkeypatch.setattr(lifecycle, step, nothing)
-    monkeypatch.setattr(lifecycle, "_places", places)
-    monkeypatch.setattr(lifecycle, "end_programs", lambda name: None)
+    monkeypatch.setattr(lifecycle, "_data_roots", places)
+    monkeypatch.setattr(lifecycle, "kill_programs", lambda name: None)
     with pytest.raises(ClusterNotFound, match="these do: 'prod'") as told:
         asyncio.run(lifecycle.stop_cluster("default", destroy=False, path=None))
     assert "start" not in str(told.value)
 
 
 def test_nothing_is_destroyed_that_only_other_hosts_can_finish(home: Path) -> None:
-    write_marker(Marker(name="prod", uuid="prod", hosts=("h7",)))
+    write_marker(ClusterMarker(name="prod", uuid="prod", hosts=("h7",)))
     with pytest.raises(ClusterError, match=r"1 other host\(s\) hold data"):
         raycons.stop("prod", destroy=True)
     assert len(list((home / "prod").glob("replica-*"))) == 3
@@ -94,8 +94,8 @@ def test_nothing_is_destroyed_that_only_other_hosts_can_finish(home: Path) -> No
 def test_what_another_ray_runs_is_listed_so_and_not_destroyed(
     home: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    holder = Holder(pid=7, since=1.0, ray="192.0.2.7:6379")
-    monkeypatch.setattr(listing, "holder_of", lambda store: holder)
+    holder = LockHolder(pid=7, since=1.0, ray="192.0.2.7:6379")
+    monkeypatch.setattr(listing, "lock_holder_of", lambda store: holder)
     assert [each.state for each in raycons.clusters()] == ["elsewhere", "elsewhere"]
     with pytest.raises(ClusterHeld, match=r"RAY_ADDRESS=192\.0\.2\.7:6379"):
         raycons.stop("prod", destroy=True)
@@ -103,9 +103,11 @@ def test_what_another_ray_runs_is_listed_so_and_not_destroyed(
 
 
 def test_a_cluster_on_several_hosts_is_counted_once(home: Path) -> None:
-    prod = next(each for each in stored_here() if each.name == "prod")
-    twin = Stored(**{name: getattr(prod, name) for name in prod.__struct_fields__} | {"host": "h2"})
-    far, whole, memory = summaries([*stored_here(), prod, twin], {"prod": 6, "scratch": 3})
+    prod = next(each for each in local_clusters() if each.name == "prod")
+    twin = StoredCluster(
+        **{name: getattr(prod, name) for name in prod.__struct_fields__} | {"host": "h2"}
+    )
+    far, whole, memory = summaries([*local_clusters(), prod, twin], {"prod": 6, "scratch": 3})
     assert (far.state, whole.state, whole.replicas) == ("stopped", "running", 6)
     assert (memory.name, memory.replicas, memory.size_bytes, memory.places) == ("scratch", 3, 0, ())
 

@@ -12,7 +12,7 @@ import ray
 import raycons
 from raycons.client.shell import AsyncClient
 from raycons.cluster import survey, without_ray
-from raycons.cluster.survey import Door, explained
+from raycons.cluster.survey import PortState, with_port_state
 from raycons.transport.contract import Address
 from tests.client import cluster as fakes
 from tests.cluster.yard import Yard, eventually, serving, whole
@@ -23,26 +23,26 @@ AT = Address("10.0.0.3", 7000)
 @pytest.mark.parametrize(
     ("state", "door", "shown"),
     [
-        ("gone", Door.SILENT, "unreachable"),  # Ray takes a host that was cut off for dead
-        ("gone", Door.CLOSED, "gone"),
-        ("gone", Door.OPEN, "unreachable"),
-        ("gone", Door.UNKNOWN, "gone"),
-        ("unreachable", Door.CLOSED, "unreachable"),  # Ray restarts its process
+        ("gone", PortState.SILENT, "unreachable"),  # Ray takes a host that was cut off for dead
+        ("gone", PortState.CLOSED, "gone"),
+        ("gone", PortState.OPEN, "unreachable"),
+        ("gone", PortState.UNKNOWN, "gone"),
+        ("unreachable", PortState.CLOSED, "unreachable"),  # Ray restarts its process
     ],
 )
 def test_a_silent_host_is_distinguished_from_a_lost_process(
-    state: str, door: Door, shown: str
+    state: str, door: PortState, shown: str
 ) -> None:
-    said = explained({"id": 3, "state": state, "reason": "because"}, door, AT)
+    said = with_port_state({"id": 3, "state": state, "reason": "because"}, door, AT)
     assert said["state"] == shown
-    assert ("10.0.0.3" in said["reason"]) == (door is Door.SILENT)
+    assert ("10.0.0.3" in said["reason"]) == (door is PortState.SILENT)
 
 
 def test_a_silent_member_does_not_delay_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def silence(at: Address | None) -> Door:
-        return Door.SILENT if at == fakes.ADDRESSES[3] else Door.OPEN
+    async def silence(at: Address | None) -> PortState:
+        return PortState.SILENT if at == fakes.ADDRESSES[3] else PortState.OPEN
 
-    monkeypatch.setattr(survey, "_door", silence)
+    monkeypatch.setattr(survey, "_probe_port", silence)
     monkeypatch.setattr(survey, "REST_S", 0.01)
     members = fakes.Cluster()
     members.alive = {1, 2}
@@ -51,7 +51,7 @@ def test_a_silent_member_does_not_delay_the_others(monkeypatch: pytest.MonkeyPat
         client = AsyncClient(members.transport, fakes.ADDRESSES)
         try:
             async with asyncio.timeout(30):
-                return await survey.survey(client, None, (), longest_s=3600.0)
+                return await survey.collect_statuses(client, None, (), longest_s=3600.0)
         finally:
             await client.close()
 
@@ -70,9 +70,9 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
     async def ask() -> Any:
         tried = asyncio.Event()
 
-        async def silence(at: Address | None) -> Door:
+        async def silence(at: Address | None) -> PortState:
             tried.set()
-            return Door.SILENT
+            return PortState.SILENT
 
         async def inspect(id: int, timeout_s: float) -> dict[str, Any]:
             if id == 3:
@@ -80,9 +80,9 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
                 await asyncio.sleep(0.01)
             return {"id": id, "pid": id}
 
-        monkeypatch.setattr(survey, "_door", silence)
+        monkeypatch.setattr(survey, "_probe_port", silence)
         client: Any = SimpleNamespace(members=fakes.ADDRESSES, inspect=inspect)
-        return await survey.survey(client, None, (), longest_s=3600.0)
+        return await survey.collect_statuses(client, None, (), longest_s=3600.0)
 
     said = asyncio.run(ask())
     assert {each["state"] for each in said.values()} == {"serving"}
@@ -95,17 +95,17 @@ def test_a_member_of_this_host_shows_the_cluster_without_ray(
     cluster = yard.start(storage=storage)
     eventually(whole(cluster), within_s=20, what="all three serve")
     monkeypatch.setenv("RAYCONS_HOME", str(yard.root))
-    assert yard.name not in without_ray.neighbours()  # Ray's head answers
-    monkeypatch.setattr(without_ray, "silent_head", lambda: "10.0.0.9:6379")
-    assert yard.name not in without_ray.neighbours()  # the silent one is of another Ray
+    assert yard.name not in without_ray.running_local_clusters()  # Ray's head answers
+    monkeypatch.setattr(without_ray, "unreachable_head", lambda: "10.0.0.9:6379")
+    assert yard.name not in without_ray.running_local_clusters()  # the silent one is of another Ray
     head = ray.get_runtime_context().gcs_address
-    monkeypatch.setattr(without_ray, "silent_head", lambda: head)
+    monkeypatch.setattr(without_ray, "unreachable_head", lambda: head)
     monkeypatch.setattr(without_ray, "is_alive", lambda _: False)
-    shown = without_ray.neighbours()[yard.name].status()
+    shown = without_ray.running_local_clusters()[yard.name].status()
     usual = cluster.status()
     assert serving(shown) == [1, 2, 3]
     assert (shown.leader, shown.tolerates) == (usual.leader, 1)
     assert [each.pid for each in shown.replicas] == [each.pid for each in usual.replicas]
     assert f"{head}, does not answer" in shown.notes[0]
     raycons.stop(yard.name)
-    assert yard.name not in without_ray.neighbours()
+    assert yard.name not in without_ray.running_local_clusters()

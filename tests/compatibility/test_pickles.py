@@ -49,7 +49,7 @@ def test_the_coordinator_of_the_release_does_not_inherit_the_mark() -> None:
     released, *_ = pickle.loads(
         RELEASED["actor raycons.batches.running.coordinator:Coordinator"][0]
     )
-    assert issubclass(batch_coordinator.marked_coordinator(), released)
+    assert issubclass(batch_coordinator.coordinator_class(), released)
     assert not hasattr(released, "stores_deaths")
 
 
@@ -68,6 +68,6 @@ def present_pickles() -> dict[str, tuple[bytes, pickles.Leaves]]:
     for function in (tasks.carry_out, tasks.load):
         task = tasks._remote_task(function, 0)._function
         made[f"task around {function.__name__}"] = pickles.references(task), {}
-    coordinator = ray.remote(batch_coordinator.marked_coordinator())
+    coordinator = ray.remote(batch_coordinator.coordinator_class())
     made["marked coordinator"] = pickles.references(coordinator.__ray_metadata__.modified_class), {}
     return made

@@ -8,37 +8,37 @@ from typing import Any
 import pytest
 
 from raycons.consensus.commitment.coordinator import Request
-from raycons.databases.commit import Commit
-from raycons.databases.part import Part
+from raycons.databases.commit import TwoPhaseCommit
+from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Participant
-from raycons.databases.records import Records
+from raycons.databases.records import TransactionRecords
 
-Do = Callable[[Commit, Request], Coroutine[Any, Any, Sequence[Request]]]
+Do = Callable[[TwoPhaseCommit, Request], Coroutine[Any, Any, Sequence[Request]]]
 
 
-async def add_database(records: Records, participant: Participant) -> None:
+async def add_database(records: TransactionRecords, participant: Participant) -> None:
     """Store how to reach a database, without asking a resolver."""
     assert await records.replace_database(await records.database(participant.address), participant)
 
 
 def intervene(monkeypatch: pytest.MonkeyPatch, method: str, action: Callable[[], object]) -> None:
     """Run `action` once, right before the first call of this method of a participant."""
-    original: Callable[..., Awaitable[None]] = getattr(Part, method)
+    original: Callable[..., Awaitable[None]] = getattr(PostgresBranch, method)
     pending = [action]
 
-    async def changed(self: Part, *arguments: str) -> None:
+    async def changed(self: PostgresBranch, *arguments: str) -> None:
         if pending:
             pending.pop()()
         await original(self, *arguments)
 
-    monkeypatch.setattr(Part, method, changed)
+    monkeypatch.setattr(PostgresBranch, method, changed)
 
 
 def after(requests: int, action: Callable[[], object]) -> Do:
-    """A `Commit._do` that runs `action` once it has carried out so many requests."""
-    original, done = Commit._do, 0
+    """A `TwoPhaseCommit._do` that runs `action` once it has carried out so many requests."""
+    original, done = TwoPhaseCommit._do, 0
 
-    async def counted(self: Commit, request: Request) -> Sequence[Request]:
+    async def counted(self: TwoPhaseCommit, request: Request) -> Sequence[Request]:
         nonlocal done
         following = await original(self, request)
         done += 1

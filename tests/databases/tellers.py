@@ -13,7 +13,7 @@ from pathlib import Path
 import psycopg
 
 import raycons
-from raycons.databases.commit import Commit
+from raycons.databases.commit import TwoPhaseCommit
 from tests.databases.bank import ACCOUNTS, move
 from tests.databases.interventions import after
 
@@ -34,7 +34,7 @@ def transfer(
 def transfer_and_die(cluster: str, servers: Servers, requests: int) -> None:
     """Begin a transfer, and die once the coordinator has carried out so many requests."""
     die = partial(os.kill, os.getpid(), signal.SIGKILL)
-    Commit._do = after(requests, die)  # type: ignore[method-assign]
+    TwoPhaseCommit._do = after(requests, die)  # type: ignore[method-assign]
     transfer(cluster, servers, f"dies after {requests}", requests)
 
 

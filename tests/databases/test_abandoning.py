@@ -13,7 +13,7 @@ from raycons.cli.main import run
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
-from raycons.databases.records import Records
+from raycons.databases.records import TransactionRecords
 from tests.cluster.yard import eventually
 from tests.databases.interventions import add_database
 
@@ -26,13 +26,13 @@ def waiting(cluster: Cluster) -> Iterator[str]:
     id = f"0193ee0a1b2c-{secrets.token_hex(4)}"
 
     async def commit(client: AsyncClient) -> None:
-        records = Records(client)
+        records = TransactionRecords(client)
         await add_database(records, AWAY)
         await records.decide(id, Outcome.COMMIT, [AWAY.address])
 
     async def forget(client: AsyncClient) -> None:
-        await Records(client).remove_database(AWAY.address)
-        await Records(client).close([id])
+        await TransactionRecords(client).remove_database(AWAY.address)
+        await TransactionRecords(client).close([id])
 
     cluster._client.run(commit)
     yield id

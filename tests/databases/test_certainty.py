@@ -17,10 +17,10 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases import transaction
-from raycons.databases.commit import Commit
+from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.participants import Away, Participant
-from raycons.databases.records import Records
-from raycons.databases.registration import Registration
+from raycons.databases.records import TransactionRecords
+from raycons.databases.registration import CoordinatorRegistration
 from raycons.kv.transactions import Condition
 from raycons.transport.contract import Address
 from tests.client.cluster import ADDRESSES, Cluster
@@ -33,7 +33,7 @@ class Announced:
     """A registration that needs no lease."""
 
     def __init__(self, client: AsyncClient) -> None:
-        self.records = Records(client)
+        self.records = TransactionRecords(client)
         self.left = False  # whether this process gave its transactions to the resolver
 
     async def begin(self, participants: Iterable[Participant], timeout_s: float) -> str:
@@ -80,10 +80,12 @@ class Ledger(Participant):
 
 def commit(
     registration: Announced, *ledgers: Ledger, conditions: Sequence[Condition] = ()
-) -> Commit:
+) -> TwoPhaseCommit:
     """The end of a transaction in these ledgers."""
     participants = {each.address: each for each in ledgers}
-    return Commit(cast(Registration, registration), participants, conditions, (), timeout_s=1.5)
+    return TwoPhaseCommit(
+        cast(CoordinatorRegistration, registration), participants, conditions, (), timeout_s=1.5
+    )
 
 
 def test_a_cluster_that_is_lost_after_its_decision() -> None:
@@ -199,12 +201,12 @@ def test_a_name_leads_to_the_cluster_that_lives(monkeypatch: pytest.MonkeyPatch)
     """Its predecessor may have ended with the whole of Ray."""
     monkeypatch.setattr(transaction, "connect", Handle)
     monkeypatch.setattr(transaction, "_clusters", {})
-    first: Any = transaction._connected("prod")
-    assert transaction._connected("prod") is first
+    first: Any = transaction._shared_cluster("prod")
+    assert transaction._shared_cluster("prod") is first
     first.lose()
-    second = transaction._connected("prod")
+    second = transaction._shared_cluster("prod")
     assert second is not first
-    assert transaction._connected("prod") is second
+    assert transaction._shared_cluster("prod") is second
 
 
 def test_a_cluster_that_is_down_does_not_hold_up_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -219,10 +221,10 @@ def test_a_cluster_that_is_down_does_not_hold_up_others(monkeypatch: pytest.Monk
     monkeypatch.setattr(transaction, "connect", connect)
     monkeypatch.setattr(transaction, "_clusters", {})
     with ThreadPoolExecutor(2) as threads:
-        waits = threads.submit(transaction._connected, "down")
+        waits = threads.submit(transaction._shared_cluster, "down")
         assert connecting.wait(30)
         try:
-            threads.submit(transaction._connected, "prod").result(timeout=2)
+            threads.submit(transaction._shared_cluster, "prod").result(timeout=2)
         finally:
             answers.set()
         waits.result(timeout=30)

@@ -19,7 +19,7 @@ from raycons import aio
 from raycons.api.blocking import Cluster
 from raycons.databases import part
 from raycons.databases.conflicts import conflict_of
-from raycons.databases.interface import LONGEST_PAUSE_S, pauses
+from raycons.databases.interface import MAX_BACKOFF_S, backoff_delays
 from raycons.errors import Conflict, Refused
 from tests.databases.bank import START, Bank, move
 
@@ -179,6 +179,6 @@ def test_asyncio_runs_a_function_until_it_commits(cluster: Cluster, bank: Bank) 
 
 
 def test_pauses_grow_up_to_a_limit() -> None:
-    first = [pause_s for _, pause_s in zip(range(2000), pauses(), strict=False)]
+    first = [pause_s for _, pause_s in zip(range(2000), backoff_delays(), strict=False)]
     assert first[0] <= 0.01
-    assert max(first) <= LONGEST_PAUSE_S
+    assert max(first) <= MAX_BACKOFF_S

@@ -17,7 +17,7 @@ from psycopg.conninfo import conninfo_to_dict
 from psycopg_pool import ConnectionPool
 
 from raycons.bench.postgres import PostgresServer
-from raycons.databases.conninfo import address_of, conninfo_of, note_source
+from raycons.databases.conninfo import conninfo_of, database_address, note_source
 
 
 @pytest.fixture(scope="module")
@@ -141,4 +141,4 @@ def test_only_passwords_of_files_are_not_stored(port: str, home: Path) -> None:
 
 def test_addresses_have_no_secrets() -> None:
     conninfo = "host=db1,db2 port=5432,5433 dbname=orders user=app password=secret"
-    assert address_of(conninfo) == "app@db1,db2:5432,5433/orders"
+    assert database_address(conninfo) == "app@db1,db2:5432,5433/orders"

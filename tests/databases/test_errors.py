@@ -18,10 +18,10 @@ from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
 from raycons.cli.main import run
 from raycons.databases.interface import TIMEOUT_S
-from raycons.databases.listing import forget, transactions
-from raycons.databases.part import Part
+from raycons.databases.listing import forget_database, transactions
+from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Participant, Prepared
-from raycons.databases.records import Records
+from raycons.databases.records import TransactionRecords
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
@@ -256,7 +256,7 @@ def test_a_part_that_is_ended_by_hand_against_the_decision(
             move(t.left, -1)
             move(t.right, +1)
             if not commits:
-                cluster._client.run(lambda client: Records(client).kv.put("rate", b"3"))
+                cluster._client.run(lambda client: TransactionRecords(client).kv.put("rate", b"3"))
 
     method, command = ("commit", "ROLLBACK") if commits else ("roll_back", "COMMIT")
     intervene(monkeypatch, method, lambda: end_by_hand(bank, command))
@@ -300,16 +300,16 @@ def test_a_lost_connection_of_the_only_writer(
     cluster: Cluster, bank: Bank, monkeypatch: pytest.MonkeyPatch, arrives: bool
 ) -> None:
     """The server knows what became of the transaction."""
-    original = Part._in_session
+    original = PostgresBranch._in_session
 
-    async def cut(self: Part, *commands: str) -> Any:
+    async def cut(self: PostgresBranch, *commands: str) -> Any:
         if commands == ("COMMIT",):
             if arrives:
                 await original(self, *commands)
             bank.left.pgconn.finish()
         return await original(self, *commands)
 
-    monkeypatch.setattr(Part, "_in_session", cut)
+    monkeypatch.setattr(PostgresBranch, "_in_session", cut)
 
     def write() -> None:
         with raycons.transaction(cluster, left=bank.left) as t:
@@ -354,7 +354,7 @@ def test_a_forgotten_database_that_is_used_again(cluster: Cluster, bank: Bank) -
     """Without the cluster's knowledge of it, nobody could finish what a lost program leaves."""
     transfer(cluster, bank)
     for database in transactions(cluster).databases:
-        forget(cluster, database.address)
+        forget_database(cluster, database.address)
     with pytest.raises(Conflict, match=f"{NOTHING}.* had one of its databases forgotten"):
         transfer(cluster, bank)
     transfer(cluster, bank)

@@ -37,7 +37,7 @@ def test_a_fork_while_another_thread_begins(
             move(t.left, 1)
 
     connecting = transaction._changing.setdefault(cluster.name, threading.Lock())
-    for lock in (connecting, sessions._taking):
+    for lock in (connecting, sessions._reserved_lock):
         with lock:
             assert in_a_child(write) == 0
 

@@ -21,7 +21,7 @@ import raycons
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.bench.postgres import PostgresServer
-from raycons.databases.commit import Commit
+from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished
 from tests.cluster.yard import eventually
@@ -85,7 +85,7 @@ def test_anybody_dies_after_any_step(
             end = partial(kill, eventually(find, within_s=30, what=f"a {victim}"))
         id = f"{victim} {requests}"
         with monkeypatch.context() as patch, ThreadPoolExecutor(1) as threads:
-            patch.setattr(Commit, "_do", after(requests, end))
+            patch.setattr(TwoPhaseCommit, "_do", after(requests, end))
             transferred = threads.submit(transfer, cluster.name, dsns, id, requests)
             if victim in servers:
                 assert ended.wait(30)

@@ -15,9 +15,9 @@ import pytest
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.bench.postgres import PostgresServer
-from raycons.databases.conninfo import address_of
-from raycons.databases.listing import DatabaseInfo, forget, transactions
-from raycons.databases.records import DATABASES, Records, participant_of
+from raycons.databases.conninfo import database_address
+from raycons.databases.listing import DatabaseInfo, forget_database, transactions
+from raycons.databases.records import DATABASES, TransactionRecords, participant_of
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
 
@@ -29,7 +29,7 @@ def databases(cluster: Cluster) -> Iterator[None]:
     yield
     for each in transactions(cluster).databases:
         if each.address not in known:
-            forget(cluster, each.address)
+            forget_database(cluster, each.address)
 
 
 @pytest.mark.parametrize("leads", ["elsewhere", "nowhere"])
@@ -63,7 +63,7 @@ def test_the_resolver_finds_another_database_than_the_program(
 def test_a_database_that_the_first_release_has_stored(cluster: Cluster, bank: Bank) -> None:
     """The resolver reaches it, and the next program replaces the record."""
     dsn = f"host={bank.servers[0].folder}/ dbname=postgres user=postgres"
-    address = address_of(dsn)
+    address = database_address(dsn)
     pickled = f"craycons.databases.postgres\nPostgres\n(V{dsn} sslcertmode=allow\ntR.".encode()
     key = DATABASES + quote(address, safe="").encode()
     with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:  # starts a resolver
@@ -72,7 +72,7 @@ def test_a_database_that_the_first_release_has_stored(cluster: Cluster, bank: Ba
     with raycons.transaction(cluster, left=dsn, right=bank.right) as t:
         move(t.left, -1)
         move(t.right, +1)
-    stored = cluster._client.run(lambda client: Records(client).database(address))
+    stored = cluster._client.run(lambda client: TransactionRecords(client).database(address))
     assert participant_of(stored.pickled).identity
 
 

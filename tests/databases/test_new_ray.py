@@ -24,9 +24,9 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 BEGIN = """
 import asyncio, threading
 from raycons.consensus.commitment.coordinator import Decide
-from raycons.databases.commit import Commit
+from raycons.databases.commit import TwoPhaseCommit
 
-original, deciding = Commit._do, []
+original, deciding = TwoPhaseCommit._do, []
 
 async def stay(self, request):
     if not isinstance(request, Decide):
@@ -47,7 +47,7 @@ kv_of(cluster).put("a", b"1")
 recorder.close()
 (home / "pids").write_text(" ".join(str(each.pid) for each in cluster.status().replicas))
 transfer(2)
-Commit._do = stay
+TwoPhaseCommit._do = stay
 for account in (0, 1):
     threading.Thread(target=transfer, args=(account,), daemon=True).start()
     eventually(lambda: len(deciding) > account, 30, "the databases are prepared")

@@ -13,10 +13,10 @@ import pytest
 from raycons.bench.postgres import PostgresServer
 from raycons.client.shell import AsyncClient
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.part import Part, Place
+from raycons.databases.part import DatabaseIdentity, PostgresBranch
 from raycons.databases.participants import Away, EndedOtherwise
 from raycons.databases.postgres import Postgres
-from raycons.databases.sessions import explore, participants_of
+from raycons.databases.sessions import identify_databases, participants_of
 from raycons.errors import OutcomeUnknown, Unavailable
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.cluster.yard import eventually
@@ -79,7 +79,7 @@ def test_a_role_that_lasts_only_as_long_as_the_transaction(
             await connection.tpc_begin("raycons")
             await connection.execute("SET LOCAL ROLE tenant")
             await connection.execute("INSERT INTO orders VALUES (42)")
-            participant = Part(connection, Place(dsn))
+            participant = PostgresBranch(connection, DatabaseIdentity(dsn))
             await participant.begin()
             assert await participant.has_written()
             await participant.prepare(NAME)
@@ -101,7 +101,7 @@ def test_a_transaction_that_a_crash_has_undone(server: PostgresServer, others: i
 
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
-        await explore([connection])
+        await identify_databases([connection])
         await connection.execute("INSERT INTO orders VALUES (42)")
         participant = participants_of({"orders": connection})["orders"]
         await participant.begin()
@@ -147,7 +147,7 @@ def test_a_standby_that_lacks_what_was_prepared(server: PostgresServer, others: 
 
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
-        await explore([connection])
+        await identify_databases([connection])
         await connection.execute("INSERT INTO orders VALUES (42)")
         participant = participants_of({"orders": connection})["orders"]
         await participant.begin()
@@ -171,7 +171,7 @@ def test_a_crash_after_the_commit_of_what_was_prepared(server: PostgresServer) -
 
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
-        await explore([connection])
+        await identify_databases([connection])
         await connection.execute("CREATE TABLE orders (id int)")
         participant = participants_of({"orders": connection})["orders"]
         await participant.begin()
@@ -194,7 +194,7 @@ def test_a_server_that_forbids_some_questions(server: PostgresServer) -> None:
         admin.execute("CREATE ROLE app LOGIN")
         admin.execute("REVOKE ALL ON FUNCTION pg_walfile_name FROM PUBLIC")
     with psycopg.connect(server.dsn, user="app") as connection:
-        asyncio.run(explore([connection]))
+        asyncio.run(identify_databases([connection]))
         place = participants_of({"orders": connection})["orders"]._place
     assert (bool(place.identity), place.timeline, bool(place.connected_at)) == (True, "", True)
 
@@ -205,7 +205,7 @@ def test_nothing_is_left_of_a_lost_connection_before_the_prepare(server: Postgre
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
         await connection.execute("SELECT")
-        participant = Part(connection, Place(server.dsn))
+        participant = PostgresBranch(connection, DatabaseIdentity(server.dsn))
         server.end(signal.SIGINT)
         with pytest.raises(Away):
             await participant.has_written()
@@ -226,7 +226,7 @@ def test_a_server_that_does_not_report_the_outcome(server: PostgresServer) -> No
         dsn = f"{server.dsn} user=app"
         connection = await psycopg.AsyncConnection.connect(dsn)
         await connection.execute("INSERT INTO orders VALUES (42)")
-        participant = Part(connection, Place(dsn))
+        participant = PostgresBranch(connection, DatabaseIdentity(dsn))
         await participant.begin()
         assert await participant.has_written()
         await connection.commit()
@@ -253,7 +253,7 @@ def test_a_cluster_that_has_nothing_prepared_is_not_asked() -> None:
 def test_a_restart_in_good_order_keeps_the_outcome(server: PostgresServer) -> None:
     async def order() -> None:
         connection = await psycopg.AsyncConnection.connect(server.dsn)
-        await explore([connection])
+        await identify_databases([connection])
         await connection.execute("CREATE TABLE orders (id int)")
         participant = participants_of({"orders": connection})["orders"]
         await participant.begin()

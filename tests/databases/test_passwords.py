@@ -18,12 +18,12 @@ import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
 from raycons.cli.main import run
-from raycons.databases.listing import forget, transactions
+from raycons.databases.listing import forget_database, transactions
 from raycons.databases.participants import Away
-from raycons.databases.passwords import WithPassword, fetch
-from raycons.databases.records import Records
-from raycons.databases.registration import Registration
-from raycons.databases.resolver import resolver_reaches
+from raycons.databases.passwords import WithPassword, fetch_password
+from raycons.databases.records import TransactionRecords
+from raycons.databases.registration import CoordinatorRegistration
+from raycons.databases.resolver import check_resolver_access
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import dumps
 from tests.cluster.yard import eventually
@@ -65,16 +65,18 @@ class Role:
             move(t.right, +1)
 
     def stored(self) -> bytes:
-        return self._cluster._client.run(lambda each: Records(each).database(self.address)).pickled
+        return self._cluster._client.run(
+            lambda each: TransactionRecords(each).database(self.address)
+        ).pickled
 
     def is_noted(self, program: Cluster) -> bool:
         """Whether the program has heard that the resolver is locked out."""
-        registration = program._cluster.client.companions[Registration]
+        registration = program._cluster.client.companions[CoordinatorRegistration]
         return self.address in registration._databases.lockouts.reasons
 
     def resolver_logs_in(self) -> bool:
         """Whether it can with what the cluster has stored for this role."""
-        return asyncio.run(resolver_reaches(self._cluster.name, self.stored())) == ""
+        return asyncio.run(check_resolver_access(self._cluster.name, self.stored())) == ""
 
 
 @pytest.fixture
@@ -89,7 +91,7 @@ def role(cluster: Cluster, bank: Bank) -> Iterator[Role]:
         role.admin.execute("SELECT pg_reload_conf()")
         eventually(lambda: role.refuses("wrong"), within_s=WAIT_S, what="it needs a password")
         yield role
-        forget(cluster, role.address)
+        forget_database(cluster, role.address)
 
 
 def test_an_old_connection_does_not_bring_its_password_back(role: Role) -> None:
@@ -109,7 +111,7 @@ def test_of_two_valid_tokens_the_later_one_is_kept(cluster: Cluster, bank: Bank)
     with ExitStack() as opened:
         role = Role(cluster, bank, opened)
         role.admin.execute(f"CREATE ROLE {role.name} LOGIN SUPERUSER".encode())
-        opened.callback(forget, cluster, role.address)
+        opened.callback(forget_database, cluster, role.address)
         earlier, later = role.connect("earlier"), role.connect("later")
         role.transfer(later)
         role.transfer(earlier, role.program())
@@ -203,7 +205,7 @@ def test_what_gives_no_password() -> None:
             WithPassword("dbname=orders", password)
         assert "secret" not in str(caught.value)
     with pytest.raises(Away, match="returned a dict, not text"):
-        asyncio.run(fetch(dumps(dict)))
+        asyncio.run(fetch_password(dumps(dict)))
 
 
 calls: list[threading.Event] = []
@@ -219,9 +221,9 @@ def test_a_function_that_hangs_is_called_once() -> None:
     async def main() -> None:
         for _ in range(3):
             with pytest.raises(TimeoutError):
-                await asyncio.wait_for(fetch(dumps(hang)), 0.01)
-        assert await fetch(dumps(str)) == ""  # another database is not delayed
-        waiting = asyncio.create_task(fetch(dumps(hang)))
+                await asyncio.wait_for(fetch_password(dumps(hang)), 0.01)
+        assert await fetch_password(dumps(str)) == ""  # another database is not delayed
+        waiting = asyncio.create_task(fetch_password(dumps(hang)))
         await asyncio.sleep(0)
         eventually(lambda: calls, within_s=WAIT_S, what="it is called")
         calls[0].set()

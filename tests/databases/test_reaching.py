@@ -14,7 +14,7 @@ import pytest
 
 from raycons.bench.postgres import PostgresServer
 from raycons.databases.participants import Away
-from raycons.databases.reaching import Reach, database_id
+from raycons.databases.reaching import RecoveryConnection, database_id
 
 Servers = tuple[PostgresServer, PostgresServer]
 
@@ -30,7 +30,9 @@ def test_the_first_host_is_silent(servers: Servers) -> None:
     folder = servers[0].folder
 
     async def ask(port: int) -> None:
-        reach = Reach(f"host=127.0.0.1,{folder} port={port},5432 dbname=postgres user=postgres")
+        reach = RecoveryConnection(
+            f"host=127.0.0.1,{folder} port={port},5432 dbname=postgres user=postgres"
+        )
         async with asyncio.timeout(2):  # less than one host may take
             assert await reach.ask("SELECT 1") == [("1",)]
         reach.close()
@@ -48,8 +50,8 @@ def test_another_database_under_the_same_name(servers: Servers) -> None:
         identity = await database_id(connection)
         await connection.close()
         with pytest.raises(Away, match=f"is another database than .*, not {identity}"):
-            await Reach(other, identity).ask("SELECT 1")
-        both = Reach(f"{one} host={servers[1].folder},{servers[0].folder}", identity)
+            await RecoveryConnection(other, identity).ask("SELECT 1")
+        both = RecoveryConnection(f"{one} host={servers[1].folder},{servers[0].folder}", identity)
         assert await both.ask("SHOW unix_socket_directories") == [(str(servers[0].folder),)]
         both.close()
 
@@ -58,7 +60,7 @@ def test_another_database_under_the_same_name(servers: Servers) -> None:
 
 def test_a_server_that_hangs_is_given_up(servers: Servers) -> None:
     async def main() -> None:
-        reach = Reach(servers[0].dsn)
+        reach = RecoveryConnection(servers[0].dsn)
         ((pid,),) = await reach.ask("SELECT pg_backend_pid()")
         os.kill(int(pid or 0), signal.SIGSTOP)
         try:
@@ -80,7 +82,7 @@ def test_a_database_without_an_encoding(servers: Servers) -> None:
         admin.execute("CREATE DATABASE plain ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
 
     async def main() -> None:
-        reach = Reach(f"{servers[0].dsn} dbname=plain")
+        reach = RecoveryConnection(f"{servers[0].dsn} dbname=plain")
         ((text,),) = await reach.ask("SELECT chr(233)")
         assert await reach.ask(f"SELECT ascii('{text}')") == [("233",)]
         reach.close()

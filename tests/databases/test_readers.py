@@ -10,7 +10,7 @@ import pytest
 
 import raycons
 from raycons.api.blocking import Cluster
-from raycons.databases.part import Part
+from raycons.databases.part import PostgresBranch
 from raycons.errors import Refused
 from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import intervene
@@ -32,19 +32,19 @@ def strict(bank: Bank) -> Iterator[Bank]:
 def test_another_transaction_that_reads_does_not_make_a_writer_commit_early(
     cluster: Cluster, strict: Bank, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bank, original = strict, Part.has_written
+    bank, original = strict, PostgresBranch.has_written
 
     def read() -> None:
         with raycons.transaction(cluster, left=bank.servers[0].dsn) as t:
             t.left.execute("SELECT")
 
-    async def has_written(self: Part) -> bool:
+    async def has_written(self: PostgresBranch) -> bool:
         if self._session is bank.right:  # the left side has answered
             await asyncio.sleep(0)
             await asyncio.to_thread(read)
         return await original(self)
 
-    monkeypatch.setattr(Part, "has_written", has_written)
+    monkeypatch.setattr(PostgresBranch, "has_written", has_written)
 
     def transfer() -> None:
         with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:

@@ -10,12 +10,12 @@ from raycons.api.blocking import Cluster
 from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.recovery import KEEP_S, Mark
-from raycons.databases.records import FORGOTTEN, MARKS, Records
+from raycons.databases.records import FORGOTTEN, MARKS, TransactionRecords
 
 
 def test_old_decisions_are_deleted_unless_a_database_waits(cluster: Cluster) -> None:
     async def scenario(client: AsyncClient) -> None:
-        records = Records(client)
+        records = TransactionRecords(client)
         assert await records.decide("old", Outcome.COMMIT) is Outcome.COMMIT
         assert await records.decide("old", Outcome.ABORT) is Outcome.COMMIT  # the first one counts
         await records.decide("old, open", Outcome.COMMIT)

@@ -12,11 +12,11 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import Name
 from raycons.consensus.commitment.recovery import Prepared
-from raycons.databases.lockouts import LASTS_S, Lockouts
+from raycons.databases.lockouts import TTL_S, UnreachableDatabases
 from raycons.databases.participants import Participant
 from raycons.databases.postgres import Postgres
-from raycons.databases.records import Records
-from raycons.databases.resolver import Rounds
+from raycons.databases.records import TransactionRecords
+from raycons.databases.resolver import RecoveryRounds
 from tests.client.cluster import ADDRESSES, Cluster
 from tests.databases.interventions import add_database
 
@@ -51,7 +51,7 @@ def test_a_silent_database_does_not_delay_the_others(monkeypatch: pytest.MonkeyP
         finished.set()
 
     async def scenario(client: AsyncClient) -> None:
-        rounds = Rounds(client, prompt_s=0.05)
+        rounds = RecoveryRounds(client, prompt_s=0.05)
         names.append(str(Name(client.cluster, ID, "orders")))
         await add_database(rounds.records, silent)
         async with asyncio.timeout(30):
@@ -69,13 +69,13 @@ def test_a_silent_database_does_not_delay_the_others(monkeypatch: pytest.MonkeyP
 
 def test_only_a_failure_that_lasts_is_noted_for_programs() -> None:
     async def scenario(client: AsyncClient) -> None:
-        resolver, program = (Lockouts(Records(client).kv) for _ in range(2))
+        resolver, program = (UnreachableDatabases(TransactionRecords(client).kv) for _ in range(2))
         for now, reasons, noted in (
             (0.0, {"a/b": "closed"}, {}),
-            (LASTS_S, {}, {}),
-            (2 * LASTS_S, {"a/b": "closed"}, {}),
-            (3 * LASTS_S, {"a/b": "refused"}, {"a/b": "refused"}),
-            (4 * LASTS_S, {}, {}),
+            (TTL_S, {}, {}),
+            (2 * TTL_S, {"a/b": "closed"}, {}),
+            (3 * TTL_S, {"a/b": "refused"}, {"a/b": "refused"}),
+            (4 * TTL_S, {}, {}),
         ):
             await resolver.note(reasons, now)
             await program.read()
@@ -107,7 +107,7 @@ def test_a_faulty_participant_does_not_stop_the_resolver() -> None:
     """What it may still hold stays open."""
 
     async def scenario(client: AsyncClient) -> None:
-        rounds = Rounds(client)
+        rounds = RecoveryRounds(client)
         await add_database(rounds.records, Careless())
         await rounds.records.decide(ID, Outcome.COMMIT, [Careless.address])
         for _ in range(3):  # it remains silent

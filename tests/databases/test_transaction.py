@@ -17,7 +17,7 @@ from raycons import aio
 from raycons.api.blocking import Cluster
 from raycons.bench.transfers import TransferReport, transfer_report
 from raycons.databases.other_clusters import OtherCluster
-from raycons.databases.part import Part
+from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Away
 from tests.cluster.yard import eventually
 from tests.databases.bank import START, Bank, move
@@ -80,7 +80,7 @@ def test_what_was_read_from_raycons_must_not_change(
 def test_one_writer_needs_no_second_phase(
     cluster: Cluster, bank: Bank, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.delattr(Part, "prepare")
+    monkeypatch.delattr(PostgresBranch, "prepare")
     with raycons.transaction(cluster, left=bank.left, right=bank.right) as t:
         t.right.execute("SELECT n FROM accounts")
         move(t.left, 5)

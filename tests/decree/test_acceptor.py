@@ -126,7 +126,7 @@ def test_a_disk_that_refuses_ends_the_process_before_it_answers(
         monkeypatch.setattr(process._store, "write", refuse)
         await process.receive(nonce, Letter("1", 1, Prepare(HIGH)))
 
-    monkeypatch.setattr(acceptor, "end_process", end)
+    monkeypatch.setattr(acceptor, "abort_process", end)
     with pytest.raises(Ended):
         host.run(story)
     assert host.ask(nonce, Prepare(LOW)) == [Promise(LOW, None)]

@@ -21,7 +21,7 @@ from raycons.cli.main import cli
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import formats
 from raycons.simulation.mutants import all_mutants
-from raycons.transport.contract import SPOKEN
+from raycons.transport.contract import SUPPORTED_VERSIONS
 from raycons.verify.models import BUILT_IN
 
 from .pages import PAGES, ROOT, compare, names, prose, quoted, read, rows, section
@@ -169,7 +169,7 @@ def test_the_formats_of_commands_are_listed() -> None:
 
 def test_connections_have_one_version_as_long_as_the_page_says_so() -> None:
     said = "Today connections have one version" in prose(read(FORMATS))
-    assert said == (SPOKEN.oldest == SPOKEN.newest), f"mend {FORMATS}"
+    assert said == (SUPPORTED_VERSIONS.oldest == SUPPORTED_VERSIONS.newest), f"mend {FORMATS}"
 
 
 def test_the_dependencies_are_listed() -> None:

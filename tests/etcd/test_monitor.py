@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from raycons.etcd.monitor import Monitor
+from raycons.etcd.monitor import LeaderMonitor
 
 
 def test_the_status_names_no_leader_while_none_answers() -> None:
@@ -15,7 +15,7 @@ def test_the_status_names_no_leader_while_none_answers() -> None:
 
     client = SimpleNamespace(reachable=[5], inspect=inspect)
     store = SimpleNamespace(client=client, leaderless=asyncio.Event())
-    monitor = Monitor(store, SimpleNamespace(member=5))
+    monitor = LeaderMonitor(store, SimpleNamespace(member=5))
     assert asyncio.run(monitor.status()) == {"id": 5, "leader": 1}
     store.leaderless.set()
     assert asyncio.run(monitor.status()) == {"id": 5, "leader": 0}

@@ -14,7 +14,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
 from raycons.client.names import INTERNAL
-from raycons.client.requests.routing import Routing
+from raycons.client.requests.routing import Router
 from raycons.machines.kv.commands import Delete, Put
 from raycons.machines.kv.etcd.messages import HIDDEN
 from tests.etcd.site import Etcd, Site, create, refused, site
@@ -134,7 +134,7 @@ def test_comparisons_see_empty_values(shared: Site, etcd: Etcd) -> None:
 def test_members_that_would_compare_the_real_values_are_not_asked(
     etcd: Etcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Routing, "version", 4)
+    monkeypatch.setattr(Router, "version", 4)
     for span in ({"key": KEY}, ALL, {"key": KEY, "range_end": b"z"}):
         with refused(StatusCode.PERMISSION_DENIED, "until all members run this release"):
             holds(etcd, "EQUAL", SECRET, **span)

@@ -111,7 +111,7 @@ def test_without_a_quorum_errors_say_whether_a_write_may_happen(fresh: Site, con
 def test_a_lease_ends_with_its_keys_unless_it_is_kept_alive(
     etcd: Etcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(leases, "SHORTEST_S", 1)
+    monkeypatch.setattr(leases, "MIN_S", 1)
     kept, left = etcd.grant(ttl=1), etcd.grant(ttl=1)
     etcd.put(b"kept", lease=kept)
     etcd.put(b"left", lease=left)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raycons.batches.storage.catalogue import NAMES, Batches
+from raycons.batches.storage.catalogue import NAMES, BatchCatalog
 from raycons.batches.storage.records import DATA
 from raycons.client.shell import AsyncClient
 from raycons.errors import OutcomeUnknown
@@ -16,7 +16,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.keys import BULK
-from raycons.machines.sessions import Sessions
+from raycons.machines.sessions import SessionTable
 from raycons.member.protocol import AWAITED, Read
 from tests.machines.dict_state import DictState
 
@@ -30,7 +30,7 @@ class WorkingCluster(Cluster):
         super().__init__()
         state = DictState()
         limits = KeyValueSettings(short_range=3, carried_records=4)
-        self.machine = Sessions(KeyValueMachine(state, limits), state)
+        self.machine = SessionTable(KeyValueMachine(state, limits), state)
         self.machine.load()
 
     def carry_out(self, member: int, message: Any) -> Any:
@@ -128,9 +128,9 @@ def test_the_deletion_of_a_batch_does_not_wait_for_its_space() -> None:
         await kv.put(NAMES + b"large", b"id")
         await kv.put(DATA + b"id/out/0", bytes(300_000))
         assert DATA == BULK, "the state machine recognizes the data of batches by their keys"
-        assert await Batches(client).delete("large", "id")
+        assert await BatchCatalog(client).delete("large", "id")
         assert not await kv.range(prefix="")
-        assert not await Batches(client).delete("large", "id")
+        assert not await BatchCatalog(client).delete("large", "id")
         await client.close()
 
     asyncio.run(use())

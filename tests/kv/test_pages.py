@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raycons.kv.entries import Entries
-from raycons.kv.pages import FirstEntries, Pages
+from raycons.kv.pages import LimitedRangePager, RangePager
 from raycons.machines.contract import Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Put, Range, RangeDone, RangePart, Results
@@ -37,7 +37,7 @@ def test_the_first_entries_and_the_count_of_the_others(
     limit: int, work: int, descending: bool
 ) -> None:
     asked = machine(work)
-    first = FirstEntries(Range(b"k", b"l", limit, descending=descending))
+    first = LimitedRangePager(Range(b"k", b"l", limit, descending=descending))
     while first.query is not None:
         first.turn(answer(asked, first.query))
     expected = KEYS[::-1] if descending else KEYS
@@ -45,7 +45,7 @@ def test_the_first_entries_and_the_count_of_the_others(
     assert [pair.key for pair in first.pairs] == shown
     assert (first.uncounted is None) == (len(shown) == len(KEYS))
     if first.uncounted is not None:
-        others, counted = Pages(first.uncounted), 0
+        others, counted = RangePager(first.uncounted), 0
         while others.query is not None:
             part = answer(asked, others.query)
             others.turn(part)
@@ -57,7 +57,7 @@ def test_a_page_costs_its_entries_and_a_long_range_a_part_at_a_time() -> None:
     asked = machine(part_work=10_000)
     state = asked._state
     assert isinstance(state, DictState)
-    first = FirstEntries(Range(b"k", b"l", 3))
+    first = LimitedRangePager(Range(b"k", b"l", 3))
     assert first.query is not None
     before = state.reads
     first.turn(answer(asked, first.query))

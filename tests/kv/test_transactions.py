@@ -11,15 +11,15 @@ import pytest
 from raycons import errors
 from raycons.client.settings import ClientSettings
 from raycons.kv.builder import OperationBuilder
-from raycons.kv.transactions import Draft, Steps
+from raycons.kv.transactions import Steps, TxnBuilder
 from raycons.serialization.codecs import plain
 
 BUILDER = OperationBuilder(plain(), ClientSettings())
 OP = Steps(BUILDER)
 
 
-def draft() -> Draft[bytes]:
-    return Draft(BUILDER)
+def draft() -> TxnBuilder[bytes]:
+    return TxnBuilder(BUILDER)
 
 
 def test_a_transaction_that_is_never_committed_warns() -> None:

@@ -18,12 +18,17 @@ from typing import NamedTuple
 import msgspec
 
 from raycons import errors
-from raycons.limiters.handles import terms_of
-from raycons.limiters.stock import Call, Receipt, Stock
+from raycons.limiters.handles import rate_limit_spec
+from raycons.limiters.stock import PermitPool, PermitReceipt, PermitWaiter
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.formats import AnyResults
-from raycons.machines.kv.rate_limits.messages import Correct, Draw, Postponed, Rule
+from raycons.machines.kv.rate_limits.messages import (
+    BorrowPermits,
+    BorrowPostponed,
+    CorrectUsage,
+    RateRule,
+)
 from tests.machines.dict_state import DictState
 
 TIMEOUT_S = 1.5  # of a draw
@@ -81,7 +86,9 @@ class World:
 
     # --- the group --------------------------------------------------------------------------------
 
-    def request(self, asked: Draw | Correct, answer: Callable[[object], None]) -> None:
+    def request(
+        self, asked: BorrowPermits | CorrectUsage, answer: Callable[[object], None]
+    ) -> None:
         if self.now < self._elect_at:
             self.after(
                 self._elect_at - self.now + self.delay_s(), partial(self.request, asked, answer)
@@ -122,7 +129,7 @@ class World:
 
     # --- the judge --------------------------------------------------------------------------------
 
-    def most_in_a_window(self, rule: Rule, since: float = 0.0, until: float = math.inf) -> int:
+    def most_in_a_window(self, rule: RateRule, since: float = 0.0, until: float = math.inf) -> int:
         """The most permits in any window of true time that lies between these times."""
         uses = [use for use in self.uses if since <= use.at <= until]
         most = held = first = 0
@@ -145,10 +152,10 @@ class Process:
         self, world: World, limit: int, per: float = 1.0, burst: int | None = None
     ) -> None:
         self.world = world
-        self.name, self.rules = terms_of("llm", limit, per, burst)
+        self.name, self.rules = rate_limit_spec("llm", limit, per, burst)
         self.refusals: list[Exception | bool] = []
         self.waits = 0  # calls that the stock did not serve at once
-        self._stock: Stock | None = None
+        self._stock: PermitPool | None = None
         self._origin = world.random.uniform(-1e5, 1e5)
         self._rate = world.random.choice([0.91, 1.0, 1.05]) if world.faults else 1.0
         self._paused_until = 0.0
@@ -190,13 +197,13 @@ class Process:
         """
         world, since = self.world, self.world.now
         if self._stock is None:
-            self._stock = Stock(self.name, self.rules, world.random.getrandbits(62))
+            self._stock = PermitPool(self.name, self.rules, world.random.getrandbits(62))
         stock = self._stock
 
         def note_use() -> None:
             world.uses.append(Use(world.now, permits, self, since))
             if surplus:
-                stock.fill_in(receipt := Receipt())
+                stock.fill_in(receipt := PermitReceipt())
                 refund = partial(self._refund, len(world.uses) - 1, surplus, receipt)
                 self.after(world.random.uniform(0, 1.5e-6 * self.rules[0].per_us), refund)
 
@@ -223,17 +230,19 @@ class Process:
             self._schedule()
             then()
 
-        call = Call(permits, self.now, timeout != 0, lambda: self.after(world.delay_s() / 10, look))
+        call = PermitWaiter(
+            permits, self.now, timeout != 0, lambda: self.after(world.delay_s() / 10, look)
+        )
         stock.join(call)
         self._schedule()
         if timeout:
             self.after(timeout, partial(look, gives_up=True))
 
-    def _refund(self, use: int, surplus: int, receipt: Receipt, attempts: int = 5) -> None:
+    def _refund(self, use: int, surplus: int, receipt: PermitReceipt, attempts: int = 5) -> None:
         """From now on, the judge does not count the surplus of this use."""
 
         def answered(result: object) -> None:
-            if isinstance(result, Postponed) and attempts:
+            if isinstance(result, BorrowPostponed) and attempts:
                 self.after(0.02, partial(self._refund, use, surplus, receipt, attempts - 1))
             elif self._stock is not None:
                 self._stock.corrected(-surplus)
@@ -245,7 +254,7 @@ class Process:
         if self._stock is not None:
             self._stock.report(receipt)
             self._turn()
-        asked = Correct(self.name, self.rules, -surplus, *astuple(receipt))
+        asked = CorrectUsage(self.name, self.rules, -surplus, *astuple(receipt))
         self._send(asked, lambda result: self._run(partial(answered, result)))
 
     def keep_taking(self, permits: int = 1, gap_s: float = 0.0, until: float = math.inf) -> None:
@@ -291,17 +300,17 @@ class Process:
             self._alarm = math.inf
             self._turn()
 
-    def _send(self, asked: Draw | Correct, answer: Callable[[object], None]) -> None:
+    def _send(self, asked: BorrowPermits | CorrectUsage, answer: Callable[[object], None]) -> None:
         if not self.world.loses():
             self.world.after(self.world.delay_s(), partial(self.world.request, asked, answer))
 
-    def _answered(self, stock: Stock, asked: Draw, result: object) -> None:
+    def _answered(self, stock: PermitPool, asked: BorrowPermits, result: object) -> None:
         for call in stock.answered(asked, result, self.now):
             call.wake()
         self._turn()
 
 
-def stormy(seed: int, *, refunds: bool = False) -> tuple[World, tuple[Rule, ...]]:
+def stormy(seed: int, *, refunds: bool = False) -> tuple[World, tuple[RateRule, ...]]:
     """Run a world with all faults; returns it, without faults now, and the rules that must hold.
 
     A wrong permit shows only in a full window, but a process has a stock only while the windows are

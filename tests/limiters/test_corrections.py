@@ -8,18 +8,18 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.limiters.stock import Call, Receipt, Stock
+from raycons.limiters.stock import PermitPool, PermitReceipt, PermitWaiter
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.formats import AnyResult
 from raycons.machines.kv.rate_limits.messages import (
-    MOST_PERMITS,
-    Correct,
-    Corrected,
-    Postponed,
-    Rule,
+    MAX_PERMITS,
+    BorrowPostponed,
+    CorrectUsage,
+    RateRule,
+    UsageCorrected,
 )
-from raycons.machines.kv.rate_limits.quota import MOST_RULES, Quota, Window
+from raycons.machines.kv.rate_limits.quota import MAX_RULES, RateLimit, SlidingWindow
 from raycons.simulation.mutants.patch import Patch
 
 from .model import Process, World, stormy
@@ -28,7 +28,7 @@ from .test_machine import SECOND_US, TEN, Group, draw
 
 def correct(group: Group, at_s: float, permits: int, **fields: Any) -> AnyResult:
     group.now_us = round(at_s * SECOND_US)
-    asked = Correct(b"llm", TEN, permits, taker=1, used=0, lent_us=0)
+    asked = CorrectUsage(b"llm", TEN, permits, taker=1, used=0, lent_us=0)
     return group.do(msgspec.structs.replace(asked, **fields))[0]
 
 
@@ -40,9 +40,9 @@ def use(group: Group, at_s: float, taker: int, permits: int) -> bool:
 def test_a_surplus_is_free_once_its_permits_were_reported() -> None:
     group = Group()
     assert group.lent(0, 1, 10) == 10
-    assert correct(group, 0.1, -4, used=10) == Postponed()
+    assert correct(group, 0.1, -4, used=10) == BorrowPostponed()
     group.lent(0.1, 1, used=10)
-    assert correct(group, 0.2, -4, used=10) == Corrected()
+    assert correct(group, 0.2, -4, used=10) == UsageCorrected()
     assert use(group, 0.2, 2, 4)
     assert not use(group, 0.2, 3, 1)
 
@@ -58,12 +58,12 @@ def test_a_refund_leaves_the_permits_of_earlier_and_later_calls() -> None:
 def test_a_refund_after_its_window_frees_nothing() -> None:
     group = Group()
     assert all([use(group, 0, 1, 10), use(group, 1.1, 2, 10)])
-    assert correct(group, 1.2, -10) == Corrected()
+    assert correct(group, 1.2, -10) == UsageCorrected()
     assert not use(group, 1.2, 3, 1)
 
 
 def test_a_refund_frees_nothing_under_a_rule_that_never_counted_the_permits() -> None:
-    group, longer = Group(), (Rule(10, 100 * SECOND_US),)
+    group, longer = Group(), (RateRule(10, 100 * SECOND_US),)
     assert use(group, 0, 1, 10)
     assert group.lent(1.5, 2, 10, rules=longer) == 10
     group.lent(1.5, 2, used=10, rules=longer)
@@ -73,14 +73,14 @@ def test_a_refund_frees_nothing_under_a_rule_that_never_counted_the_permits() ->
 
 def test_an_excess_counts_for_a_window_even_above_the_limit() -> None:
     group = Group()
-    assert correct(group, 5, 25) == Corrected()  # the quota was deleted meanwhile
+    assert correct(group, 5, 25) == UsageCorrected()  # the quota was deleted meanwhile
     assert not use(group, 5.9, 2, 1)
     assert use(group, 6.1, 2, 10)
 
 
 def test_corrections_leave_nothing_behind() -> None:
     group = Group()
-    assert correct(group, 0, -1) == Corrected()
+    assert correct(group, 0, -1) == UsageCorrected()
     assert not group.quotas()
     correct(group, 0, 1)
     group.now_us = 10 * SECOND_US
@@ -95,12 +95,12 @@ def test_corrections_leave_nothing_behind() -> None:
     ("permits", "fields"),
     [
         (0, {}),
-        (MOST_PERMITS + 1, {}),
+        (MAX_PERMITS + 1, {}),
         (-(2**63), {}),
         (1, {"name": b""}),
         (-1, {"rules": ()}),
-        (1, {"rules": (Rule(0, 1),)}),
-        (1, {"rules": tuple(Rule(limit, SECOND_US) for limit in range(1, MOST_RULES + 1))}),
+        (1, {"rules": (RateRule(0, 1),)}),
+        (1, {"rules": tuple(RateRule(limit, SECOND_US) for limit in range(1, MAX_RULES + 1))}),
     ],
 )
 def test_a_bad_correction_is_refused(permits: int, fields: dict[str, Any]) -> None:
@@ -111,9 +111,9 @@ def test_a_bad_correction_is_refused(permits: int, fields: dict[str, Any]) -> No
 
 
 def test_no_sum_of_corrections_overflows(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raycons.machines.kv.rate_limits.table.MOST_PERMITS", 2**61)
+    monkeypatch.setattr("raycons.machines.kv.rate_limits.table.MAX_PERMITS", 2**61)
     group = Group()
-    assert correct(group, 0, 2**61) == Corrected()
+    assert correct(group, 0, 2**61) == UsageCorrected()
     assert isinstance(correct(group, 0, 2**61), Failed)
 
 
@@ -134,8 +134,8 @@ def test_a_process_that_stops_calling_soon_returns_its_stock_of_a_long_window() 
 
 
 def test_a_refund_after_a_failover_finds_the_permits_of_its_own_call() -> None:
-    group, stock, receipt = Group(), Stock(b"llm", TEN, 1), Receipt()
-    stock.join(call := Call(5, 0.0, True, lambda: None))
+    group, stock, receipt = Group(), PermitPool(b"llm", TEN, 1), PermitReceipt()
+    stock.join(call := PermitWaiter(5, 0.0, True, lambda: None))
     asked = stock.draw(0.0)
     stock.answered(asked, group.do(asked)[0], 0.0)
     assert stock.claim(call, 0.0)
@@ -160,10 +160,15 @@ def test_no_window_has_more_corrected_permits_than_the_limit(seeds: range) -> No
 
 # Each with a seed that shows it. If the worlds have changed, the test looks for another.
 BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
-    "a late refund counts": (2, Quota.refund, "0 <= age_us < min(window.span_us, kept_us)", "True"),
+    "a late refund counts": (
+        2,
+        RateLimit.refund,
+        "0 <= age_us < min(window.span_us, kept_us)",
+        "True",
+    ),
     "the latest permits are removed": (
         6,
-        Window.remove,
+        SlidingWindow.remove,
         "in self.history:",
         "in self.history[::-1]:",
     ),

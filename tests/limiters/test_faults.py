@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from raycons.limiters.stock import Stock
-from raycons.machines.kv.rate_limits.quota import Quota, Window
-from raycons.machines.kv.rate_limits.table import Quotas
+from raycons.limiters.stock import PermitPool
+from raycons.machines.kv.rate_limits.quota import RateLimit, SlidingWindow
+from raycons.machines.kv.rate_limits.table import RateLimitTable
 from raycons.simulation.mutants.patch import Patch
 
 from .model import Process, stormy
@@ -39,24 +39,39 @@ def test_the_limit_holds_and_calls_are_served_again_after_the_faults(seeds: rang
 
 # Each with a seed that shows it. If the worlds have changed, the test looks for another.
 BUGS: dict[str, tuple[int, Callable[..., Any], str, str]] = {
-    "permits outlast their loan": (29, Stock._use, "now >= self._ends or ", ""),
-    "a loan runs from its answer": (29, Stock._lent, "_ends = self._drawn_at", "_ends = now"),
-    "a loan lasts too long": (29, Stock._lent, "loan_s * SLOWEST", "loan_s * 1.2"),
-    "returned permits stay in stock": (14, Stock._draw, "self._allowed = self._used + kept", ""),
-    "use during a draw is forgotten": (1, Stock._lent, "asked.used + drawn", "self._used + drawn"),
-    "an old answer counts": (30, Stock.answered, "asked is not self._unanswered", "False"),
-    "use is dated back too far": (3, Stock._draw, "* SLOWEST - RETURN_S", "* 1.1"),
-    "a late draw counts": (3, Quota.is_outdated, "asked.number <= taker.number", "False"),
-    "loans do not count": (1, Quota._counted, "(*window.history, *loans)", "window.history"),
-    "a loan counts from its start": (10, Quota._counted, "each.ends_us,", "each.ends_us - 10**6,"),
-    "an ended loan is dropped": (5, Quota.forget, "ends_us <= since_us", "ends_us <= now_us"),
+    "permits outlast their loan": (29, PermitPool._use, "now >= self._ends or ", ""),
+    "a loan runs from its answer": (29, PermitPool._lent, "_ends = self._drawn_at", "_ends = now"),
+    "a loan lasts too long": (29, PermitPool._lent, "loan_s * SLOWEST", "loan_s * 1.2"),
+    "returned permits stay in stock": (
+        14,
+        PermitPool._draw,
+        "self._allowed = self._used + kept",
+        "",
+    ),
+    "use during a draw is forgotten": (
+        1,
+        PermitPool._lent,
+        "asked.used + drawn",
+        "self._used + drawn",
+    ),
+    "an old answer counts": (30, PermitPool.answered, "asked is not self._unanswered", "False"),
+    "use is dated back too far": (3, PermitPool._draw, "* SLOWEST - RETURN_S", "* 1.1"),
+    "a late draw counts": (3, RateLimit.is_outdated, "asked.number <= taker.number", "False"),
+    "loans do not count": (1, RateLimit._counted, "(*window.history, *loans)", "window.history"),
+    "a loan counts from its start": (
+        10,
+        RateLimit._counted,
+        "each.ends_us,",
+        "each.ends_us - 10**6,",
+    ),
+    "an ended loan is dropped": (5, RateLimit.forget, "ends_us <= since_us", "ends_us <= now_us"),
     "fixed windows": (
         1,
-        Window.record,
+        SlidingWindow.record,
         "(time_us, permits)",
         "(time_us // 10**6 * 10**6, permits)",
     ),
-    "time leaps at a failover": (84, Quotas._advance, "self._term == clock.term", "True"),
+    "time leaps at a failover": (84, RateLimitTable._advance, "self._term == clock.term", "True"),
 }
 
 

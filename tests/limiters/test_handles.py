@@ -170,7 +170,7 @@ def test_a_forked_child_does_not_use_the_stock_of_its_parent(cluster: Cluster) -
 def test_a_call_waits_for_a_cluster_that_is_away(
     cluster: Cluster, members: fakes.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loans, "ANSWER_S", 0.05)
+    monkeypatch.setattr(loans, "REPLY_TIMEOUT_S", 0.05)
     limiter, loop = cluster.limiter("llm", 5), background().loop
     loop.call_soon_threadsafe(members.kill, 1)
     assert not limiter.take(timeout=0.05)

@@ -12,22 +12,22 @@ from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.formats import AnyOperation, AnyResult, AnyResults
 from raycons.machines.kv.rate_limits.messages import (
-    LONGEST_LOAN_US,
-    LONGEST_WINDOW_US,
-    MOST_PERMITS,
-    Age,
-    Draw,
-    Drawn,
-    Place,
-    Postponed,
-    Rule,
+    MAX_LOAN_US,
+    MAX_PERMITS,
+    MAX_WINDOW_US,
+    AdvanceClock,
+    BorrowPermits,
+    BorrowPostponed,
+    PermitsLent,
+    RateRule,
+    WaiterGroup,
 )
-from raycons.machines.kv.rate_limits.quota import MOST_RULES
-from raycons.machines.restored import restored
+from raycons.machines.kv.rate_limits.quota import MAX_RULES
+from raycons.machines.restored import restored_records
 from tests.machines.dict_state import DictState, rows
 
 SECOND_US = 10**6
-TEN = (Rule(10, SECOND_US),)
+TEN = (RateRule(10, SECOND_US),)
 
 
 class Group:
@@ -46,16 +46,16 @@ class Group:
     def lent(self, at_s: float, taker: int, need: int = 0, **fields: Any) -> int:
         self.now_us = round(at_s * SECOND_US)
         (drawn,) = self.do(draw(taker, need, number=self.index + 1, **fields))
-        assert isinstance(drawn, Drawn)
+        assert isinstance(drawn, PermitsLent)
         return drawn.lent
 
     def quotas(self) -> list[tuple[Table, bytes, bytes]]:
         return [row for row in rows(self.state) if row[1] >= b"\x40"]
 
 
-def draw(taker: int = 1, need: int = 1, /, **fields: Any) -> Draw:
-    places = (Place(need, 0),) if need else ()
-    plain = Draw(b"llm", TEN, taker, 1, 0, 0, 0, SECOND_US, need, places)
+def draw(taker: int = 1, need: int = 1, /, **fields: Any) -> BorrowPermits:
+    places = (WaiterGroup(need, 0),) if need else ()
+    plain = BorrowPermits(b"llm", TEN, taker, 1, 0, 0, 0, SECOND_US, need, places)
     return msgspec.structs.replace(plain, **fields)
 
 
@@ -87,13 +87,13 @@ def test_a_renewal_never_shortens_a_loan() -> None:
 def test_a_call_keeps_its_rank_although_the_clock_of_its_process_is_slow() -> None:
     group = Group()
     group.lent(0, 1, 10, loan_us=1)
-    assert group.lent(0.1, 2, 10, places=(Place(10, 0, call=7),)) == 0
-    assert group.lent(0.15, 3, 10, places=(Place(10, 0, call=7),)) == 0
-    assert group.lent(1.1, 2, 10, places=(Place(10, 900_000, call=7),)) == 10
+    assert group.lent(0.1, 2, 10, places=(WaiterGroup(10, 0, call=7),)) == 0
+    assert group.lent(0.15, 3, 10, places=(WaiterGroup(10, 0, call=7),)) == 0
+    assert group.lent(1.1, 2, 10, places=(WaiterGroup(10, 900_000, call=7),)) == 10
 
 
 def test_a_taker_that_is_forgotten_for_lack_of_room_keeps_its_permits_counted() -> None:
-    group, rules = Group(), (Rule(300, 100 * SECOND_US),)
+    group, rules = Group(), (RateRule(300, 100 * SECOND_US),)
     assert sum(group.lent(0.001 * taker, taker, 1, rules=rules) for taker in range(310)) == 300
 
 
@@ -103,7 +103,7 @@ def test_a_proposal_of_a_former_leader_that_is_chosen_late_has_no_effect() -> No
     group.lent(0, 1, 10)
     before = group.quotas()
     group.term, group.now_us = 1, 50 * SECOND_US
-    assert group.do(draw(2), Age())[0] == Postponed()
+    assert group.do(draw(2), AdvanceClock())[0] == BorrowPostponed()
     assert group.quotas() == before
     group.term = 3
     assert group.lent(50, 2, 1) == 0
@@ -113,7 +113,9 @@ def test_a_restored_cluster_counts_the_permits_of_its_backup_for_the_rest_of_the
     old, new = Group(), Group()
     old.lent(0, 1, 10)
     old.lent(0.4, 1, used=10, idle_us=400_000)
-    new.state.put_all(Table.CURRENT, dict(restored(old.state.tables[Table.CURRENT].items())))
+    new.state.put_all(
+        Table.CURRENT, dict(restored_records(old.state.tables[Table.CURRENT].items()))
+    )
     new.machine.load()
     new.term = 2
     assert new.lent(7.0, 2, 1) == 0
@@ -125,7 +127,9 @@ def test_a_restored_cluster_lends_permits_although_its_terms_are_lower() -> None
     old, new = Group(), Group()
     old.term = 9  # the backup's last entry is a proposal of an earlier term that was chosen late
     old.lent(0, 1, 4)
-    new.state.put_all(Table.CURRENT, dict(restored(old.state.tables[Table.CURRENT].items())))
+    new.state.put_all(
+        Table.CURRENT, dict(restored_records(old.state.tables[Table.CURRENT].items()))
+    )
     new.machine.load()
     assert new.lent(7.0, 2, 6) == 6
     assert new.lent(7.0, 3, 1) == 0
@@ -136,7 +140,7 @@ def test_names_that_expire_all_the_time_leave_the_leader_turns_for_other_work() 
     for step in range(500):  # as often as a leader proposes what is due
         group.lent(0.02 * step, 1, 1, name=b"user/%d" % step)
         if group.machine.due(group.now_us):
-            group.do(Age())
+            group.do(AdvanceClock())
             ages += 1
     assert 0 < ages <= 10
     assert len(group.quotas()) < 2 * 160
@@ -152,28 +156,30 @@ def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
         for group in (running, restarting):
             group.now_us += 300_000
             due = group.machine.due(group.now_us)
-            answers.append((due, group.do(asked, *([Age()] if due else [])), group.quotas()))
+            answers.append(
+                (due, group.do(asked, *([AdvanceClock()] if due else [])), group.quotas())
+            )
         assert answers[0] == answers[1]
 
 
 def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
     group = Group()
     results = group.do(*(draw(name=b"%d" % number) for number in range(4000)))
-    assert sum(isinstance(result, Drawn) for result in results) == 256
-    assert set(results[256:]) == {Postponed()}
+    assert sum(isinstance(result, PermitsLent) for result in results) == 256
+    assert set(results[256:]) == {BorrowPostponed()}
     for first in range(256, 1024, 256):
         group.do(*(draw(name=b"%d" % number) for number in range(first, first + 256)))
     group.now_us, entries = 10 * SECOND_US, 0
     while group.machine.due(group.now_us):
-        group.do(Age())
+        group.do(AdvanceClock())
         entries += 1
     assert (entries, group.quotas()) == (4, [])
 
 
 def test_a_quota_has_few_rules() -> None:
     group = Group()
-    for number in range(MOST_RULES):
-        group.lent(0, number, 1, rules=(Rule(100 + number, SECOND_US),))
+    for number in range(MAX_RULES):
+        group.lent(0, number, 1, rules=(RateRule(100 + number, SECOND_US),))
     (refused,) = group.do(draw(99))
     assert isinstance(refused, Failed)
     assert "8 different limits" in refused.message
@@ -184,18 +190,18 @@ def test_a_quota_has_few_rules() -> None:
     [
         {"name": b""},
         {"rules": ()},
-        {"rules": (Rule(0, 1),)},
-        {"rules": (Rule(1, 0),)},
-        {"rules": (Rule(1, 2**63),)},
+        {"rules": (RateRule(0, 1),)},
+        {"rules": (RateRule(1, 0),)},
+        {"rules": (RateRule(1, 2**63),)},
         {"loan_us": 0},
         {"loan_us": 2**63},
         {"need": 0},
         {"need": 2},
-        {"need": 11, "places": (Place(11, 0),)},
+        {"need": 11, "places": (WaiterGroup(11, 0),)},
         {"places": ()},
-        {"places": (Place(1, 0),) * 9},
-        {"places": (Place(1, 0), Place(0, 0))},
-        {"places": (Place(1, -1),)},
+        {"places": (WaiterGroup(1, 0),) * 9},
+        {"places": (WaiterGroup(1, 0), WaiterGroup(0, 0))},
+        {"places": (WaiterGroup(1, -1),)},
         *(
             {field: number}
             for field in ("used", "kept", "idle_us", "spare")
@@ -212,9 +218,9 @@ def test_an_invalid_draw_is_refused_and_stores_nothing(fields: dict[str, Any]) -
 
 def test_the_largest_numbers_can_be_stored() -> None:
     group, most = Group(), 2**62 - 1
-    rules, places = (Rule(MOST_PERMITS, LONGEST_WINDOW_US),), (Place(most, most),) * 8
-    fields = {"idle_us": most, "kept": most, "spare": most, "loan_us": LONGEST_LOAN_US}
-    assert group.lent(0, most, 1, rules=rules, places=places, **fields) == MOST_PERMITS
+    rules, places = (RateRule(MAX_PERMITS, MAX_WINDOW_US),), (WaiterGroup(most, most),) * 8
+    fields = {"idle_us": most, "kept": most, "spare": most, "loan_us": MAX_LOAN_US}
+    assert group.lent(0, most, 1, rules=rules, places=places, **fields) == MAX_PERMITS
     assert group.lent(1, most, 1, rules=rules, places=places, used=most, **fields) >= 0
 
 

@@ -11,8 +11,15 @@ from raycons.consensus.paxos.multipaxos.messages import Accept
 from raycons.machines.contract import VERSION
 from raycons.machines.kv import KeyValueMachine
 from raycons.machines.kv.formats import AnyResults
-from raycons.machines.kv.rate_limits.messages import Drawn
-from raycons.machines.sessions import Do, Done, KeepAlive, Open, SessionCommand, Sessions
+from raycons.machines.kv.rate_limits.messages import PermitsLent
+from raycons.machines.sessions import (
+    Execute,
+    Executed,
+    KeepAlive,
+    OpenSession,
+    SessionCommand,
+    SessionTable,
+)
 from raycons.member.serving.applier import _command
 from tests.consensus.paxos.multipaxos.group import Group, voters
 from tests.machines.dict_state import DictState
@@ -29,15 +36,15 @@ def test_a_former_leaders_proposal_between_two_draws_does_not_end_the_window() -
         group[leader].propose(_encode(command), 0, VERSION, group.now)
         group.run()
 
-    def take_all(taker: int) -> Do:
-        return Do(1, taker, 0, msgspec.Raw(_encode((draw(taker, 10),))))
+    def take_all(taker: int) -> Execute:
+        return Execute(1, taker, 0, msgspec.Raw(_encode((draw(taker, 10),))))
 
     def is_lost(source: int, to: int, message: Any) -> bool:
         slots = [entry.index for entry in message.entries] if isinstance(message, Accept) else []
         return 1 in (source, to) or 3 in slots
 
     group.elect(1)
-    propose(1, Open(bytes(16), 60.0))
+    propose(1, OpenSession(bytes(16), 60.0))
     group.beat(1)
     group.cut_off(1)
     group.now += 5  # the next leader's clock lacks this time
@@ -57,8 +64,8 @@ def test_a_former_leaders_proposal_between_two_draws_does_not_end_the_window() -
     assert entries[2].term < entries[1].term == entries[3].term
     assert entries[3].time_us - entries[1].time_us > 5_000_000
     state = DictState()
-    machine = Sessions(KeyValueMachine(state), state)
+    machine = SessionTable(KeyValueMachine(state), state)
     answers = [machine.apply(_command(entry)) for entry in entries]
-    bodies = [msgspec.msgpack.decode(answer, type=Done).body for answer in answers[1::2]]
+    bodies = [msgspec.msgpack.decode(answer, type=Executed).body for answer in answers[1::2]]
     results = [msgspec.msgpack.decode(body, type=AnyResults)[0] for body in bodies]
-    assert [result.lent for result in results if isinstance(result, Drawn)] == [10, 0]
+    assert [result.lent for result in results if isinstance(result, PermitsLent)] == [10, 0]

@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from raycons import errors
-from raycons.limiters.stock import Call, Stock
-from raycons.machines.kv.rate_limits.messages import Drawn, Rule
-from raycons.machines.kv.rate_limits.quota import MOST_TAKERS
+from raycons.limiters.stock import PermitPool, PermitWaiter
+from raycons.machines.kv.rate_limits.messages import PermitsLent, RateRule
+from raycons.machines.kv.rate_limits.quota import MAX_BORROWERS
 from tests.machines.dict_state import rows
 
 from .model import Process, World
@@ -78,7 +78,7 @@ def test_calls_of_all_processes_are_served_in_the_order_in_which_they_came() -> 
 
 def test_the_order_holds_among_more_processes_than_the_cluster_remembers() -> None:
     world = World()
-    for _ in range(MOST_TAKERS + 30):
+    for _ in range(MAX_BORROWERS + 30):
         Process(world, 10, 2.0).take()
         world.run(0.002)
     world.run(6.0)
@@ -194,8 +194,8 @@ def test_the_limits_of_two_programs_both_hold_until_one_has_left() -> None:
     Process(world, 10, 1.0).keep_taking(until=20.0)
     Process(world, 30, 5.0).keep_taking()
     world.run(40.0)
-    assert world.most_in_a_window(Rule(10, 10**6), since=0.1, until=20.0) == 10
-    assert world.most_in_a_window(Rule(30, 5 * 10**6)) == 30
+    assert world.most_in_a_window(RateRule(10, 10**6), since=0.1, until=20.0) == 10
+    assert world.most_in_a_window(RateRule(30, 5 * 10**6)) == 30
     assert world.used(since=30.0) == 60
 
 
@@ -223,12 +223,12 @@ def test_calls_that_do_not_wait_are_told_whether_permits_are_free() -> None:
 
 
 def test_a_call_is_not_refused_by_the_answer_to_a_draw_that_did_not_ask_for_it() -> None:
-    stock = Stock(b"llm", (Rule(100, 10**6),), taker=1)
-    first, second = (Call(1, 0.0, False, lambda: None) for _ in range(2))
+    stock = PermitPool(b"llm", (RateRule(100, 10**6),), taker=1)
+    first, second = (PermitWaiter(1, 0.0, False, lambda: None) for _ in range(2))
     stock.join(first)
     asked = stock.draw(0.001)
     stock.join(second)  # its thread had to wait for the mutex
-    assert stock.answered(asked, Drawn(1, False, 0), 0.002) == []
+    assert stock.answered(asked, PermitsLent(1, False, 0), 0.002) == []
 
 
 def test_an_unused_quota_vanishes_and_costs_nothing() -> None:

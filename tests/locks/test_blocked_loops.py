@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from raycons.locks.blocking import Lock
-from raycons.locks.handles import wanted
+from raycons.locks.handles import lock_claim_request
 
 from .test_interrupts import Town
 
@@ -55,7 +55,10 @@ def two_locks(town: Town) -> list[Lock]:
 
 
 def two_seats(town: Town) -> list[Lock]:
-    return [Lock(town.client, "a", wanted("semaphore", "a", 1, 2, None), None) for _ in range(2)]
+    return [
+        Lock(town.client, "a", lock_claim_request("semaphore", "a", 1, 2, None), None)
+        for _ in range(2)
+    ]
 
 
 @pytest.mark.parametrize("two", [two_locks, two_seats])

@@ -11,11 +11,11 @@ import pytest
 
 from raycons.client.blocking import BlockingClient
 from raycons.client.claims import acquiring
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
-from raycons.kv.fencing import AsyncLease, guard
+from raycons.kv.fencing import AsyncLease, fenced_with_resume
 from raycons.locks.blocking import Lock
-from raycons.locks.handles import AsyncLock, wanted
+from raycons.locks.handles import AsyncLock, lock_claim_request
 from raycons.machines.kv.commands import Put
 
 from .test_presence import Client, World
@@ -37,7 +37,7 @@ class Town(World):
 
     def lock(self, on_lost: Callable[[str], object] | None = None) -> AsyncLock:
         client = Client(self, len(self.clients) + 1)
-        return AsyncLock(client.presence, "reindex", Wanted(b"lock/reindex"), on_lost)
+        return AsyncLock(client.presence, "reindex", ClaimRequest(b"lock/reindex"), on_lost)
 
     async def until(self, done: Awaitable[T], seconds: float = 5.0) -> T:
         """Let virtual time pass until `done` is."""
@@ -98,7 +98,7 @@ async def test_a_timeout_of_zero_acquires_without_waiting_as_in_threading() -> N
 def test_acquire_without_waiting_ends_though_the_cluster_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(acquiring, "ANSWER_S", 0.01)
+    monkeypatch.setattr(acquiring, "REPLY_TIMEOUT_S", 0.01)
 
     async def attempt() -> None:
         town = Town()
@@ -210,9 +210,9 @@ async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated
     town, put = Town(), Put(b"index", b"1")
     lock = await a_lost_lock(town)
     with pytest.raises(Unavailable, match=r"within 0.01 s .* nothing was written"):
-        await guard(put, lock, "", 0.01)
+        await fenced_with_resume(put, lock, "", 0.01)
     town.clients[1].cut_off = False
-    guarded, left_s = await town.until(guard(put, lock, "", 60.0), seconds=30.0)
+    guarded, left_s = await town.until(fenced_with_resume(put, lock, "", 60.0), seconds=30.0)
     assert guarded.claims == (lock.claim.id,)
     assert left_s is not None
     assert left_s < 60.0
@@ -221,7 +221,7 @@ async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated
 def test_leaving_a_lost_lock_raises_while_the_cluster_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(acquiring, "ANSWER_S", 0.0)  # it counts real time, the town does not
+    monkeypatch.setattr(acquiring, "REPLY_TIMEOUT_S", 0.0)  # it counts real time, the town does not
 
     async def work(town: Town) -> None:
         async with town.lock() as lock:
@@ -268,7 +268,7 @@ async def test_an_exception_is_not_hidden_by_a_lease_whose_end_nobody_confirms()
 @on_a_loop
 async def test_a_late_exit_leaves_the_lock_to_the_next_holder_through_the_same_object() -> None:
     town = Town()
-    limited = Wanted(b"lock/reindex", at_most_s=1.0)
+    limited = ClaimRequest(b"lock/reindex", at_most_s=1.0)
     lock = AsyncLock(Client(town, 1).presence, "reindex", limited)
     wakes = asyncio.Event()
 
@@ -312,7 +312,7 @@ async def test_other_callbacks_learn_of_a_loss_though_one_raises() -> None:
 
     lock = town.lock(fail)
     client = town.clients[1]
-    other = AsyncLock(client.presence, "other", Wanted(b"lock/other"))
+    other = AsyncLock(client.presence, "other", ClaimRequest(b"lock/other"))
     lease = AsyncLease(client.leases, 5.0, fail)
     await town.until(lease.begin())
     await town.until(lock.acquire())
@@ -355,7 +355,7 @@ def test_a_callback_of_a_blocking_lock_can_be_a_coroutine_function() -> None:
     async def connect() -> Any:
         raise AssertionError("it needs no connection")
 
-    lock = Lock(BlockingClient(connect), "reindex", Wanted(b"lock/reindex"), tell)
+    lock = Lock(BlockingClient(connect), "reindex", ClaimRequest(b"lock/reindex"), tell)
     lock._lose("it was held too long")
     assert told.get(timeout=10.0) == "it was held too long"
 
@@ -383,4 +383,4 @@ async def test_a_release_of_what_is_not_held_says_so() -> None:
 
 def test_a_name_that_is_no_text_is_refused() -> None:
     with pytest.raises(BadArgument, match=r"name of a lock is not valid text: .*ud800"):
-        wanted("lock", "\ud800", 1, 1, None)
+        lock_claim_request("lock", "\ud800", 1, 1, None)

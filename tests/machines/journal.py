@@ -6,15 +6,15 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from raycons.machines.contract import Command, Live, State, Table, Tell
+from raycons.machines.contract import Command, Live, Notify, State, Table
 from raycons.machines.sessions import (
-    Do,
-    Open,
-    Opened,
+    Execute,
+    OpenSession,
     SessionAnswer,
     SessionCommand,
-    Sessions,
+    SessionOpened,
     SessionSettings,
+    SessionTable,
 )
 
 from .dict_state import DictState
@@ -43,7 +43,7 @@ class Journal:
     def prepare(self, command: Command) -> bool:
         return False
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         body = msgspec.msgpack.decode(command.data, type=bytes)
         if body == b"explode":
             raise ZeroDivisionError
@@ -104,7 +104,7 @@ class Group:
 
     def restart(self) -> None:
         self.journal = Journal(self.state)
-        self.table = Sessions(self.journal, self.state, self.settings)
+        self.table = SessionTable(self.journal, self.state, self.settings)
         self.table.load()
 
     def raw(self, data: bytes) -> bytes:
@@ -116,13 +116,13 @@ class Group:
         return ANSWERS.decode(answer)
 
     def open(self, nonce: int = 1, ttl_s: float = 10.0) -> int:
-        answer = self.send(Open(b"%016d" % nonce, ttl_s))
-        assert isinstance(answer, Opened)
+        answer = self.send(OpenSession(b"%016d" % nonce, ttl_s))
+        assert isinstance(answer, SessionOpened)
         return answer.session
 
     def do(self, session: int, number: int, body: bytes, acknowledged: int = 0) -> SessionAnswer:
         raw = msgspec.Raw(msgspec.msgpack.encode(body))
-        return self.send(Do(session, number, acknowledged, raw))
+        return self.send(Execute(session, number, acknowledged, raw))
 
     def due(self) -> bytes | None:
         return self.table.due(round(self.time_s * SECOND))

@@ -7,10 +7,11 @@ from raycons.machines.kv.commands import (
     Compact,
     CompactDone,
     Compare,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Operation,
     Put,
@@ -19,7 +20,6 @@ from raycons.machines.kv.commands import (
     RangeDone,
     Relation,
     Result,
-    Swap,
     SwapDone,
     Sweep,
     Target,
@@ -53,7 +53,7 @@ class Reference:
                 if len(left) < len(present):
                     self.history.append(left)
                 return DeleteDone(self.revision, len(present) - len(left))
-            case Swap(key, expect, value):
+            case CompareAndSwap(key, expect, value):
                 current = present[key].value if key in present else None
                 if current != expect:
                     return SwapDone(self.revision, False)
@@ -65,9 +65,9 @@ class Reference:
                 return self._transact(operation)
             case Compact(revision):
                 if revision > self.revision:
-                    return Failed(Failure.FUTURE_REVISION, self.revision, "")
+                    return Failed(FailureCode.FUTURE_REVISION, self.revision, "")
                 if revision <= self.compacted:
-                    return Failed(Failure.COMPACTED, self.compacted, "")
+                    return Failed(FailureCode.COMPACTED, self.compacted, "")
                 self.compacted = revision
                 return CompactDone(self.revision, revision)
             case Sweep():
@@ -83,9 +83,9 @@ class Reference:
 
     def _readable(self, asked: Range) -> Failed | None:
         if asked.revision > self.revision:
-            return Failed(Failure.FUTURE_REVISION, self.revision, "")
+            return Failed(FailureCode.FUTURE_REVISION, self.revision, "")
         if 0 < asked.revision < self.compacted:
-            return Failed(Failure.COMPACTED, self.compacted, "")
+            return Failed(FailureCode.COMPACTED, self.compacted, "")
         return None
 
     def _read(self, asked: Range, present: Pairs, now: int) -> RangeDone:
@@ -111,7 +111,7 @@ class Reference:
             if len(set(puts)) < len(puts) or any(
                 _within(key, delete.key, delete.end) for key in puts for delete in deletes
             ):
-                return Failed(Failure.INVALID, 0, "")
+                return Failed(FailureCode.INVALID, 0, "")
         succeeded = all(_holds(present, compare) for compare in txn.compares)
         branch = [
             _as_put(present, op) if isinstance(op, Append) else op

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import (
     Claim,
-    Claimed,
-    End,
+    ClaimState,
     Pushed,
     Release,
-    Settle,
+    RetryOrDiscardAll,
+    RevokeLease,
     Take,
 )
 from raycons.machines.kv.queues import known
@@ -28,8 +28,8 @@ def group() -> Queue:
 
 def resumed(group: Group, former: int, token: int) -> int:
     """The token of a claim that is resumed under a new lease; 0: it cannot be."""
-    claimed = group.do(Resume(group.lease(), 1, former, token))
-    assert isinstance(claimed, Claimed)
+    claimed = group.do(ResumeClaim(group.lease(), 1, former, token))
+    assert isinstance(claimed, ClaimState)
     assert not claimed.waits
     return claimed.token
 
@@ -37,7 +37,7 @@ def resumed(group: Group, former: int, token: int) -> int:
 def test_a_lock_that_lapsed_is_resumed_if_nobody_had_it_since(group: Queue) -> None:
     owner, other = group.lease(), group.lease()
     token = group.token(owner)
-    group.do(End(owner))
+    group.do(RevokeLease(owner))
     assert resumed(group, owner, token) > token
     assert group.token(other) == 0  # it waits
     assert resumed(group, owner, token) == 0  # once
@@ -46,7 +46,7 @@ def test_a_lock_that_lapsed_is_resumed_if_nobody_had_it_since(group: Queue) -> N
 def test_a_lock_that_somebody_had_since_is_not_resumed_though_it_is_free(group: Queue) -> None:
     owner, other = group.lease(), group.lease()
     token = group.token(owner)
-    group.do(End(owner))
+    group.do(RevokeLease(owner))
     assert group.token(other) > token
     group.do(Release(other, 1))
     assert resumed(group, owner, token) == 0
@@ -70,21 +70,21 @@ def test_a_released_lock_is_not_resumed(group: Queue) -> None:
 def test_a_late_copy_resumes_nothing(group: Queue) -> None:
     owner, successor = group.lease(), group.lease()
     token = group.token(owner)
-    group.do(End(owner))
-    resume = Resume(successor, 1, owner, token)
+    group.do(RevokeLease(owner))
+    resume = ResumeClaim(successor, 1, owner, token)
     first = group.do(resume)
     assert group.do(resume) == first
     group.do(Release(successor, 1))
-    assert group.do(resume) == Claimed(0, False)
+    assert group.do(resume) == ClaimState(0, False)
 
 
 def test_each_holder_of_a_semaphore_can_resume(group: Queue) -> None:
     owners = [group.lease() for _ in range(2)]
     seats = [group.do(Claim(owner, 1, b"seats", 1, 2)) for owner in owners]
     for owner in owners:
-        group.do(End(owner))
+        group.do(RevokeLease(owner))
     for owner, seat in zip(owners, seats, strict=True):
-        assert isinstance(seat, Claimed)
+        assert isinstance(seat, ClaimState)
         assert resumed(group, owner, seat.token) > 0
 
 
@@ -93,12 +93,12 @@ def test_an_item_whose_work_was_finished_late_leaves_the_queue(group: Queue, mos
     group.push(b"a", b"b")
     owner, successor = group.lease(), group.lease()
     taken = group.do(Take(owner, 1, JOBS, True, 0, most))
-    assert isinstance(taken, Claimed)
-    group.do(End(owner))
+    assert isinstance(taken, ClaimState)
+    group.do(RevokeLease(owner))
     assert group.length() == ((2, 0, 0) if most == 0 else (1, 0, 1))
     group.restart()
-    again = group.do(Resume(successor, 1, owner, taken.token))
-    assert isinstance(again, Claimed)
+    again = group.do(ResumeClaim(successor, 1, owner, taken.token))
+    assert isinstance(again, ClaimState)
     assert again.item == taken.item
     assert group.length() == (1, 1, 0)
     group.do(Release(successor, 1, done=True))
@@ -110,14 +110,14 @@ def test_an_item_that_another_worker_took_or_that_was_discarded_is_lost(group: Q
     group.push(b"a")
     owner, other = group.lease(), group.lease()
     taken = group.do(Take(owner, 1, JOBS, True, 0, 1))
-    assert isinstance(taken, Claimed)
-    group.do(End(owner))
-    group.do(Settle(JOBS, retry=False))
+    assert isinstance(taken, ClaimState)
+    group.do(RevokeLease(owner))
+    group.do(RetryOrDiscardAll(JOBS, retry=False))
     assert resumed(group, owner, taken.token) == 0
     group.push(b"b")
     taken = group.do(Take(other, 1, JOBS))
-    assert isinstance(taken, Claimed)
-    group.do(End(other))
+    assert isinstance(taken, ClaimState)
+    group.do(RevokeLease(other))
     assert group.take(group.lease()) == b"b"
     assert resumed(group, other, taken.token) == 0
 
@@ -126,7 +126,7 @@ def test_entries_of_the_released_format_note_no_lapsed_claims(group: Queue) -> N
     owner = group.lease()
     group.token(owner)
     before = rows(group.state)
-    group.do(End(owner), version=2)
+    group.do(RevokeLease(owner), version=2)
     assert len(rows(group.state)) == len(before) - 2  # the lease and its claim
 
 
@@ -134,29 +134,29 @@ def test_entries_of_the_released_format_note_no_lapsed_claims(group: Queue) -> N
 
 
 def test_an_item_enters_its_queue_once_and_is_known_after_its_end(group: Queue) -> None:
-    put = PushOnce(JOBS, b"a", b"order 7")
+    put = PushDeduplicated(JOBS, b"a", b"order 7")
     pushed = group.do(put)
     assert isinstance(pushed, Pushed)
     assert pushed.place > 0
     assert group.do(put) == Pushed(0)
-    assert group.do(PushOnce(b"queue/others", b"a", b"order 7")) != Pushed(0)
+    assert group.do(PushDeduplicated(b"queue/others", b"a", b"order 7")) != Pushed(0)
     lease = group.lease(TTL_US * 10**6)
     assert group.take(lease) == b"a"
     group.restart()
     group.do(Release(lease, 1))
     assert group.take(lease, 2) == b"a"
     group.do(Release(lease, 2, done=True))
-    group.now_us += known.KEPT_US
+    group.now_us += known.RETENTION_US
     assert group.do(put) == Pushed(0)
     group.now_us += SECOND_US
-    group.do(PushOnce(JOBS, b"b", b"order 8"))  # this removes the old key
+    group.do(PushDeduplicated(JOBS, b"b", b"order 8"))  # this removes the old key
     assert group.do(put) != Pushed(0)
 
 
 def test_an_item_without_a_key_is_refused_as_keyed(group: Queue) -> None:
-    refused = group.do(PushOnce(JOBS, b"a", b""))
+    refused = group.do(PushDeduplicated(JOBS, b"a", b""))
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.INVALID
+    assert refused.reason is FailureCode.INVALID
 
 
 # --- blame ----------------------------------------------------------------------------------------
@@ -165,8 +165,8 @@ def test_an_item_without_a_key_is_refused_as_keyed(group: Queue) -> None:
 def batch(group: Queue, lease: int, number: int, size: int, most: int) -> list[bytes]:
     """Take items together; the numbers of their claims begin with `number`."""
     first = group.take(lease, number, most=most)
-    others = [group.do(TakeBeside(lease, number + 1 + n, JOBS, number)) for n in range(size - 1)]
-    items = [each.item for each in others if isinstance(each, Claimed)]
+    others = [group.do(TakeAnother(lease, number + 1 + n, JOBS, number)) for n in range(size - 1)]
+    items = [each.item for each in others if isinstance(each, ClaimState)]
     return [value for value in (first, *(item and item.value for item in items)) if value]
 
 

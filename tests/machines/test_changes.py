@@ -11,23 +11,23 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raycons.kv import watch_feed as feeds
-from raycons.kv.watch_feed import Feed
+from raycons.kv.watch_feed import WatchFeed
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
-from raycons.machines.kv.commands import Compact, Delete, Failed, Failure, Operation, Put, Txn
+from raycons.machines.kv.commands import Compact, Delete, Failed, FailureCode, Operation, Put, Txn
 from raycons.machines.kv.coordination import (
-    Attach,
-    CarryOn,
+    ApplyDeferred,
     Change,
-    Changes,
     ChangesDone,
     ChangesPart,
-    Deferring,
-    End,
-    Grant,
+    DeferredWrite,
+    GetChanges,
+    GrantLease,
+    PutAttached,
+    RevokeLease,
 )
 from raycons.machines.kv.formats import AnyOperation, Replies, Reply
-from raycons.machines.kv.reading import MOST_AT_ONCE
+from raycons.machines.kv.reading import MAX_PER_BATCH
 
 from .dict_state import DictState
 from .reference import Reference
@@ -45,11 +45,11 @@ def sent(batch: list[Operation | Leased], index: int) -> list[AnyOperation]:
     operations: list[AnyOperation] = []
     for each in batch:
         if isinstance(each, Leased):
-            lease = index * MOST_AT_ONCE + len(operations)
-            puts = [Attach(Put(key, b"leased"), lease) for key in each.keys]
-            operations += [Grant(1), *puts, End(lease)]
+            lease = index * MAX_PER_BATCH + len(operations)
+            puts = [PutAttached(Put(key, b"leased"), lease) for key in each.keys]
+            operations += [GrantLease(1), *puts, RevokeLease(lease)]
         else:
-            operations.append(Deferring(each) if isinstance(each, Delete | Txn) else each)
+            operations.append(DeferredWrite(each) if isinstance(each, Delete | Txn) else each)
     return operations
 
 
@@ -67,7 +67,7 @@ def do_all(reference: Reference, batch: list[Operation | Leased]) -> None:
 leased = st.builds(Leased, st.lists(user_keys, min_size=1, unique=True))
 
 
-def asked(machine: KeyValueMachine, question: Changes) -> Reply:
+def asked(machine: KeyValueMachine, question: GetChanges) -> Reply:
     (reply,) = msgspec.msgpack.decode(
         machine.query(msgspec.msgpack.encode((question,))), type=Replies
     )
@@ -78,7 +78,7 @@ def do(machine: KeyValueMachine, index: int, *batch: AnyOperation) -> None:
     machine.apply(Command(index, 1, 0, VERSION, msgspec.msgpack.encode(batch)))
 
 
-def expected(reference: Reference, question: Changes) -> tuple[Change, ...]:
+def expected(reference: Reference, question: GetChanges) -> tuple[Change, ...]:
     """What differs from each revision to the next."""
     changes = []
     for revision in range(question.after + 1, reference.revision + 1):
@@ -121,21 +121,21 @@ def test_every_change_is_delivered_once_and_in_order(
     limits = KeyValueSettings(recent_bytes=recent_bytes, short_range=1, short_txn=1)
     watched, resumed = KeyValueMachine(DictState(), limits), KeyValueMachine(DictState(), limits)
     reference = Reference()
-    asked(watched, Changes(b"a", None, 0))  # from now on it remembers
+    asked(watched, GetChanges(b"a", None, 0))  # from now on it remembers
     for index, batch in enumerate(batches, 1):
         entry: list[AnyOperation] = [*batch]
         if erased is not None:
-            entry = [*sent([*batch], index), *([CarryOn(erased)] if erased else [])]
+            entry = [*sent([*batch], index), *([ApplyDeferred(erased)] if erased else [])]
         do(watched, index, *entry)
         do(resumed, index, *entry)
         do_all(reference, [*batch])
-    question = Changes(key, end, min(after, reference.revision))
+    question = GetChanges(key, end, min(after, reference.revision))
     replies = [asked(watched, question), asked(resumed, question)]
     assert replies[0] == replies[1]
     reply = replies[0]
     if question.after < reference.compacted:
         assert isinstance(reply, Failed)
-        assert (reply.reason, reply.bound) == (Failure.COMPACTED, reference.compacted)
+        assert (reply.reason, reply.bound) == (FailureCode.COMPACTED, reference.compacted)
     else:
         assert reply == ChangesDone(reference.revision, expected(reference, question), False)
 
@@ -169,13 +169,13 @@ def test_the_parts_of_the_history_hold_every_change_whatever_comes_between(
 
     def go_on(commands: int) -> None:
         for index, batch in islice(coming, commands):
-            do(machine, index, *sent(batch, index), CarryOn(1))
+            do(machine, index, *sent(batch, index), ApplyDeferred(1))
             do_all(reference, batch)
 
     go_on(before)
-    feed = Feed(key, end, min(after, reference.revision))
+    feed = WatchFeed(key, end, min(after, reference.revision))
     question = feed.question
-    with patch.object(feeds, "GATHERED_BYTES", 2000):
+    with patch.object(feeds, "MAX_BUFFERED_BYTES", 2000):
         while True:
             reply = asked(machine, feed.question)
             if isinstance(reply, Failed):
@@ -198,13 +198,13 @@ def test_a_deletion_is_not_swallowed_by_a_compaction_before_it() -> None:
     body = machine.due(0)
     assert body is not None
     machine.apply(Command(3, 1, 0, 1, body))
-    reply = asked(machine, Changes(b"", b"", 2))
+    reply = asked(machine, GetChanges(b"", b"", 2))
     assert reply == ChangesDone(
         4, (Change(b"a", None, 3, 0, 0), Change(b"b", b"2", 4, 2, 2)), False
     )
-    refused = asked(machine, Changes(b"", b"", 1))
+    refused = asked(machine, GetChanges(b"", b"", 1))
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.COMPACTED
+    assert refused.reason is FailureCode.COMPACTED
 
 
 def test_a_long_answer_ends_between_two_revisions_and_goes_on() -> None:
@@ -213,7 +213,7 @@ def test_a_long_answer_ends_between_two_revisions_and_goes_on() -> None:
         do(machine, index, Put(b"a", b"x" * 60))
     after, seen = 0, []
     for _ in range(5):
-        reply = asked(machine, Changes(b"a", None, after))
+        reply = asked(machine, GetChanges(b"a", None, after))
         assert isinstance(reply, ChangesDone)
         after = reply.revision
         seen += [change.revision for change in reply.changes]

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from raycons.machines.kv.commands import Failed, Put
-from raycons.machines.kv.coordination import Attach, Claim, End
+from raycons.machines.kv.coordination import Claim, PutAttached, RevokeLease
 from raycons.machines.kv.formats import AnyResults
-from raycons.machines.kv.queues.messages import Stage
+from raycons.machines.kv.queues.messages import ItemState
 
 from .test_leases import SECOND_US, Group
 from .test_queue_terms import Work
@@ -20,12 +20,12 @@ HasEnded = Callable[[], bool]
 
 
 def a_key(work: Work) -> HasEnded:
-    work.do(Attach(Put(b"k", b"1"), ttl_us=WAIT_US))
+    work.do(PutAttached(Put(b"k", b"1"), ttl_us=WAIT_US))
     return lambda: work.get(b"k") is None
 
 
 def a_lease(work: Work) -> HasEnded:
-    work.do(Attach(Put(b"k", b"1"), lease=work.lease(WAIT_US)))
+    work.do(PutAttached(Put(b"k", b"1"), lease=work.lease(WAIT_US)))
     return lambda: work.get(b"k") is None
 
 
@@ -38,7 +38,7 @@ def a_time_limit_of_a_claim(work: Work) -> HasEnded:
 
 def a_delay(work: Work) -> HasEnded:
     place = work.put(b"a", after_us=WAIT_US)
-    return lambda: work.stage(place) is Stage.FREE
+    return lambda: work.stage(place) is ItemState.FREE
 
 
 @pytest.mark.parametrize("begin", [a_key, a_lease, a_time_limit_of_a_claim, a_delay])
@@ -47,7 +47,7 @@ def test_a_change_of_leader_loses_at_most_ten_seconds_and_half_the_term(
     begin: Callable[[Work], HasEnded], term_s: int
 ) -> None:
     work = Work()
-    work.do(End(work.worker))  # so that nothing else expires
+    work.do(RevokeLease(work.worker))  # so that nothing else expires
     has_ended, passed_s = begin(work), 0
     recorded_us = work.now_us
     while not has_ended():
@@ -69,13 +69,13 @@ def test_a_group_writes_few_checkpoints_and_none_while_nothing_expires() -> None
     for _ in range(1000):
         group.pass_time(SECOND_US)
     assert group.index < 110
-    group.do(End(lease))
+    group.do(RevokeLease(lease))
     assert group.machine.due(group.now_us + WAIT_US) is None
 
 
 def test_a_group_of_the_first_format_with_leases_can_decode_a_checkpoint() -> None:
     group = Group()
-    group.do(Attach(Put(b"k", b"1"), ttl_us=WAIT_US), version=2)
+    group.do(PutAttached(Put(b"k", b"1"), ttl_us=WAIT_US), version=2)
     group.now_us += 10 * SECOND_US
     body = group.machine.due(group.now_us)
     assert body is not None

@@ -13,27 +13,27 @@ from msgspec.structs import replace
 
 from raycons.machines.contract import Table
 from raycons.machines.kv import KeyValueSettings
-from raycons.machines.kv.commands import Append, Compact, Failed, Failure, Put, Relation, Txn
-from raycons.machines.kv.coordination import Attach, Deferring, End
+from raycons.machines.kv.commands import Append, Compact, Failed, FailureCode, Put, Relation, Txn
+from raycons.machines.kv.coordination import DeferredWrite, PutAttached, RevokeLease
 from raycons.machines.kv.etcd import transactions
 from raycons.machines.kv.etcd.messages import (
-    Begin,
-    Condition,
-    EndNamed,
-    Events,
-    GrantNamed,
-    InspectNamed,
-    ListNames,
-    Postponed,
-    Remove,
-    RenewNamed,
-    Retire,
-    Set,
-    Show,
-    Shown,
-    Subject,
-    Transact,
-    Transacted,
+    CompareTarget,
+    EtcdCompact,
+    EtcdCompare,
+    EtcdDelete,
+    EtcdLeaseGrant,
+    EtcdLeaseInspect,
+    EtcdLeaseList,
+    EtcdLeaseRenew,
+    EtcdLeaseRevoke,
+    EtcdPut,
+    EtcdRange,
+    EtcdRangeResult,
+    EtcdTxn,
+    EtcdTxnResult,
+    GetEvents,
+    InitRevision,
+    RangeDeferred,
 )
 from raycons.machines.kv.formats import AnyResults, Replies
 from raycons.machines.kv.keys import SWEEP
@@ -42,7 +42,7 @@ from raycons.machines.kv.mvcc import history_details
 from .dict_state import rows
 from .test_leases import SECOND_US, TTL_US, Group
 
-ALL = Show(b"\0", b"")
+ALL = EtcdRange(b"\0", b"")
 
 
 @pytest.fixture
@@ -51,21 +51,21 @@ def group() -> Group:
 
 
 def do(group: Group, *steps: Any) -> Any:
-    return group.do(Transact((), steps))
+    return group.do(EtcdTxn((), steps))
 
 
-def show(group: Group, asked: Show) -> Any:
+def show(group: Group, asked: EtcdRange) -> Any:
     answer = group.machine.query(msgspec.msgpack.encode((asked,)))
     return msgspec.msgpack.decode(answer, type=AnyResults)[0]
 
 
 def events(group: Group, after: int, **flags: bool) -> Any:
-    answer = group.machine.query(msgspec.msgpack.encode((Events(b"\0", b"", after, **flags),)))
+    answer = group.machine.query(msgspec.msgpack.encode((GetEvents(b"\0", b"", after, **flags),)))
     return msgspec.msgpack.decode(answer, type=Replies)[0]
 
 
 def leases_at(group: Group, revision: int) -> dict[bytes, int]:
-    return {pair.key: pair.lease for pair in show(group, Show(b"\0", b"", 0, revision)).pairs}
+    return {pair.key: pair.lease for pair in show(group, EtcdRange(b"\0", b"", 0, revision)).pairs}
 
 
 def fill(group: Group, count: int) -> None:
@@ -73,46 +73,46 @@ def fill(group: Group, count: int) -> None:
 
 
 def test_an_entry_of_format_3_cannot_have_these_operations(group: Group) -> None:
-    assert isinstance(group.do(Begin(), version=3), Failed)
+    assert isinstance(group.do(InitRevision(), version=3), Failed)
     assert group.machine.revision == 0
 
 
 def test_an_entry_of_format_3_stores_no_annals(group: Group) -> None:
-    group.do(Attach(Put(b"a", b""), group.lease()), version=3)
+    group.do(PutAttached(Put(b"a", b""), group.lease()), version=3)
     group.do(Put(b"a", b""), version=3)
     assert not stored_annals(group)
 
 
 def test_only_an_empty_store_takes_a_revision_to_begin(group: Group) -> None:
-    assert [group.do(Begin()).revision for _ in range(2)] == [1, 1]
+    assert [group.do(InitRevision()).revision for _ in range(2)] == [1, 1]
 
 
 def test_a_renewal_of_an_ended_lease_does_not_reach_the_next_one_of_its_name(group: Group) -> None:
-    old = group.do(GrantNamed(7, TTL_US)).lease
+    old = group.do(EtcdLeaseGrant(7, TTL_US)).lease
     group.pass_time(TTL_US + 1)
-    new = group.do(GrantNamed(7, TTL_US)).lease
+    new = group.do(EtcdLeaseGrant(7, TTL_US)).lease
     group.restart()
     group.pass_time(TTL_US - SECOND_US)
-    assert group.do(RenewNamed(7, old)).lease == 0
-    assert group.do(InspectNamed(7)).left_us == SECOND_US
-    assert group.do(RenewNamed(7, new)).lease == new != old
+    assert group.do(EtcdLeaseRenew(7, old)).lease == 0
+    assert group.do(EtcdLeaseInspect(7)).left_us == SECOND_US
+    assert group.do(EtcdLeaseRenew(7, new)).lease == new != old
 
 
 def test_a_lease_without_a_name_is_known_by_its_id(group: Group) -> None:
-    own, named = group.lease(), group.do(GrantNamed(7, 2 * TTL_US)).lease
-    do(group, Set(b"a", b"", own))
-    group.do(Attach(Put(b"b", b""), own))
-    assert group.do(ListNames()).names == (own, 7)
-    assert group.do(InspectNamed(own, keys=True)).keys == (b"a", b"b")
-    assert group.do(GrantNamed(own, TTL_US)).reason is Failure.LEASE_EXISTS
-    assert group.do(InspectNamed(named)).lease == 0
-    group.do(End(own))
+    own, named = group.lease(), group.do(EtcdLeaseGrant(7, 2 * TTL_US)).lease
+    do(group, EtcdPut(b"a", b"", own))
+    group.do(PutAttached(Put(b"b", b""), own))
+    assert group.do(EtcdLeaseList()).names == (own, 7)
+    assert group.do(EtcdLeaseInspect(own, keys=True)).keys == (b"a", b"b")
+    assert group.do(EtcdLeaseGrant(own, TTL_US)).reason is FailureCode.LEASE_EXISTS
+    assert group.do(EtcdLeaseInspect(named)).lease == 0
+    group.do(RevokeLease(own))
     assert show(group, ALL).pairs == ()
 
 
 def test_an_append_keeps_the_name_of_the_lease(group: Group) -> None:
-    group.do(GrantNamed(-7, TTL_US))
-    do(group, Set(b"a", b"1", -7))
+    group.do(EtcdLeaseGrant(-7, TTL_US))
+    do(group, EtcdPut(b"a", b"1", -7))
     group.do(Append(b"a", b"2"))
     assert leases_at(group, 1) == leases_at(group, 0) == {b"a": -7}
 
@@ -121,14 +121,14 @@ def test_an_append_keeps_the_name_of_the_lease(group: Group) -> None:
 def test_the_history_has_the_leases_of_keys_that_end_in_slices(how: str) -> None:
     group = Group(KeyValueSettings(short_lease=2, short_range=2, short_txn=2, carried_records=2))
     keys = [b"%d" % number for number in range(6)]
-    group.do(GrantNamed(7, TTL_US))
-    do(group, *(Set(key, b"", 7) for key in keys))
+    group.do(EtcdLeaseGrant(7, TTL_US))
+    do(group, *(EtcdPut(key, b"", 7) for key in keys))
     if how == "lease":
-        group.do(EndNamed(7))
+        group.do(EtcdLeaseRevoke(7))
     elif how == "range":
-        do(group, Remove(b"0", b""))
+        do(group, EtcdDelete(b"0", b""))
     else:
-        group.do(Deferring(Txn((), tuple(Put(key, b"") for key in keys), ())))
+        group.do(DeferredWrite(Txn((), tuple(Put(key, b"") for key in keys), ())))
     slices = 0
     while True:
         group.restart()
@@ -151,13 +151,13 @@ def stored_annals(group: Group) -> list[tuple[bytes, bytes]]:
 
 def test_sweeps_delete_the_annals_that_no_revision_needs() -> None:
     group = Group(KeyValueSettings(sweep_records=3))
-    group.do(GrantNamed(7, TTL_US))
-    do(group, *(Set(b"kept/%d" % number, b"", 7) for number in range(5)))
+    group.do(EtcdLeaseGrant(7, TTL_US))
+    do(group, *(EtcdPut(b"kept/%d" % number, b"", 7) for number in range(5)))
     for _ in range(10):
-        do(group, Set(b"b", b"", 7), Set(b"a", b"", 7))
-    do(group, Set(b"c", b""))
+        do(group, EtcdPut(b"b", b"", 7), EtcdPut(b"a", b"", 7))
+    do(group, EtcdPut(b"c", b""))
     compacted = group.machine.revision
-    do(group, Remove(b"kept/", b"kept0"))
+    do(group, EtcdDelete(b"kept/", b"kept0"))
     group.do(Compact(compacted))
     live = group.machine.liveness()
     needed = [row for row in stored_annals(group) if live(Table.HISTORY, *row)]
@@ -169,43 +169,49 @@ def test_sweeps_delete_the_annals_that_no_revision_needs() -> None:
 
 def test_changes_can_be_watched_from_the_oldest_revision_that_can_be_read(group: Group) -> None:
     for _ in range(3):
-        do(group, Set(b"a", b""))
-    group.do(Retire(3))
+        do(group, EtcdPut(b"a", b""))
+    group.do(EtcdCompact(3))
     group.restart()
-    assert show(group, Show(b"a", revision=2)).reason is Failure.COMPACTED
+    assert show(group, EtcdRange(b"a", revision=2)).reason is FailureCode.COMPACTED
     assert [each.revision for each in events(group, 2).changes] == [3]
-    assert events(group, 1).reason is Failure.COMPACTED
+    assert events(group, 1).reason is FailureCode.COMPACTED
 
 
 def test_a_follower_of_all_changes_outlives_a_compaction_while_they_are_in_memory(
     group: Group,
 ) -> None:
     for _ in range(3):
-        do(group, Set(b"a", b""))
+        do(group, EtcdPut(b"a", b""))
     group.do(Compact(3))
     assert len(events(group, 1, follows=True).changes) == 2
     group.restart()
-    assert events(group, 1, follows=True).reason is Failure.COMPACTED
+    assert events(group, 1, follows=True).reason is FailureCode.COMPACTED
 
 
 def test_long_ranges_before_and_after_the_writes_are_postponed(group: Group) -> None:
     fill(group, 1500)
-    done = do(group, ALL, Remove(b"key/", b"key0", previous=True), Set(b"a", b""), ALL)
+    done = do(group, ALL, EtcdDelete(b"key/", b"key0", previous=True), EtcdPut(b"a", b""), ALL)
     before, removed, _, after = done.results
-    assert before == removed.previous == Postponed(1, 1)
-    assert after == Postponed(2, 2)
-    assert (show(group, Show(b"\0", b"", revision=1)).count, show(group, ALL).count) == (1500, 1)
+    assert before == removed.previous == RangeDeferred(1, 1)
+    assert after == RangeDeferred(2, 2)
+    assert (show(group, EtcdRange(b"\0", b"", revision=1)).count, show(group, ALL).count) == (
+        1500,
+        1,
+    )
 
 
 def test_a_long_range_between_writes_is_read_at_once_or_refused(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fill(group, 1500)
-    between = do(group, Set(b"a", b""), ALL, Set(b"b", b"")).results[1]
-    assert isinstance(between, Shown)
+    between = do(group, EtcdPut(b"a", b""), ALL, EtcdPut(b"b", b"")).results[1]
+    assert isinstance(between, EtcdRangeResult)
     assert len(between.pairs) == 1501
-    monkeypatch.setattr(transactions, "MOST_READ", 1500)
-    assert do(group, Set(b"c", b""), ALL, Set(b"d", b"")).reason is Failure.ANSWER_TOO_LARGE
+    monkeypatch.setattr(transactions, "MAX_READ", 1500)
+    assert (
+        do(group, EtcdPut(b"c", b""), ALL, EtcdPut(b"d", b"")).reason
+        is FailureCode.ANSWER_TOO_LARGE
+    )
     assert group.get(b"c") is None
 
 
@@ -213,17 +219,19 @@ def test_previous_values_beyond_the_size_of_an_answer_are_refused(group: Group) 
     keys = [b"%d" % number for number in range(8)]
     for key in keys:
         group.do(Put(key, bytes(1 << 20)))
-    refused = do(group, *(Set(key, b"", previous=True) for key in keys))
-    assert refused.reason is Failure.ANSWER_TOO_LARGE
+    refused = do(group, *(EtcdPut(key, b"", previous=True) for key in keys))
+    assert refused.reason is FailureCode.ANSWER_TOO_LARGE
     assert group.machine.revision == len(keys)
 
 
 def test_a_large_value_is_postponed_and_many_deletions_are_left_for_later(group: Group) -> None:
     fill(group, 1800)
     group.do(Put(b"large", bytes(1 << 20)))
-    parts = [Remove(b"key/%05d" % first, b"key/%05d" % (first + 600)) for first in (0, 600, 1200)]
-    large, *removed = do(group, Show(b"large"), *parts).results
-    assert large == Postponed(2, 2)
+    parts = [
+        EtcdDelete(b"key/%05d" % first, b"key/%05d" % (first + 600)) for first in (0, 600, 1200)
+    ]
+    large, *removed = do(group, EtcdRange(b"large"), *parts).results
+    assert large == RangeDeferred(2, 2)
     assert [each.erasure is not None for each in removed] == [False, True, True]
 
 
@@ -237,10 +245,10 @@ def test_a_sweep_without_annals_stores_what_earlier_releases_store(group: Group)
 def test_conditions_test_a_limited_number_of_keys(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(transactions, "MOST_TESTED", 100)
+    monkeypatch.setattr(transactions, "MAX_TESTED", 100)
     fill(group, 101)
-    exist = Condition(b"key/", b"", Subject.VERSION, Relation.GREATER, 0)
-    assert group.do(Transact((exist,), ())).reason is Failure.ANSWER_TOO_LARGE
+    exist = EtcdCompare(b"key/", b"", CompareTarget.VERSION, Relation.GREATER, 0)
+    assert group.do(EtcdTxn((exist,), ())).reason is FailureCode.ANSWER_TOO_LARGE
 
 
 keys = st.sampled_from([b"", b"a", b"b", b"c", b"k" * 9000])
@@ -248,24 +256,29 @@ ends = st.sampled_from([None, b"", b"a", b"c"])
 numbers = st.sampled_from([-(2**63), -1, 0, 0, 1, 2, 7, 2**63, 2**64 - 1])
 flags = st.booleans()
 conditions = st.builds(
-    Condition, keys, ends, st.sampled_from(Subject), st.sampled_from(Relation), numbers | keys
+    EtcdCompare,
+    keys,
+    ends,
+    st.sampled_from(CompareTarget),
+    st.sampled_from(Relation),
+    numbers | keys,
 )
 steps = st.recursive(
-    st.builds(Set, keys, keys, numbers, flags, flags, flags)
-    | st.builds(Remove, keys, ends, flags)
-    | st.builds(Show, keys, ends, numbers, numbers, flags, flags, flags, flags, flags),
+    st.builds(EtcdPut, keys, keys, numbers, flags, flags, flags)
+    | st.builds(EtcdDelete, keys, ends, flags)
+    | st.builds(EtcdRange, keys, ends, numbers, numbers, flags, flags, flags, flags, flags),
     lambda inner: st.builds(
-        Transact, st.lists(conditions, max_size=2), *[st.lists(inner, max_size=3)] * 2
+        EtcdTxn, st.lists(conditions, max_size=2), *[st.lists(inner, max_size=3)] * 2
     ),
     max_leaves=6,
 )
 operations = st.one_of(
-    st.builds(Transact, st.just(()), st.lists(steps, max_size=4)),
-    st.builds(GrantNamed, numbers, numbers),
-    st.builds(RenewNamed, numbers, numbers),
-    st.builds(EndNamed, numbers),
-    st.builds(InspectNamed, numbers, flags),
-    st.builds(Retire, numbers),
+    st.builds(EtcdTxn, st.just(()), st.lists(steps, max_size=4)),
+    st.builds(EtcdLeaseGrant, numbers, numbers),
+    st.builds(EtcdLeaseRenew, numbers, numbers),
+    st.builds(EtcdLeaseRevoke, numbers),
+    st.builds(EtcdLeaseInspect, numbers, flags),
+    st.builds(EtcdCompact, numbers),
 )
 
 
@@ -273,14 +286,14 @@ operations = st.one_of(
 @given(st.lists(operations, max_size=6))
 def test_any_operation_is_answered_and_a_refused_one_changes_nothing(drawn: list[Any]) -> None:
     group = Group()
-    group.do(GrantNamed(7, TTL_US))
-    do(group, Set(b"a", b"1", 7), Set(b"b", b"2"))
+    group.do(EtcdLeaseGrant(7, TTL_US))
+    do(group, EtcdPut(b"a", b"1", 7), EtcdPut(b"b", b"2"))
     for operation in drawn:
         before = rows(group.state)
         result = group.do(operation)
         if isinstance(result, Failed):
             assert rows(group.state) == before
-        elif isinstance(result, Transacted):
+        elif isinstance(result, EtcdTxnResult):
             assert result.revision == group.machine.revision
 
 
@@ -289,17 +302,17 @@ def random_operation(draw: random.Random, revision: int) -> Any:
     some = [b"%d" % number for number in draw.sample(range(8), 4)]
     return draw.choice(
         [
-            GrantNamed(name, draw.choice((SECOND_US, TTL_US))),
-            GrantNamed(name, TTL_US),
-            EndNamed(name),
-            Transact((), tuple(Set(each, b"", name) for each in some)),
-            Transact((), tuple(Set(each, b"", name) for each in some)),
-            Transact((), (Set(key, b"1", keep_lease=True, previous=True), ALL)),
-            Transact((), (Remove(key, b"", previous=True), Set(b"+", b"", name))),
-            Deferring(Txn((), tuple(Put(each, b"") for each in some), ())),
+            EtcdLeaseGrant(name, draw.choice((SECOND_US, TTL_US))),
+            EtcdLeaseGrant(name, TTL_US),
+            EtcdLeaseRevoke(name),
+            EtcdTxn((), tuple(EtcdPut(each, b"", name) for each in some)),
+            EtcdTxn((), tuple(EtcdPut(each, b"", name) for each in some)),
+            EtcdTxn((), (EtcdPut(key, b"1", keep_lease=True, previous=True), ALL)),
+            EtcdTxn((), (EtcdDelete(key, b"", previous=True), EtcdPut(b"+", b"", name))),
+            DeferredWrite(Txn((), tuple(Put(each, b"") for each in some), ())),
             Append(key, b"2"),
             Put(key, b""),
-            Retire(max(0, revision - 8)),
+            EtcdCompact(max(0, revision - 8)),
         ]
     )
 
@@ -326,7 +339,9 @@ def test_every_revision_keeps_its_leases_through_restarts_slices_and_sweeps(seed
 
 def test_a_condition_sees_the_values_of_raycons_as_empty_from_format_5_on(group: Group) -> None:
     group.do(Put(b"raycons/a", b"secret"))
-    guess = Transact((Condition(b"raycons/a", None, Subject.VALUE, Relation.EQUAL, b"secret"),), ())
+    guess = EtcdTxn(
+        (EtcdCompare(b"raycons/a", None, CompareTarget.VALUE, Relation.EQUAL, b"secret"),), ()
+    )
     assert [group.do(guess, version).succeeded for version in (4, 5)] == [(True,), (False,)]
 
 
@@ -339,13 +354,13 @@ def test_a_new_leader_renews_each_named_lease_once_and_no_other(
     monkeypatch.setattr("raycons.machines.kv.etcd.operations._MAX_RENEWED", 2)
     unnamed = group.lease()
     for name in range(1, 7):
-        group.do(GrantNamed(name, TTL_US))
+        group.do(EtcdLeaseGrant(name, TTL_US))
     group.pass_time(TTL_US - SECOND_US)
     group.machine.leader_changed()
-    group.do(EndNamed(6))
+    group.do(EtcdLeaseRevoke(6))
     assert sustain() == sustain() is not None  # a proposal may get lost
     for _ in range(3):
         group.apply(sustain())
     assert sustain() is None
-    left_us = [group.do(InspectNamed(name)).left_us for name in (unnamed, 1, 2, 3, 4, 5)]
+    left_us = [group.do(EtcdLeaseInspect(name)).left_us for name in (unnamed, 1, 2, 3, 4, 5)]
     assert left_us == [SECOND_US, *[TTL_US] * 5]

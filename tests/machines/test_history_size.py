@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Compact, Delete, Operation, Put, Range, Sweep, Txn
-from raycons.machines.kv.coordination import CarryOn, Changes, Deferring
+from raycons.machines.kv.coordination import ApplyDeferred, DeferredWrite, GetChanges
 from raycons.machines.kv.formats import AnyOperation, AnyResults, Replies
 from raycons.machines.kv.keys import BULK, SIZES, after_prefix
 from raycons.machines.kv.mvcc.compaction import FAR_TOO_LARGE, GRACE_US
@@ -55,15 +55,15 @@ class Replica:
         return sum(map(len, self.state.tables[Table.HISTORY].values()))
 
     def changes(self, after: int) -> list[tuple[bytes, bytes | None]]:
-        answer = self.machine.ask(1, msgspec.msgpack.encode([Changes(b"", b"", after)]))
+        answer = self.machine.ask(1, msgspec.msgpack.encode([GetChanges(b"", b"", after)]))
         done: Any = msgspec.msgpack.decode(answer or b"", type=Replies)[0]
         return [(change.key, change.value) for change in done.changes]
 
-    def fill(self, prefix: bytes, values: int, value_bytes: int) -> Deferring:
+    def fill(self, prefix: bytes, values: int, value_bytes: int) -> DeferredWrite:
         """Put so many keys; returns their deletion."""
         for number in range(values):
             self.do(Put(prefix + b"%04d" % number, bytes(value_bytes)))
-        return Deferring(Delete(prefix, after_prefix(prefix)))
+        return DeferredWrite(Delete(prefix, after_prefix(prefix)))
 
 
 def test_history_beyond_the_bound_is_compacted_after_a_while() -> None:
@@ -92,7 +92,7 @@ def test_a_far_larger_history_is_compacted_at_once() -> None:
 def test_a_long_deletion_counts_at_its_own_revision() -> None:
     replica = Replica()
     deletion = replica.do(replica.fill(b"large/", 30, 10 * KIB))
-    replica.do(CarryOn(2))
+    replica.do(ApplyDeferred(2))
     kept = [replica.do(Put(b"a", b"%d" % number)).revision for number in range(3)]
     replica.settle()
     replica.time_us += GRACE_US
@@ -158,7 +158,7 @@ def test_replicas_count_alike_whenever_they_restart(steps: list[tuple[Operation,
     limits = KeyValueSettings(short_range=1, short_txn=1, keep_bytes=150, bucket_bytes=40)
     leader, follower = Replica(limits), Replica(limits)
     for operation, restarts in steps:
-        sent = Deferring(operation) if isinstance(operation, Delete | Txn) else operation
+        sent = DeferredWrite(operation) if isinstance(operation, Delete | Txn) else operation
         assert leader.do(sent) == follower.do(sent)
         leader.time_us = follower.time_us = leader.time_us + GRACE_US // 2
         if restarts:

@@ -10,16 +10,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from raycons.kv.pages import Pages
+from raycons.kv.pages import RangePager
 from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings, keys, records
 from raycons.machines.kv.commands import (
     Append,
     Compact,
     Compare,
+    CompareAndSwap,
     Delete,
+    DeleteDeferred,
     DeleteDone,
-    Erasing,
     Failed,
     Operation,
     Put,
@@ -29,7 +30,6 @@ from raycons.machines.kv.commands import (
     Relation,
     Result,
     Results,
-    Swap,
     Sweep,
     SweepDone,
     Target,
@@ -37,15 +37,15 @@ from raycons.machines.kv.commands import (
     TxnDone,
 )
 from raycons.machines.kv.coordination import (
-    Attach,
-    CarryOn,
-    Deferring,
-    End,
-    Ended,
-    Erased,
-    ErasedDone,
-    Grant,
-    Granted,
+    ApplyDeferred,
+    DeferredWrite,
+    DeletedCount,
+    GetDeletedCount,
+    GrantLease,
+    LeaseGranted,
+    PutAttached,
+    Revoked,
+    RevokeLease,
 )
 from raycons.machines.kv.formats import AnyOperation, AnyResults, Replies
 from raycons.machines.kv.mvcc import undo, versions
@@ -92,7 +92,7 @@ compares = st.builds(
 )
 branches = st.lists(puts | appends | deletes | ranges, max_size=4).map(tuple)
 txns = st.builds(Txn, st.lists(compares, max_size=2).map(tuple), branches, branches)
-swaps = st.builds(Swap, user_keys, st.none() | values, values)
+swaps = st.builds(CompareAndSwap, user_keys, st.none() | values, values)
 operations: st.SearchStrategy[Operation] = (
     puts
     | puts
@@ -132,7 +132,7 @@ class AgainstReference(RuleBasedStateMachine):
     @rule(batch=st.lists(operations, min_size=1, max_size=6))
     def apply(self, batch: list[Operation]) -> None:
         sent = [
-            Deferring(each) if self.defers and isinstance(each, Delete | Txn) else each
+            DeferredWrite(each) if self.defers and isinstance(each, Delete | Txn) else each
             for each in batch
         ]
         for operation, result in zip(batch, self.do(*sent), strict=True):
@@ -144,7 +144,7 @@ class AgainstReference(RuleBasedStateMachine):
 
     def counted(self, result: Any, expected: Any) -> Any:
         """`result` with the expected number for each erasure, which `erase_it_all` checks."""
-        if isinstance(result, Erasing):
+        if isinstance(result, DeleteDeferred):
             self.deleted[result.erasure] = expected.deleted
             return DeleteDone(result.revision, expected.deleted)
         if isinstance(result, TxnDone) and isinstance(expected, TxnDone):
@@ -157,31 +157,31 @@ class AgainstReference(RuleBasedStateMachine):
         """Some keys vanish with their lease, unless somebody sets them before."""
         if not self.defers:
             return
-        (lease,) = self.do(Grant(1))
-        assert isinstance(lease, Granted)
+        (lease,) = self.do(GrantLease(1))
+        assert isinstance(lease, LeaseGranted)
         for key in keys:
-            self.do(Attach(Put(key, value), lease.lease))
+            self.do(PutAttached(Put(key, value), lease.lease))
             self.reference.do(Put(key, value))
         spared = min(keys)
         self.apply([Put(spared, value), Delete(max(keys), b"")])
         left = [key for key in keys if key != spared and key in self.reference.history[-1]]
-        (ended,) = self.do(End(lease.lease))
+        (ended,) = self.do(RevokeLease(lease.lease))
         self.reference.do(Txn((), tuple(map(Delete, left)), ()))
-        assert ended == Ended(self.reference.revision, True)
+        assert ended == Revoked(self.reference.revision, True)
 
     @rule(records=st.integers(1, 3))
     def erase(self, records: int) -> None:
         if self.defers:
-            (done,) = self.do(CarryOn(records))
+            (done,) = self.do(ApplyDeferred(records))
             assert isinstance(done, SweepDone)
 
     @rule()
     def erase_it_all(self) -> None:
-        while self.defers and self.do(CarryOn(2)) != (SweepDone(0, True),):
+        while self.defers and self.do(ApplyDeferred(2)) != (SweepDone(0, True),):
             pass
         for erasure, expected in self.deleted.items():
-            answer = self.machine.query(msgspec.msgpack.encode([Erased(erasure)]))
-            assert msgspec.msgpack.decode(answer, type=Replies) == (ErasedDone(expected, True),)
+            answer = self.machine.query(msgspec.msgpack.encode([GetDeletedCount(erasure)]))
+            assert msgspec.msgpack.decode(answer, type=Replies) == (DeletedCount(expected, True),)
 
     @rule(batch=st.lists(ranges, min_size=1, max_size=4))
     def query(self, batch: list[Range]) -> None:
@@ -195,7 +195,7 @@ class AgainstReference(RuleBasedStateMachine):
     def query_in_parts(self, asked: Range) -> None:
         """The parts of a range, each a query of its own, are the range at the first revision."""
         expected = self.reference.do(msgspec.structs.replace(asked, limit=0, uncounted=False))
-        pages, counted, pairs = Pages(msgspec.structs.replace(asked, limit=0)), 0, []
+        pages, counted, pairs = RangePager(msgspec.structs.replace(asked, limit=0)), 0, []
         while pages.query is not None:
             answer = self.machine.query(msgspec.msgpack.encode([pages.query]))
             (part,) = msgspec.msgpack.decode(answer, type=Results)
@@ -260,7 +260,7 @@ class TestWithErasures(AgainstReference.TestCase):  # type: ignore[misc,valid-ty
     def setUp(self) -> None:
         for owner, name, value in (
             (AgainstReference, "defers", True),
-            (versions, "_MOST_INTERVALS", 2),
+            (versions, "_MAX_INTERVALS", 2),
         ):
             patched = patch.object(owner, name, value)
             patched.start()

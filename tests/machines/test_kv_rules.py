@@ -15,10 +15,11 @@ from raycons.machines.kv.commands import (
     Compact,
     CompactDone,
     Compare,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Operation,
     Put,
@@ -28,7 +29,6 @@ from raycons.machines.kv.commands import (
     Relation,
     Result,
     Results,
-    Swap,
     SwapDone,
     Sweep,
     SweepDone,
@@ -83,7 +83,7 @@ def store() -> Store:
     return Store()
 
 
-def refused(result: Result, reason: Failure, bound: int = 0) -> bool:
+def refused(result: Result, reason: FailureCode, bound: int = 0) -> bool:
     return isinstance(result, Failed) and (result.reason, result.bound) == (reason, bound)
 
 
@@ -102,7 +102,12 @@ def test_puts_are_answered_before_they_are_carried_out(store: Store) -> None:
     puts = msgspec.msgpack.encode([Put(b"a", b"1"), Put(b"b", b"1")])
     answer = store.machine.apply(Command(1, 1, 0, 1, puts), tell)
     assert told == [(answer, 0)]
-    for other in (Delete(b"a"), Swap(b"b", b"9", b"2"), Append(b"a", b"1"), Put(b"", b"1")):
+    for other in (
+        Delete(b"a"),
+        CompareAndSwap(b"b", b"9", b"2"),
+        Append(b"a", b"1"),
+        Put(b"", b"1"),
+    ):
         mixed = msgspec.msgpack.encode([Put(b"c", b"1"), other])
         store.machine.apply(Command(1, 1, 0, 1, mixed), tell)
     assert len(told) == 1, "what others answer is known once they are done"
@@ -150,7 +155,7 @@ def test_operations_behind_a_full_answer_are_not_carried_out() -> None:
 def test_a_failed_swap_does_not_return_the_value() -> None:
     store = Store(KeyValueSettings())
     store.do(Put(b"a", bytes(10**6)))
-    command = Command(1, 1, 0, 1, msgspec.msgpack.encode([Swap(b"a", b"1", b"2")] * 20))
+    command = Command(1, 1, 0, 1, msgspec.msgpack.encode([CompareAndSwap(b"a", b"1", b"2")] * 20))
     assert len(store.machine.apply(command)) < 1000
 
 
@@ -162,9 +167,9 @@ def test_a_transaction_that_reads_more_than_an_answer_holds_changes_nothing() ->
     assert isinstance(done, TxnDone)
     for more in Range(b"a"), Range(b"a", revision=1):
         [result] = store.do(Txn((), (Put(b"c", b"2"), *reads, more), ()))
-        assert refused(result, Failure.ANSWER_TOO_LARGE, 1000)
+        assert refused(result, FailureCode.ANSWER_TOO_LARGE, 1000)
     [result] = store.do(Txn((), (Put(b"c", bytes(900)), *reads, Range(b"c")), ()))
-    assert refused(result, Failure.ANSWER_TOO_LARGE, 1000)
+    assert refused(result, FailureCode.ANSWER_TOO_LARGE, 1000)
     [kept] = store.ask(Range(b"c"))
     assert kept.pairs[0].value == b"1"
 
@@ -184,7 +189,9 @@ def test_the_ranges_of_a_transaction_share_the_room() -> None:
 def test_a_command_that_changes_nothing_writes_nothing(store: Store) -> None:
     store.do(Put(b"a", b"1"))
     before = store.state.puts
-    store.do(Delete(b"x"), Range(b"a"), Swap(b"a", b"no", b"2"), Txn((), (Range(b"a"),), ()))
+    store.do(
+        Delete(b"x"), Range(b"a"), CompareAndSwap(b"a", b"no", b"2"), Txn((), (Range(b"a"),), ())
+    )
     assert store.state.puts == before
 
 
@@ -259,14 +266,14 @@ def test_old_revisions_show_what_was_there(store: Store) -> None:
 def test_a_future_revision_is_refused(store: Store) -> None:
     store.do(Put(b"a", b"1"))
     (result,) = store.ask(Range(b"a", revision=2))
-    assert refused(result, Failure.FUTURE_REVISION, 1)
+    assert refused(result, FailureCode.FUTURE_REVISION, 1)
 
 
 def test_swap(store: Store) -> None:
-    assert store.do(Swap(b"a", b"1", b"2")) == (SwapDone(0, False),)
-    assert store.do(Swap(b"a", None, b"1")) == (SwapDone(1, True),)
-    assert store.do(Swap(b"a", None, b"2")) == (SwapDone(1, False),)
-    assert store.do(Swap(b"a", b"1", b"2")) == (SwapDone(2, True),)
+    assert store.do(CompareAndSwap(b"a", b"1", b"2")) == (SwapDone(0, False),)
+    assert store.do(CompareAndSwap(b"a", None, b"1")) == (SwapDone(1, True),)
+    assert store.do(CompareAndSwap(b"a", None, b"2")) == (SwapDone(1, False),)
+    assert store.do(CompareAndSwap(b"a", b"1", b"2")) == (SwapDone(2, True),)
 
 
 @pytest.mark.parametrize(
@@ -350,7 +357,7 @@ def test_a_malformed_transaction_changes_nothing(
     store.do(Put(b"a", b"1"))
     before = rows(store.state)
     (result,) = store.do(Txn((), branch, ()) if taken else Txn((), (), branch))
-    assert refused(result, Failure.INVALID)
+    assert refused(result, FailureCode.INVALID)
     assert rows(store.state) == before
 
 
@@ -377,7 +384,7 @@ def test_an_append_beyond_the_limit_names_it_and_changes_nothing(store: Store) -
     before = rows(store.state)
     for beyond in (Append(b"a", b"v"), Txn((), (Put(b"b", b"1"), Append(b"a", b"v")), ())):
         (result,) = store.do(beyond)
-        assert refused(result, Failure.TOO_LARGE, 16)
+        assert refused(result, FailureCode.TOO_LARGE, 16)
         assert isinstance(result, Failed)
         assert "b'a' has 16 bytes, and 1 more would pass the 16" in result.message
         assert "another key" in result.message
@@ -392,14 +399,14 @@ def test_an_append_in_a_transaction_adds_to_what_was_there_before(store: Store) 
     assert done == (TxnDone(2, True, (PutDone(2), found, PutDone(2))),)
     for other in (Put(b"a", b""), Append(b"a", b""), Delete(b"a")):
         (result,) = store.do(Txn((), (Append(b"a", b"2"), other), ()))
-        assert refused(result, Failure.INVALID)
+        assert refused(result, FailureCode.INVALID)
 
 
 def test_a_bad_revision_inside_a_transaction_stops_it_before_its_writes(store: Store) -> None:
     store.do(Put(b"a", b"1"))
     before = rows(store.state)
     (result,) = store.do(Txn((), (Put(b"a", b"2"), Range(b"a", revision=2)), ()))
-    assert refused(result, Failure.FUTURE_REVISION, 1)
+    assert refused(result, FailureCode.FUTURE_REVISION, 1)
     assert rows(store.state) == before
 
 
@@ -411,9 +418,9 @@ def test_a_bad_revision_inside_a_transaction_stops_it_before_its_writes(store: S
         Put(b"k", b"v" * 17),
         Append(b"", b"v"),
         Append(b"k" * 9, b"v"),
-        Swap(b"", None, b"v"),
-        Swap(b"k" * 9, None, b"v"),
-        Swap(b"k", None, b"v" * 17),
+        CompareAndSwap(b"", None, b"v"),
+        CompareAndSwap(b"k" * 9, None, b"v"),
+        CompareAndSwap(b"k", None, b"v" * 17),
         Delete(b""),
         Range(b""),
         Range(b"a", limit=-1),
@@ -432,7 +439,7 @@ def test_a_bad_argument_is_refused_and_its_neighbours_go_on(
     first, result, last = store.do(Put(b"a", b"1"), operation, Put(b"a", b"2"))
     assert (first, last) == (PutDone(1), PutDone(2))
     assert isinstance(result, Failed)
-    assert result.reason == Failure.INVALID
+    assert result.reason == FailureCode.INVALID
     assert result.message
 
 
@@ -451,7 +458,7 @@ def test_bytes_that_are_no_command_are_answered(store: Store) -> None:
             store.machine.query(data),
         ):
             (result,) = msgspec.msgpack.decode(answer, type=Results)
-            assert refused(result, Failure.INVALID), data
+            assert refused(result, FailureCode.INVALID), data
     for _ in range(2000):
         store.machine.query(source.randbytes(source.randrange(20)))
     assert rows(store.state) == before
@@ -462,14 +469,14 @@ def test_compaction_refuses_older_reads_at_once(store: Store) -> None:
     assert store.do(Compact(2)) == (CompactDone(3, 2),)
     for asked in (Range(b"a", revision=1), Range(b"", b"", revision=1)):
         (result,) = store.ask(asked)
-        assert refused(result, Failure.COMPACTED, 2)
+        assert refused(result, FailureCode.COMPACTED, 2)
     (result,) = store.ask(Range(b"a", revision=2))
     assert isinstance(result, RangeDone)
     assert result.pairs[0].value == b"2"
     (again,) = store.do(Compact(2))
-    assert refused(again, Failure.COMPACTED, 2)
+    assert refused(again, FailureCode.COMPACTED, 2)
     (beyond,) = store.do(Compact(4))
-    assert refused(beyond, Failure.FUTURE_REVISION, 3)
+    assert refused(beyond, FailureCode.FUTURE_REVISION, 3)
 
 
 def test_what_a_command_overwrites_is_one_page(store: Store) -> None:

@@ -14,33 +14,33 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import (
+    CompareAndSwap,
     Delete,
     Failed,
-    Failure,
+    FailureCode,
     Put,
     PutDone,
     Range,
     Results,
-    Swap,
     Txn,
 )
 from raycons.machines.kv.coordination import (
-    Add,
-    Added,
-    Attach,
     Claim,
-    Claimants,
-    Claimed,
-    End,
-    Ended,
-    Grant,
-    Granted,
-    Holding,
-    Lapse,
+    ClaimsListed,
+    ClaimState,
+    ExpireDue,
+    FencedWrite,
+    GrantLease,
+    Increment,
+    Incremented,
+    LeaseGranted,
+    LeasesRenewed,
+    ListClaims,
+    PutAttached,
     Release,
-    Renew,
-    Renewed,
-    Who,
+    RenewLeases,
+    Revoked,
+    RevokeLease,
 )
 from raycons.machines.kv.formats import AnyOperation, AnyResult, AnyResults, Replies
 
@@ -66,14 +66,14 @@ class Group:
         return result
 
     def lease(self, ttl_us: int = TTL_US) -> int:
-        granted = self.do(Grant(ttl_us))
-        assert isinstance(granted, Granted)
+        granted = self.do(GrantLease(ttl_us))
+        assert isinstance(granted, LeaseGranted)
         return granted.lease
 
     def token(self, lease: int, number: int = 1, name: bytes = b"lock") -> int:
         """Of a claim that is made now or was made before; 0 while it waits."""
         claimed = self.do(Claim(lease, number, name))
-        assert isinstance(claimed, Claimed)
+        assert isinstance(claimed, ClaimState)
         return claimed.token
 
     def get(self, key: bytes) -> bytes | None:
@@ -105,9 +105,9 @@ def test_a_lock_goes_from_one_to_the_next_with_rising_tokens(group: Group) -> No
     first, second, third = (group.lease() for _ in range(3))
     token = group.token(first)
     assert token > 0
-    assert group.do(Claim(second, 1, b"lock")) == Claimed(0, True)
-    assert group.do(Claim(third, 1, b"lock")) == Claimed(0, True)
-    assert group.do(Release(first, 1)) == Ended(token + 1, True)
+    assert group.do(Claim(second, 1, b"lock")) == ClaimState(0, True)
+    assert group.do(Claim(third, 1, b"lock")) == ClaimState(0, True)
+    assert group.do(Release(first, 1)) == Revoked(token + 1, True)
     assert group.token(second) == token + 1
     assert group.token(third) == 0
 
@@ -117,12 +117,12 @@ def test_an_ended_lease_gives_its_lock_to_a_living_waiter_in_the_same_entry(grou
     token = group.token(holder)
     group.token(dead)
     group.token(waiter)
-    group.do(End(dead))
-    assert isinstance(group.do(End(holder)), Ended)
+    group.do(RevokeLease(dead))
+    assert isinstance(group.do(RevokeLease(holder)), Revoked)
     assert group.token(waiter) == token + 1
     refused = group.do(Claim(dead, 2, b"lock"))
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.LEASE_ENDED
+    assert refused.reason is FailureCode.LEASE_ENDED
 
 
 def test_a_release_names_the_claim_not_the_lock(group: Group) -> None:
@@ -131,23 +131,23 @@ def test_a_release_names_the_claim_not_the_lock(group: Group) -> None:
     group.token(second)
     group.do(Release(first, 1))
     held = group.token(second)
-    assert group.do(Release(first, 1)) == Ended(held, False)  # sent again, late
+    assert group.do(Release(first, 1)) == Revoked(held, False)  # sent again, late
     assert group.token(second) == held
 
 
 def test_a_claim_that_comes_after_its_release_is_never_made(group: Group) -> None:
     lease, other = group.lease(), group.lease()
     group.do(Release(lease, 1))
-    assert group.do(Claim(lease, 1, b"lock")) == Claimed(0, False)
+    assert group.do(Claim(lease, 1, b"lock")) == ClaimState(0, False)
     assert group.token(other) > 0
 
 
 def test_a_copy_of_a_claim_that_comes_after_its_release_makes_it_not_again(group: Group) -> None:
     lease = group.lease()
     assert group.token(lease)
-    assert group.do(Release(lease, 1)) == Ended(1, True)
-    assert group.do(Claim(lease, 1, b"lock")) == Claimed(0, False)
-    assert group.do(Release(lease, 2, settled=3, late=False)) == Ended(1, False)
+    assert group.do(Release(lease, 1)) == Revoked(1, True)
+    assert group.do(Claim(lease, 1, b"lock")) == ClaimState(0, False)
+    assert group.do(Release(lease, 2, settled=3, late=False)) == Revoked(1, False)
     stored = [row for _, key, row in rows(group.state) if key.startswith(b"\x06")]
     assert [msgspec.msgpack.decode(row)[-1] for row in stored] == [[1]]
 
@@ -179,37 +179,39 @@ def test_only_replicated_time_and_no_later_renewal_end_a_lease(group: Group) -> 
     group.now_us += TTL_US + 1
     proposed = group.machine.due(group.now_us)
     assert proposed is not None
-    assert group.do(Renew((lease, 77))) == Renewed((77,))  # it overtakes the proposal in the log
-    assert group.do(msgspec.msgpack.decode(proposed, type=tuple[Lapse])[0]) == Ended(1, False)
-    assert group.do(Renew((lease,))) == Renewed(())
+    assert group.do(RenewLeases((lease, 77))) == LeasesRenewed(
+        (77,)
+    )  # it overtakes the proposal in the log
+    assert group.do(msgspec.msgpack.decode(proposed, type=tuple[ExpireDue])[0]) == Revoked(1, False)
+    assert group.do(RenewLeases((lease,))) == LeasesRenewed(())
     group.pass_time(TTL_US + 1)
-    assert group.do(Renew((lease,))) == Renewed((lease,))
+    assert group.do(RenewLeases((lease,))) == LeasesRenewed((lease,))
 
 
 def test_a_death_that_a_renewal_disproves_ends_nothing(group: Group) -> None:
     lease = group.lease()
-    group.do(Renew((lease,)))
-    assert group.do(End(lease, renewals=0)) == Ended(0, False)
-    assert group.do(End(lease, renewals=1)) == Ended(0, True)
+    group.do(RenewLeases((lease,)))
+    assert group.do(RevokeLease(lease, renewals=0)) == Revoked(0, False)
+    assert group.do(RevokeLease(lease, renewals=1)) == Revoked(0, True)
 
 
 def test_keys_end_with_their_lease_all_at_one_revision(group: Group) -> None:
     lease = group.lease()
     for key in (b"a", b"b", b"c"):
-        group.do(Attach(Put(key, b"up"), lease))
+        group.do(PutAttached(Put(key, b"up"), lease))
     group.do(Put(b"b", b"stays"))  # set again, without the lease
     group.do(Delete(b"c"))
     group.do(Put(b"c", b"new"))
     revision = group.machine.revision
-    assert group.do(End(lease)) == Ended(revision + 1, True)
+    assert group.do(RevokeLease(lease)) == Revoked(revision + 1, True)
     assert [group.get(key) for key in (b"a", b"b", b"c")] == [None, b"stays", b"new"]
 
 
 def test_a_key_ends_after_its_own_time_unless_it_is_set_again(group: Group) -> None:
     for key in (b"page", b"kept", b"moved"):
-        group.do(Attach(Put(key, b"1"), ttl_us=SECOND_US))
+        group.do(PutAttached(Put(key, b"1"), ttl_us=SECOND_US))
     group.do(Txn((), (Put(b"kept", b"2"),), ()))
-    group.do(Attach(Put(b"moved", b"2"), ttl_us=2 * SECOND_US))
+    group.do(PutAttached(Put(b"moved", b"2"), ttl_us=2 * SECOND_US))
     group.pass_time(SECOND_US + 1)
     assert [group.get(key) for key in (b"page", b"kept", b"moved")] == [None, b"2", b"2"]
     group.pass_time(SECOND_US)
@@ -229,7 +231,7 @@ def test_expired_keys_are_deleted_at_the_pace_at_which_the_disks_have_room(group
     group.machine.load()
     keys = b"a", b"b", b"c"
     for key in keys:
-        group.do(Attach(Put(key, bytes(100)), ttl_us=SECOND_US))
+        group.do(PutAttached(Put(key, bytes(100)), ttl_us=SECOND_US))
     lease, waiter = group.lease(SECOND_US), group.lease()
     group.token(lease)
     group.pass_time(SECOND_US + 1)
@@ -250,14 +252,18 @@ def test_a_write_that_depends_on_a_lost_lock_is_refused_whole(group: Group) -> N
     lease, next_one = group.lease(), group.lease()
     group.token(lease)
     group.token(next_one)
-    held = Holding(((lease, 1),), Put(b"index", b"new"))
+    held = FencedWrite(((lease, 1),), Put(b"index", b"new"))
     assert isinstance(group.do(held), PutDone)
     group.do(Release(lease, 1))
-    for operation in (Put(b"index", b"old"), Delete(b"index"), Swap(b"index", b"new", b"old")):
-        refused = group.do(Holding(((lease, 1),), operation))
+    for operation in (
+        Put(b"index", b"old"),
+        Delete(b"index"),
+        CompareAndSwap(b"index", b"new", b"old"),
+    ):
+        refused = group.do(FencedWrite(((lease, 1),), operation))
         assert isinstance(refused, Failed)
-        assert refused.reason is Failure.NOT_HELD
-    waiting = group.do(Holding(((next_one, 1), (lease, 1)), Put(b"index", b"old")))
+        assert refused.reason is FailureCode.NOT_HELD
+    waiting = group.do(FencedWrite(((next_one, 1), (lease, 1)), Put(b"index", b"old")))
     assert isinstance(waiting, Failed)
     assert group.get(b"index") == b"new"
 
@@ -265,8 +271,8 @@ def test_a_write_that_depends_on_a_lost_lock_is_refused_whole(group: Group) -> N
 def test_readers_do_not_starve_a_writer(group: Group) -> None:
     reader, writer, late = (group.lease() for _ in range(3))
     assert group.do(Claim(reader, 1, b"table", 1, 100)).token  # type: ignore[union-attr]
-    assert group.do(Claim(writer, 1, b"table", 100, 100)) == Claimed(0, True)
-    assert group.do(Claim(late, 1, b"table", 1, 100)) == Claimed(0, True)
+    assert group.do(Claim(writer, 1, b"table", 100, 100)) == ClaimState(0, True)
+    assert group.do(Claim(late, 1, b"table", 1, 100)) == ClaimState(0, True)
     group.do(Release(writer, 1))  # it gives up, and holds up nobody behind it
     assert group.do(Claim(late, 1, b"table", 1, 100)).token  # type: ignore[union-attr]
 
@@ -277,7 +283,7 @@ def test_a_stuck_holder_loses_the_lock_and_keeps_its_lease(group: Group) -> None
     group.token(waiter)
     group.pass_time(SECOND_US + 1)
     assert group.token(waiter)
-    assert group.do(Renew((stuck,))) == Renewed(())
+    assert group.do(RenewLeases((stuck,))) == LeasesRenewed(())
 
 
 def test_a_capacity_is_fixed_while_anybody_claims_the_name(group: Group) -> None:
@@ -285,7 +291,7 @@ def test_a_capacity_is_fixed_while_anybody_claims_the_name(group: Group) -> None
     group.do(Claim(lease, 1, b"llm", 1, 10))
     refused = group.do(Claim(lease, 2, b"llm", 1, 3))
     assert isinstance(refused, Failed)
-    assert (refused.reason, refused.bound) == (Failure.CAPACITY, 10)
+    assert (refused.reason, refused.bound) == (FailureCode.CAPACITY, 10)
     group.do(Release(lease, 1))
     assert group.do(Claim(lease, 3, b"llm", 1, 3)).token  # type: ignore[union-attr]
 
@@ -293,39 +299,39 @@ def test_a_capacity_is_fixed_while_anybody_claims_the_name(group: Group) -> None
 def test_a_claim_without_waiting_is_not_queued(group: Group) -> None:
     first, second = group.lease(), group.lease()
     group.token(first)
-    assert group.do(Claim(second, 1, b"lock", waits=False)) == Claimed(0, False)
+    assert group.do(Claim(second, 1, b"lock", waits=False)) == ClaimState(0, False)
     group.do(Release(first, 1))
     assert group.do(Claim(second, 2, b"lock", waits=False)).token  # type: ignore[union-attr]
 
 
 def test_a_counter_counts(group: Group) -> None:
-    assert group.do(Add(b"n", 3)) == Added(1, 3)
-    assert group.do(Add(b"n", -5)) == Added(2, -2)
+    assert group.do(Increment(b"n", 3)) == Incremented(1, 3)
+    assert group.do(Increment(b"n", -5)) == Incremented(2, -2)
     assert group.get(b"n") == b"-2"
     for held in (b"1_0", b" 1", b"", b"x", b"9" * 18, "٣".encode()):
         group.do(Put(b"n", held))
-        answer = group.do(Add(b"n", 1))
+        answer = group.do(Increment(b"n", 1))
         if held:
             assert isinstance(answer, Failed)
-            assert answer.reason is Failure.NOT_A_NUMBER
+            assert answer.reason is FailureCode.NOT_A_NUMBER
         assert group.get(b"n") == (held or b"1")
 
 
 def test_the_holder_and_the_waiters_of_a_lock_are_listed_in_order(group: Group) -> None:
     leases = []
     for owner in (b"ann", b"bob"):
-        granted = group.do(Grant(TTL_US, owner))
-        assert isinstance(granted, Granted)
+        granted = group.do(GrantLease(TTL_US, owner))
+        assert isinstance(granted, LeaseGranted)
         leases.append(granted.lease)
         group.do(Claim(granted.lease, 1, b"lock/a"))
         group.do(Claim(granted.lease, 2, b"other"))
         group.now_us += SECOND_US
-    group.do(Renew((leases[0],)))
-    answer = group.machine.query(msgspec.msgpack.encode((Who(b"lock/"),)))
+    group.do(RenewLeases((leases[0],)))
+    answer = group.machine.query(msgspec.msgpack.encode((ListClaims(b"lock/"),)))
     ((time_us, claims),) = [
         (reply.time_us, reply.claims)
         for reply in msgspec.msgpack.decode(answer, type=Replies)
-        if isinstance(reply, Claimants)
+        if isinstance(reply, ClaimsListed)
     ]
     assert [(claim.owner, claim.token > 0) for claim in claims] == [(b"ann", True), (b"bob", False)]
     assert [time_us - claim.since_us for claim in claims] == [2 * SECOND_US, SECOND_US]
@@ -334,15 +340,15 @@ def test_the_holder_and_the_waiters_of_a_lock_are_listed_in_order(group: Group) 
 @pytest.mark.parametrize(
     "operation",
     [
-        Grant(0),
-        Grant(1, b"x" * 2000),
+        GrantLease(0),
+        GrantLease(1, b"x" * 2000),
         Claim(0, 1, b""),
         Claim(0, 1, b"a", 2, 1),
         Claim(0, 1, b"a", 0, 1),
         Claim(0, 1, b"a", at_most_us=-1),
-        Attach(Put(b"a", b"")),
-        Attach(Put(b"a", b""), 0, -1),
-        Attach(Put(b"", b""), 0, 1),
+        PutAttached(Put(b"a", b"")),
+        PutAttached(Put(b"a", b""), 0, -1),
+        PutAttached(Put(b"", b""), 0, 1),
     ],
 )
 def test_what_no_client_should_send_changes_nothing(group: Group, operation: AnyOperation) -> None:
@@ -352,12 +358,12 @@ def test_what_no_client_should_send_changes_nothing(group: Group, operation: Any
     before = rows(group.state)
     refused = group.do(operation)
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.INVALID
+    assert refused.reason is FailureCode.INVALID
     assert rows(group.state) == before
 
 
 def test_an_entry_of_the_first_format_is_read_as_the_first_release_read_it(group: Group) -> None:
-    refused = group.do(Grant(TTL_US), version=1)
+    refused = group.do(GrantLease(TTL_US), version=1)
     assert isinstance(refused, Failed)
     assert refused.message == "these bytes are no operations"
     assert not rows(group.state)
@@ -397,10 +403,14 @@ class AgainstOneList(RuleBasedStateMachine):
     @rule(place=leases)
     def renew(self, place: int) -> None:
         lease = self.pick(place)
-        assert self.group.do(Renew((lease,))) == Renewed(() if lease in self.ends else (lease,))
+        assert self.group.do(RenewLeases((lease,))) == LeasesRenewed(
+            () if lease in self.ends else (lease,)
+        )
         if lease in self.ends:
             self.ends[lease] = self.group.now_us + self.ttls_us[lease]
-            self.group.do(End(lease, renewals=0))  # a death that was seen before the renewal
+            self.group.do(
+                RevokeLease(lease, renewals=0)
+            )  # a death that was seen before the renewal
 
     @rule(
         place=leases, number=numbers, name=st.sampled_from(sorted(NAMES)), units=st.integers(1, 3)
@@ -412,7 +422,7 @@ class AgainstOneList(RuleBasedStateMachine):
         if lease not in self.ends:
             assert isinstance(answer, Failed)
         elif (lease, number) in self.gone:
-            assert answer == Claimed(0, False)
+            assert answer == ClaimState(0, False)
         elif not any(claim[:2] == (lease, number) for claim in self.claims):
             self.claims.append((lease, number, name, units))
 
@@ -421,7 +431,7 @@ class AgainstOneList(RuleBasedStateMachine):
         lease = self.pick(place)
         answer = self.group.do(Release(lease, number))
         left = [claim for claim in self.claims if claim[:2] != (lease, number)]
-        assert isinstance(answer, Ended)
+        assert isinstance(answer, Revoked)
         assert answer.ended == (len(left) < len(self.claims))
         self.gone.add((lease, number))
         self.claims = left
@@ -429,7 +439,7 @@ class AgainstOneList(RuleBasedStateMachine):
     @rule(place=leases)
     def end(self, place: int) -> None:
         lease = self.pick(place)
-        self.group.do(End(lease))
+        self.group.do(RevokeLease(lease))
         self.forget({lease})
 
     @rule(by=st.integers(1, 3))

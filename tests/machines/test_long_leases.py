@@ -6,27 +6,27 @@ import msgspec
 import pytest
 
 from raycons.machines.contract import Table
-from raycons.machines.kv.additions import Resume
+from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import (
     Compact,
     Failed,
-    Failure,
+    FailureCode,
     Put,
     Range,
     RangeDone,
     Results,
 )
 from raycons.machines.kv.coordination import (
-    Attach,
     Claim,
-    Claimants,
-    Claimed,
-    End,
-    Ended,
-    Holding,
+    ClaimsListed,
+    ClaimState,
+    FencedWrite,
+    ListClaims,
     Push,
+    PutAttached,
+    Revoked,
+    RevokeLease,
     Take,
-    Who,
 )
 from raycons.machines.kv.formats import AnyOperation, Replies
 from raycons.machines.kv.keys import SIZES
@@ -63,9 +63,9 @@ def finish(group: Group) -> int:
 def test_many_keys_vanish_at_one_revision(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):
-        group.do(Attach(Put(b"key/%d" % number, b""), lease))
+        group.do(PutAttached(Put(b"key/%d" % number, b""), lease))
     before = group.state.writes
-    assert group.do(End(lease)) == Ended(MANY + 1, True)
+    assert group.do(RevokeLease(lease)) == Revoked(MANY + 1, True)
     assert group.state.writes - before < 10
     for _ in range(2):
         assert (count(group), count(group, MANY)) == (0, MANY)
@@ -77,8 +77,8 @@ def test_many_keys_vanish_at_one_revision(group: Group) -> None:
 def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):
-        group.do(Attach(Put(b"key/%d" % number, b""), lease))
-    group.do(End(lease))
+        group.do(PutAttached(Put(b"key/%d" % number, b""), lease))
+    group.do(RevokeLease(lease))
     finish(group)
     group.apply(msgspec.msgpack.encode([Put(b"a", b"") for _ in range(4)]))  # of one command
     group.do(Compact(MANY + 3))
@@ -89,8 +89,8 @@ def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) 
 def test_entries_of_the_second_format_delete_all_keys_themselves(group: Group) -> None:
     lease = group.lease()
     for number in range(MANY):
-        group.do(Attach(Put(b"key/%d" % number, b""), lease))
-    group.do(End(lease), version=2)
+        group.do(PutAttached(Put(b"key/%d" % number, b""), lease))
+    group.do(RevokeLease(lease), version=2)
     assert not group.machine.hurries
 
 
@@ -108,31 +108,31 @@ def test_nobody_holds_what_belonged_to_an_ended_lease(group: Group, takes: bool)
         if takes:
             group.do(Push(b"queue", b""))
         claimed = group.do(claim(ended, number))
-        assert isinstance(claimed, Claimed)
+        assert isinstance(claimed, ClaimState)
         tokens.append(claimed.token)
-    assert group.do(claim(other, 7)) == Claimed(0, True)
+    assert group.do(claim(other, 7)) == ClaimState(0, True)
     before = group.state.writes
-    group.do(End(ended))
+    group.do(RevokeLease(ended))
     assert group.state.writes - before < 10
 
-    refused = group.do(Holding(((ended, 1),), Put(b"a", b"")))
+    refused = group.do(FencedWrite(((ended, 1),), Put(b"a", b"")))
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.NOT_HELD
-    answer = group.machine.query(msgspec.msgpack.encode((Who(b""),)))
+    assert refused.reason is FailureCode.NOT_HELD
+    answer = group.machine.query(msgspec.msgpack.encode((ListClaims(b""),)))
     (holders,) = msgspec.msgpack.decode(answer, type=Replies)
-    assert isinstance(holders, Claimants)
+    assert isinstance(holders, ClaimsListed)
     assert [each.token for each in holders.claims] == [0]
 
     # Whoever asks for the same gets it at once, and so does the owner that comes back.
     mine = group.do(claim(other, 9, waits=False))
-    assert isinstance(mine, Claimed)
+    assert isinstance(mine, ClaimState)
     assert mine.token
-    resumed = group.do(Resume(other, 11, ended, tokens[-1]))
-    assert isinstance(resumed, Claimed)
+    resumed = group.do(ResumeClaim(other, 11, ended, tokens[-1]))
+    assert isinstance(resumed, ClaimState)
     assert resumed.token
 
     group.restart()
     assert finish(group) < WRITES
     waited = group.do(claim(other, 7))
-    assert isinstance(waited, Claimed)
+    assert isinstance(waited, ClaimState)
     assert waited.token

@@ -5,21 +5,21 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from raycons.machines.kv.additions import Resume
+from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import Failed
-from raycons.machines.kv.coordination import Claimed, End, Standing, Take
+from raycons.machines.kv.coordination import ClaimState, GetClaimState, RevokeLease, Take
 from raycons.machines.kv.formats import AnyResults
 from raycons.machines.kv.queues import table
 from raycons.machines.kv.queues.messages import (
-    Ending,
-    Finish,
-    Reject,
+    Disposition,
+    FinishItems,
+    ItemState,
+    RejectItems,
     ReplaceSchedule,
+    RetryOrDiscard,
     SetSchedule,
-    SettleSome,
-    Stage,
 )
-from raycons.member.disk_space import operation_adds
+from raycons.member.disk_space import adds_data
 
 from .test_leases import SECOND_US
 from .test_queue_terms import Work
@@ -38,8 +38,8 @@ def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
     work.now_us = logged_us  # where the next leader's time begins
     work.restart()
     work.pass_time(10 * SECOND_US)
-    assert work.stage(place) is Stage.FREE
-    work.do(End(work.worker))
+    assert work.stage(place) is ItemState.FREE
+    work.do(RevokeLease(work.worker))
     assert work.machine.due(work.now_us + 1000 * SECOND_US) is None
 
 
@@ -47,22 +47,22 @@ def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
 def test_a_claim_that_waits_behind_expired_items_is_served_when_they_are_gone(
     discards: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(table, "_MOST_TIMED", 2)
+    monkeypatch.setattr(table, "_MAX_TIMED", 2)
     work = Work()
     last = work.put(b"old", b"old", b"old", expires_us=1) + 2
     work.put(b"new")
     work.now_us += 1
-    assert work.do(Take(work.worker, 1, JOBS)) == Claimed(0, True)
+    assert work.do(Take(work.worker, 1, JOBS)) == ClaimState(0, True)
     if discards:
-        work.do(SettleSome(JOBS, (last,), retry=False))
+        work.do(RetryOrDiscard(JOBS, (last,), retry=False))
     else:
-        assert work.do(Take(work.worker, 2, JOBS, waits=False)) == Claimed(0, False)
-    assert work.ask(Standing(work.worker, 1)).item.value == b"new"
+        assert work.do(Take(work.worker, 2, JOBS, waits=False)) == ClaimState(0, False)
+    assert work.ask(GetClaimState(work.worker, 1)).item.value == b"new"
 
 
 def test_an_error_that_is_no_text_is_refused() -> None:
     work = Work()
-    body = msgspec.msgpack.encode([Finish(work.worker, (1,), Ending.FAILED, error="why")])
+    body = msgspec.msgpack.encode([FinishItems(work.worker, (1,), Disposition.FAILED, error="why")])
     answer = work.apply(body.replace(b"why", b"\xff\xff\xff"))
     assert isinstance(msgspec.msgpack.decode(answer, type=AnyResults)[0], Failed)
 
@@ -71,15 +71,15 @@ def test_a_claim_is_not_resumed_under_the_lease_that_this_would_end() -> None:
     work = Work()
     work.put(b"a")
     token = work.do(Take(work.worker, 1, JOBS)).token
-    assert isinstance(work.do(Resume(work.worker, 2, work.worker, token)), Failed)
+    assert isinstance(work.do(ResumeClaim(work.worker, 2, work.worker, token)), Failed)
 
 
 def test_full_disks_accept_small_results_also_for_many_items() -> None:
-    assert not operation_adds(Finish(1, tuple(range(32)), Ending.DONE, (b"r" * 200,) * 32))
-    assert operation_adds(Finish(1, (1, 2), Ending.DONE, (None, b"r" * 5000)))
-    assert not operation_adds(Reject(1, (1,), Ending.FAILED, (), "why"))
+    assert not adds_data(FinishItems(1, tuple(range(32)), Disposition.DONE, (b"r" * 200,) * 32))
+    assert adds_data(FinishItems(1, (1, 2), Disposition.DONE, (None, b"r" * 5000)))
+    assert not adds_data(RejectItems(1, (1,), Disposition.FAILED, (), "why"))
 
 
 @pytest.mark.parametrize("kind", [SetSchedule, ReplaceSchedule])
 def test_full_disks_refuse_a_schedule(kind: type[SetSchedule]) -> None:
-    assert operation_adds(kind(JOBS, b"nightly", b"rule", 0, b"value"))
+    assert adds_data(kind(JOBS, b"nightly", b"rule", 0, b"value"))

@@ -10,35 +10,35 @@ import msgspec
 import pytest
 
 from raycons.machines.kv import KeyValueSettings
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
+from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.commands import Put, Txn
 from raycons.machines.kv.coordination import (
-    CarryOn,
-    Claimed,
-    End,
-    Grant,
-    Granted,
-    Lapse,
-    Lengths,
+    ApplyDeferred,
+    ClaimState,
+    ExpireDue,
+    GetQueueLengths,
+    GrantLease,
+    LeaseGranted,
+    ListClaims,
     Release,
-    Settle,
-    Who,
+    RetryOrDiscardAll,
+    RevokeLease,
 )
 from raycons.machines.kv.formats import AnyResults, Replies
 from raycons.machines.kv.queues import order, table
 from raycons.machines.kv.queues.messages import (
-    Advance,
-    Contents,
-    Ending,
+    Disposition,
     Enqueue,
     Enqueued,
-    Finish,
-    Reject,
-    SettleSome,
-    Stage,
+    EnqueueOptions,
+    FinishItems,
+    FireTimers,
+    ItemState,
+    ListItems,
+    QueueTransaction,
+    RejectItems,
+    RetryOrDiscard,
     TakeMany,
-    Terms,
-    Together,
 )
 
 from .dict_state import rows
@@ -61,30 +61,41 @@ class Programs:
         lease, number, waits = pick(self.leases[-2:]), self.number, pick([True, False])
         owner, old = pick(self.claims[-6:])
         self.number += 4
-        terms = Terms(pick([0, 0, 1, -1]), pick([0, 0, 9]), pick([0, 12, 40]), pick([0, 5]))
+        terms = EnqueueOptions(
+            pick([0, 0, 1, -1]), pick([0, 0, 9]), pick([0, 12, 40]), pick([0, 5])
+        )
         key = b"%d" % self.random.randrange(99)
         put = Enqueue(NAME, *pick([((b"a",), (key,)), ((b"b",) * pick([1, 4]), ())]), terms)
         limits = pick([0, 0, 30]), pick([0, 1, 2]), pick([1, 3]), pick([(), (4, 20)])
         take = TakeMany(lease, number, NAME, waits, *limits)
-        finish = Finish(owner, (old, old + 1)[: pick([1, 2])], pick([*Ending]), error="why")
-        settle = SettleSome(NAME, (pick(self.places[-12:]),), waits)
-        together = Together(Txn((), (Put(b"k", b"v"),), ()), (put, finish, settle), ())
-        rare = [Grant(10**9), Grant(10**9), End(lease), Lapse(), CarryOn(1), Settle(NAME, waits)]
-        rare.append(Reject(owner, (old,), Ending.FAILED))
-        old_ones = [Release(owner, old), PushOnce(NAME, b"c", key)]
-        others = [
-            TakeBeside(owner, number, NAME, old),
-            Resume(lease, number, *pick(self.tokens[-4:])),
+        finish = FinishItems(
+            owner, (old, old + 1)[: pick([1, 2])], pick([*Disposition]), error="why"
+        )
+        settle = RetryOrDiscard(NAME, (pick(self.places[-12:]),), waits)
+        together = QueueTransaction(Txn((), (Put(b"k", b"v"),), ()), (put, finish, settle), ())
+        rare = [
+            GrantLease(10**9),
+            GrantLease(10**9),
+            RevokeLease(lease),
+            ExpireDue(),
+            ApplyDeferred(1),
+            RetryOrDiscardAll(NAME, waits),
         ]
-        often = [put, take, take, finish, finish, settle, together, Advance()]
+        rare.append(RejectItems(owner, (old,), Disposition.FAILED))
+        old_ones = [Release(owner, old), PushDeduplicated(NAME, b"c", key)]
+        others = [
+            TakeAnother(owner, number, NAME, old),
+            ResumeClaim(lease, number, *pick(self.tokens[-4:])),
+        ]
+        often = [put, take, take, finish, finish, settle, together, FireTimers()]
         return pick([*often, *often, *rare, *old_ones, *others])
 
     def note(self, operation: Any, result: Any) -> None:
-        if isinstance(result, Granted):
+        if isinstance(result, LeaseGranted):
             self.leases.append(result.lease)
         elif isinstance(result, Enqueued):
             self.places.append(result.first)
-        elif isinstance(result, Claimed) and (result.token or result.waits):
+        elif isinstance(result, ClaimState) and (result.token or result.waits):
             self.claims.append((operation.lease, operation.number))
             self.tokens.append((operation.lease, result.token))
             assert not result.waits or getattr(operation, "waits", False)
@@ -92,14 +103,16 @@ class Programs:
 
 def check_listings(group: Group) -> None:
     """The lengths are those of the items, and no living claim waits beside a free item for ever."""
-    asked = msgspec.msgpack.encode((Contents(NAME), Lengths(NAME), Who(NAME)))
+    asked = msgspec.msgpack.encode((ListItems(NAME), GetQueueLengths(NAME), ListClaims(NAME)))
     replies: Any = msgspec.msgpack.decode(group.machine.query(asked), type=Replies)
     contents, lengths, who = replies
     stages = Counter(item.stage for item in contents.items)
     for each in lengths.queues if len(contents.items) < 100 else ():
-        counted = [stages[s] for s in (Stage.FREE, Stage.TAKEN, Stage.ASIDE, Stage.DELAYED)]
+        counted = [
+            stages[s] for s in (ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED)
+        ]
         assert [each.free, each.taken, each.aside, each.delayed] == counted
-    if stages[Stage.FREE] and not all(claim.token for claim in who.claims):
+    if stages[ItemState.FREE] and not all(claim.token for claim in who.claims):
         assert group.machine.due(group.now_us) is not None
 
 
@@ -108,8 +121,8 @@ def test_restarts_change_no_answer_and_no_record(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(order, "_LOOK_AHEAD", 2)
-    monkeypatch.setattr(order, "_MOST_KEPT", 3)
-    monkeypatch.setattr(table, "_MOST_TIMED", 2)
+    monkeypatch.setattr(order, "_MAX_KEPT", 3)
+    monkeypatch.setattr(table, "_MAX_TIMED", 2)
     limits = KeyValueSettings(short_lease=2)
     steady, restarted, programs = Group(limits), Group(limits), Programs(seed)
     for _ in range(200):

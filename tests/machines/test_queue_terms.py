@@ -7,39 +7,47 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.machines.kv.additions import PushOnce, Resume
+from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim
 from raycons.machines.kv.claims import LOST, OVERDUE
 from raycons.machines.kv.commands import (
     Compare,
     Failed,
-    Failure,
+    FailureCode,
     Put,
     Relation,
     Target,
     Txn,
 )
-from raycons.machines.kv.coordination import Claimed, End, Lengths, Release, Settled, Standing, Take
+from raycons.machines.kv.coordination import (
+    ClaimState,
+    GetClaimState,
+    GetQueueLengths,
+    Release,
+    RetriedOrDiscarded,
+    RevokeLease,
+    Take,
+)
 from raycons.machines.kv.formats import AnyResults, Replies
 from raycons.machines.kv.queues import known, order
 from raycons.machines.kv.queues.messages import (
     ClaimedMany,
-    Contents,
-    Ending,
+    Disposition,
     Enqueue,
     Enqueued,
-    Finish,
-    Finished,
-    Schedules,
+    EnqueueOptions,
+    FinishItems,
+    GetItemState,
+    ItemsFinished,
+    ItemState,
+    ItemStatus,
+    ListItems,
+    ListSchedules,
+    QueueTransaction,
+    QueueTransactionDone,
+    RetryOrDiscard,
     SetSchedule,
-    SettleSome,
-    Stage,
     TakeMany,
-    Terms,
     Tick,
-    Together,
-    TogetherDone,
-    Track,
-    Tracked,
     Unschedule,
 )
 
@@ -66,7 +74,7 @@ class Work(Queue):
         return super().ask(question)
 
     def put(self, *values: bytes, key: bytes = b"", **terms: int) -> int:
-        done = self.do(Enqueue(JOBS, values, (key,) if key else (), Terms(**terms)))
+        done = self.do(Enqueue(JOBS, values, (key,) if key else (), EnqueueOptions(**terms)))
         assert isinstance(done, Enqueued)
         return done.known[0][1] if done.known else done.first
 
@@ -77,8 +85,12 @@ class Work(Queue):
         self.number += most
         return [item.value for item in items]
 
-    def finish(self, ending: Ending = Ending.DONE, *results: bytes, error: str = "") -> None:
-        assert self.do(Finish(self.worker, self.held, ending, results, error)) == Finished(())
+    def finish(
+        self, ending: Disposition = Disposition.DONE, *results: bytes, error: str = ""
+    ) -> None:
+        assert self.do(
+            FinishItems(self.worker, self.held, ending, results, error)
+        ) == ItemsFinished(())
 
     def drain(self) -> list[bytes]:
         values = []
@@ -87,8 +99,8 @@ class Work(Queue):
             self.finish()
         return values
 
-    def stage(self, place: int) -> Stage:
-        return Stage(self.ask(Track(JOBS, place)).stage)
+    def stage(self, place: int) -> ItemState:
+        return ItemState(self.ask(GetItemState(JOBS, place)).stage)
 
     def leftovers(self) -> list[bytes]:
         """The stored keys of queues, other than those of known keys."""
@@ -108,7 +120,7 @@ def test_a_higher_priority_goes_first_and_each_keeps_its_order(
     work: Work, restarts: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(order, "_LOOK_AHEAD", 2)
-    monkeypatch.setattr(order, "_MOST_KEPT", 3)
+    monkeypatch.setattr(order, "_MAX_KEPT", 3)
     priorities = [0, -1, 2**31 - 1, 0, 1, -(2**31 - 1), 1, -1, 0] * 2
     for number, priority in enumerate(priorities):
         work.put(b"%d" % number, priority=priority)
@@ -124,7 +136,7 @@ def test_an_item_that_returns_has_its_old_place_within_its_priority(work: Work) 
     assert work.get_many() == [b"a"]
     work.put(b"urgent", priority=2)
     work.push(b"plain")
-    work.finish(Ending.FAILED)
+    work.finish(Disposition.FAILED)
     assert work.drain() == [b"urgent", b"a", b"b", b"plain"]
 
 
@@ -135,14 +147,14 @@ def test_a_delay_ends_in_an_entry_which_serves_a_waiting_claim(work: Work) -> No
     place = work.put(b"later", after_us=30 * SECOND_US)
     work.take(work.worker, 99)
     work.restart()
-    assert work.ask(Lengths(b"")).queues[0].delayed == 1
+    assert work.ask(GetQueueLengths(b"")).queues[0].delayed == 1
     work.machine.sustain(work.now_us, lambda _: False)
     assert work.machine.next_due_us(work.now_us) == work.now_us + 30 * SECOND_US
     assert not work.machine.hurries
     work.pass_time(30 * SECOND_US - 1)
-    assert work.stage(place) is Stage.DELAYED
+    assert work.stage(place) is ItemState.DELAYED
     work.pass_time(1)
-    assert work.ask(Standing(work.worker, 99)).item.value == b"later"
+    assert work.ask(GetClaimState(work.worker, 99)).item.value == b"later"
 
 
 def test_the_leader_looks_again_at_once_after_a_short_delay_was_set(work: Work) -> None:
@@ -157,32 +169,32 @@ def test_attempts_wait_for_their_delays_and_the_last_error_is_kept(work: Work) -
     for attempt, delay_s in enumerate([1, 10, 10, 0]):
         assert work.get_many(most_deliveries=4, delays_us=(SECOND_US, 10 * SECOND_US))
         work.restart()
-        work.finish(Ending.FAILED, error=f"attempt {attempt}")
+        work.finish(Disposition.FAILED, error=f"attempt {attempt}")
         if delay_s:
             work.pass_time(delay_s * SECOND_US - 1)
             assert not work.get_many()
             work.pass_time(1)
-    (listed,) = work.ask(Contents(JOBS, only_aside=True)).items
+    (listed,) = work.ask(ListItems(JOBS, only_aside=True)).items
     assert (listed.place, listed.deliveries, listed.error) == (place, 4, "attempt 3")
-    assert work.ask(Track(JOBS, place)) == Tracked(Stage.ASIDE, None, "attempt 3")
+    assert work.ask(GetItemState(JOBS, place)) == ItemStatus(ItemState.ASIDE, None, "attempt 3")
 
 
 def test_the_error_says_so_if_a_worker_was_lost_or_too_slow(work: Work) -> None:
     place = work.put(b"a")
     work.take(dead := work.lease())
-    work.do(End(dead))
-    assert work.ask(Track(JOBS, place)).error == LOST
+    work.do(RevokeLease(dead))
+    assert work.ask(GetItemState(JOBS, place)).error == LOST
     work.get_many(at_most_us=1)
     work.pass_time(2)
-    assert work.ask(Track(JOBS, place)).error == OVERDUE
+    assert work.ask(GetItemState(JOBS, place)).error == OVERDUE
 
 
 def test_finished_work_counts_though_its_item_waits_for_the_next_attempt(work: Work) -> None:
     work.put(b"a", priority=3)
     cut_off = work.lease()
     taken = work.do(TakeMany(cut_off, 1, JOBS, delays_us=(HOUR_US,)))
-    work.do(End(cut_off))
-    assert work.do(Resume(work.worker, 1, cut_off, taken.token)).item.deliveries == 0
+    work.do(RevokeLease(cut_off))
+    assert work.do(ResumeClaim(work.worker, 1, cut_off, taken.token)).item.deliveries == 0
     work.do(Release(work.worker, 1, done=True))
     assert not work.leftovers()
 
@@ -192,7 +204,7 @@ def test_an_expired_item_is_not_granted_even_before_its_timer_is_handled(work: W
     work.put(b"fresh")
     work.now_us += SECOND_US
     assert work.drain() == [b"fresh"]
-    assert work.stage(place) is Stage.EXPIRED
+    assert work.stage(place) is ItemState.EXPIRED
 
 
 def test_many_expired_items_leave_in_several_entries_and_hold_up_nobody(work: Work) -> None:
@@ -203,7 +215,7 @@ def test_many_expired_items_leave_in_several_entries_and_hold_up_nobody(work: Wo
     assert work.take(work.worker, 99) is None
     assert work.length()[0] > 1000
     work.pass_time(0)
-    assert work.ask(Standing(work.worker, 99)).item.value == b"fresh"
+    assert work.ask(GetClaimState(work.worker, 99)).item.value == b"fresh"
     assert work.length() == (0, 1, 0)
 
 
@@ -212,10 +224,10 @@ def test_an_item_expires_while_it_is_delayed_but_not_while_it_is_taken(work: Wor
     taken = work.put(b"taken", expires_us=SECOND_US, keep_us=HOUR_US)
     work.get_many()
     work.pass_time(2 * SECOND_US)
-    assert (work.stage(delayed), work.stage(taken)) == (Stage.EXPIRED, Stage.TAKEN)
-    work.finish(Ending.DECLINED)
+    assert (work.stage(delayed), work.stage(taken)) == (ItemState.EXPIRED, ItemState.TAKEN)
+    work.finish(Disposition.DECLINED)
     work.pass_time(0)
-    assert work.stage(taken) is Stage.EXPIRED
+    assert work.stage(taken) is ItemState.EXPIRED
     work.pass_time(2 * HOUR_US)
     assert not work.leftovers()
 
@@ -223,7 +235,7 @@ def test_an_item_expires_while_it_is_delayed_but_not_while_it_is_taken(work: Wor
 def test_the_end_of_an_item_is_kept_though_two_of_its_timers_were_due_at_once(work: Work) -> None:
     place = work.put(b"a", after_us=1, expires_us=2, keep_us=HOUR_US)
     work.pass_time(5)
-    assert work.stage(place) is Stage.EXPIRED
+    assert work.stage(place) is ItemState.EXPIRED
 
 
 # --- keys and results -----------------------------------------------------------------------------
@@ -231,31 +243,31 @@ def test_the_end_of_an_item_is_kept_though_two_of_its_timers_were_due_at_once(wo
 
 def test_a_result_is_kept_for_its_time_and_a_repeated_put_finds_it(work: Work) -> None:
     place = work.put(b"a", key=b"order 7", keep_us=HOUR_US)
-    question = msgspec.msgpack.encode((Track(JOBS, place, waits=True),))
+    question = msgspec.msgpack.encode((GetItemState(JOBS, place, waits=True),))
     assert work.machine.ask(1, question) is None
     work.get_many()
     assert not work.machine.woken()
-    work.finish(Ending.DONE, b"sent")
+    work.finish(Disposition.DONE, b"sent")
     assert work.machine.woken() == [1]
     answer = msgspec.msgpack.decode(work.machine.ask(1, question) or b"", type=Replies)
-    assert answer == (Tracked(Stage.DONE, b"sent"),)
+    assert answer == (ItemStatus(ItemState.DONE, b"sent"),)
     work.restart()
     work.pass_time(HOUR_US - 1)
     assert work.put(b"again", key=b"order 7") == place
-    assert work.stage(place) is Stage.DONE
+    assert work.stage(place) is ItemState.DONE
     work.pass_time(SECOND_US + 1)
-    assert work.stage(place) is Stage.UNKNOWN
+    assert work.stage(place) is ItemState.UNKNOWN
     assert not work.leftovers()
 
 
 def test_both_formats_know_each_others_keys_until_a_week_after_the_end(work: Work) -> None:
-    work.do(PushOnce(JOBS, b"old", b"old"), version=3)
-    work.put(b"new", key=b"new", after_us=2 * known.KEPT_US)
+    work.do(PushDeduplicated(JOBS, b"old", b"old"), version=3)
+    work.put(b"new", key=b"new", after_us=2 * known.RETENTION_US)
     assert work.put(b"twice", key=b"old") == 0
-    work.pass_time(2 * known.KEPT_US)
-    assert work.do(PushOnce(JOBS, b"twice", b"new")).place == 0
+    work.pass_time(2 * known.RETENTION_US)
+    assert work.do(PushDeduplicated(JOBS, b"twice", b"new")).place == 0
     assert work.drain() == [b"old", b"new"]
-    work.pass_time(known.KEPT_US + 1)
+    work.pass_time(known.RETENTION_US + 1)
     work.put(b"anew", key=b"new")
     assert work.drain() == [b"anew"]
 
@@ -264,11 +276,11 @@ def test_format_4_keeps_the_key_of_a_discarded_item_and_frees_items_that_fail_to
     work: Work,
 ) -> None:
     place = work.put(b"a", key=b"key")
-    work.do(SettleSome(JOBS, (place,), retry=False))
+    work.do(RetryOrDiscard(JOBS, (place,), retry=False))
     assert work.put(b"again", key=b"key") == place
     work.put(b"b", b"c")
     work.get_many(2, most_deliveries=1)
-    work.finish(Ending.FAILED)
+    work.finish(Disposition.FAILED)
     assert work.length() == (2, 0, 0)
 
 
@@ -293,12 +305,16 @@ def test_chosen_items_are_retried_or_discarded_but_never_a_taken_one(work: Work)
     first = work.put(b"a", b"b", b"c", b"d", keep_us=HOUR_US)
     for _ in range(2):
         work.get_many(most_deliveries=1)
-        work.finish(Ending.FAILED)
+        work.finish(Disposition.FAILED)
     assert work.get_many() == [b"c"]
-    assert work.do(SettleSome(JOBS, (first + 1, first + 3), retry=True)) == Settled(1)
-    assert work.do(SettleSome(JOBS, (first, first + 2, first + 3), retry=False)) == Settled(2)
+    assert work.do(RetryOrDiscard(JOBS, (first + 1, first + 3), retry=True)) == RetriedOrDiscarded(
+        1
+    )
+    assert work.do(
+        RetryOrDiscard(JOBS, (first, first + 2, first + 3), retry=False)
+    ) == RetriedOrDiscarded(2)
     stages = [work.stage(first + step) for step in range(4)]
-    assert stages == [Stage.DISCARDED, Stage.FREE, Stage.TAKEN, Stage.DISCARDED]
+    assert stages == [ItemState.DISCARDED, ItemState.FREE, ItemState.TAKEN, ItemState.DISCARDED]
 
 
 # --- many items -----------------------------------------------------------------------------------
@@ -311,9 +327,13 @@ def test_a_repeated_request_for_many_items_gets_the_same_ones(work: Work) -> Non
     assert isinstance(taken, ClaimedMany)
     work.restart()
     assert work.do(asked) == taken
-    assert work.ask(Standing(work.worker, 3)) == Claimed(taken.token + 2, False, taken.beside[1])
-    assert work.do(Finish(work.worker, (1, 2, 3, 4), Ending.DONE, late=(1,))) == Finished((4,))
-    assert work.do(asked) == Claimed(0, False)
+    assert work.ask(GetClaimState(work.worker, 3)) == ClaimState(
+        taken.token + 2, False, taken.beside[1]
+    )
+    assert work.do(
+        FinishItems(work.worker, (1, 2, 3, 4), Disposition.DONE, late=(1,))
+    ) == ItemsFinished((4,))
+    assert work.do(asked) == ClaimState(0, False)
     assert work.length() == (1, 0, 0)
 
 
@@ -337,19 +357,19 @@ def test_the_items_of_one_answer_are_limited_in_size(work: Work) -> None:
         Enqueue(JOBS, (b"a",) * 1001),
         Enqueue(JOBS, (b"a", b"b"), (b"key",)),
         Enqueue(JOBS, (b"a",), (b"",)),
-        Enqueue(JOBS, (b"a",), (), Terms(priority=2**31)),
-        Enqueue(JOBS, (b"a",), (), Terms(after_us=-1)),
-        Enqueue(JOBS, (b"a",), (), Terms(keep_us=2**64 - 1)),
+        Enqueue(JOBS, (b"a",), (), EnqueueOptions(priority=2**31)),
+        Enqueue(JOBS, (b"a",), (), EnqueueOptions(after_us=-1)),
+        Enqueue(JOBS, (b"a",), (), EnqueueOptions(keep_us=2**64 - 1)),
         TakeMany(4096, 1, JOBS, most=0),
         TakeMany(4096, 2**64 - 1, JOBS, most=2),
         TakeMany(4096, 1, JOBS, delays_us=(2**64 - 1,)),
-        Finish(4096, (1, 1), Ending.DONE),
-        Finish(4096, (1, 2), Ending.DONE, (b"one",)),
-        SettleSome(JOBS, (-1,), False),
-        SettleSome(bytes(70_000), (1,), False),
+        FinishItems(4096, (1, 1), Disposition.DONE),
+        FinishItems(4096, (1, 2), Disposition.DONE, (b"one",)),
+        RetryOrDiscard(JOBS, (-1,), False),
+        RetryOrDiscard(bytes(70_000), (1,), False),
         SetSchedule(JOBS, bytes(2000), b"rule", 0, b"a"),
-        Together(Txn((), (Put(b"a", b"1"),), ()), (), (Enqueue(b"", (b"a",)),)),
-        Together(Txn((), (Put(b"", b"1"),), ()), (Enqueue(JOBS, (b"a",)),), ()),
+        QueueTransaction(Txn((), (Put(b"a", b"1"),), ()), (), (Enqueue(b"", (b"a",)),)),
+        QueueTransaction(Txn((), (Put(b"", b"1"),), ()), (Enqueue(JOBS, (b"a",)),), ()),
     ],
 )
 def test_an_invalid_operation_is_refused_and_changes_nothing(work: Work, operation: Any) -> None:
@@ -367,12 +387,14 @@ def test_items_and_keys_change_together_or_not_at_all(work: Work) -> None:
     work.get_many()
     absent = Compare(b"paid", Target.VERSION, Relation.EQUAL, 0)
     txn = Txn((absent,), (Put(b"paid", b"1"),), ())
-    done, ship = Finish(work.worker, work.held, Ending.DONE), Enqueue(JOBS, (b"ship",))
-    unheld = work.do(Together(txn, (ship, Finish(work.worker, (77,), Ending.DONE)), ()))
-    assert unheld.reason is Failure.NOT_HELD
+    done, ship = FinishItems(work.worker, work.held, Disposition.DONE), Enqueue(JOBS, (b"ship",))
+    unheld = work.do(
+        QueueTransaction(txn, (ship, FinishItems(work.worker, (77,), Disposition.DONE)), ())
+    )
+    assert unheld.reason is FailureCode.NOT_HELD
     assert (work.get(b"paid"), work.length()) == (None, (0, 1, 0))
-    both = Together(txn, (done, ship, ship), (Enqueue(JOBS, (b"paid twice",)),))
-    assert isinstance(work.do(both), TogetherDone)
+    both = QueueTransaction(txn, (done, ship, ship), (Enqueue(JOBS, (b"paid twice",)),))
+    assert isinstance(work.do(both), QueueTransactionDone)
     assert (work.get(b"paid"), work.length()) == (b"1", (2, 0, 0))
     assert not work.do(both).done.succeeded
     assert work.drain() == [b"ship", b"ship", b"paid twice"]
@@ -405,8 +427,8 @@ def test_a_schedule_that_is_set_again_keeps_its_missed_ticks_unless_its_rule_cha
     work: Work,
 ) -> None:
     work.do(SetSchedule(JOBS, b"report", b"rule", 100, b"a"))
-    known_ids = tuple(each.id for each in work.ask(Schedules()).schedules)
-    assert work.machine.ask(1, msgspec.msgpack.encode((Schedules(known_ids),))) is None
+    known_ids = tuple(each.id for each in work.ask(ListSchedules()).schedules)
+    assert work.machine.ask(1, msgspec.msgpack.encode((ListSchedules(known_ids),))) is None
     assert work.do(SetSchedule(JOBS, b"report", b"rule", 500, b"b")).last_us == 100
     assert work.machine.woken() == [1]
     assert work.do(SetSchedule(JOBS, b"report", b"another", 500, b"b")).last_us == 500

@@ -10,21 +10,21 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from raycons.machines.kv.commands import Failed, Put
 from raycons.machines.kv.coordination import (
-    Aside,
-    AsideDone,
     Claim,
-    Claimed,
-    End,
-    Ended,
-    Holding,
-    Lengths,
-    LengthsDone,
+    ClaimState,
+    DeadLetters,
+    FencedWrite,
+    GetClaimState,
+    GetQueueLengths,
+    ListDeadLetters,
     Push,
     Pushed,
+    QueueLengths,
     Release,
-    Settle,
-    Settled,
-    Standing,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+    Revoked,
+    RevokeLease,
     Take,
 )
 from raycons.machines.kv.formats import Replies, Reply
@@ -50,17 +50,17 @@ class Queue(Group):
         self, lease: int, number: int = 1, *, waits: bool = True, most: int = 0, at_most_us: int = 0
     ) -> bytes | None:
         taken = self.do(Take(lease, number, JOBS, waits, at_most_us, most))
-        assert isinstance(taken, Claimed)
+        assert isinstance(taken, ClaimState)
         return None if taken.item is None else taken.item.value
 
-    def ask(self, question: Standing | Lengths | Aside) -> Reply:
+    def ask(self, question: GetClaimState | GetQueueLengths | ListDeadLetters) -> Reply:
         answer = self.machine.query(msgspec.msgpack.encode((question,)))
         (reply,) = msgspec.msgpack.decode(answer, type=Replies)
         return reply
 
     def length(self) -> tuple[int, int, int]:
-        lengths = self.ask(Lengths(b"queue/"))
-        assert isinstance(lengths, LengthsDone)
+        lengths = self.ask(GetQueueLengths(b"queue/"))
+        assert isinstance(lengths, QueueLengths)
         if not lengths.queues:
             return 0, 0, 0
         ((name, *sizes),) = map(msgspec.structs.astuple, lengths.queues)
@@ -78,7 +78,7 @@ def test_items_are_taken_in_order_and_leave_when_their_taker_is_done(queue: Queu
     lease = queue.lease()
     assert [queue.take(lease, number) for number in (1, 2)] == [b"a", b"b"]
     assert queue.length() == (0, 2, 0)
-    assert queue.do(Release(lease, 1, done=True)) == Ended(2, True)
+    assert queue.do(Release(lease, 1, done=True)) == Revoked(2, True)
     assert queue.length() == (0, 1, 0)
     queue.do(Release(lease, 2, done=True))
     assert queue.length() == (0, 0, 0)
@@ -89,9 +89,9 @@ def test_an_item_returns_to_its_old_place_when_the_lease_of_its_taker_ends(queue
     places = queue.push(b"a", b"b")
     dead, living = queue.lease(), queue.lease()
     assert queue.take(dead) == b"a"
-    queue.do(End(dead))
+    queue.do(RevokeLease(dead))
     taken = queue.do(Take(living, 1, JOBS))
-    assert isinstance(taken, Claimed)
+    assert isinstance(taken, ClaimState)
     assert taken.item is not None
     assert (taken.item.place, taken.item.deliveries, taken.item.value) == (places[0], 1, b"a")
     assert queue.take(living, 2) == b"b"
@@ -102,11 +102,11 @@ def test_who_waits_first_gets_the_next_item_in_the_entry_that_adds_it(queue: Que
     assert queue.take(first) is None
     assert queue.take(second) is None
     queue.push(b"a")
-    standing = queue.ask(Standing(first, 1))
-    assert isinstance(standing, Claimed)
+    standing = queue.ask(GetClaimState(first, 1))
+    assert isinstance(standing, ClaimState)
     assert standing.item is not None
     assert standing.item.value == b"a"
-    assert queue.ask(Standing(second, 1)) == Claimed(0, True)
+    assert queue.ask(GetClaimState(second, 1)) == ClaimState(0, True)
     queue.do(Release(first, 1))  # gives it back
     assert queue.take(second) == b"a"  # the claim that waited, asked for again
 
@@ -119,16 +119,16 @@ def test_an_item_that_comes_back_too_often_is_set_aside_until_someone_decides(qu
         queue.do(Release(lease, number))
     assert queue.take(lease, 3, waits=False) is None
     assert queue.length() == (0, 0, 1)
-    aside = queue.ask(Aside(JOBS))
-    assert isinstance(aside, AsideDone)
+    aside = queue.ask(ListDeadLetters(JOBS))
+    assert isinstance(aside, DeadLetters)
     assert [(item.place, item.deliveries) for item in aside.items] == [(place, 2)]
-    assert queue.ask(Aside(JOBS, place)) == AsideDone(())
+    assert queue.ask(ListDeadLetters(JOBS, place)) == DeadLetters(())
 
-    assert queue.do(Settle(JOBS, retry=True)) == Settled(1)
+    assert queue.do(RetryOrDiscardAll(JOBS, retry=True)) == RetriedOrDiscarded(1)
     assert queue.take(lease, 4, most=1) == b"poison"
     queue.do(Release(lease, 4))
-    assert queue.do(Settle(JOBS, retry=False)) == Settled(1)
-    assert queue.do(Settle(JOBS, retry=False)) == Settled(0)
+    assert queue.do(RetryOrDiscardAll(JOBS, retry=False)) == RetriedOrDiscarded(1)
+    assert queue.do(RetryOrDiscardAll(JOBS, retry=False)) == RetriedOrDiscarded(0)
     assert queue.length() == (0, 0, 0)
 
 
@@ -138,11 +138,11 @@ def test_an_item_that_is_held_too_long_is_taken_away_and_writes_with_it_are_refu
     queue.push(b"a")
     stuck, next_one = queue.lease(), queue.lease()
     assert queue.take(stuck, at_most_us=SECOND_US) == b"a"
-    assert not isinstance(queue.do(Holding(((stuck, 1),), Put(b"k", b"v"))), Failed)
+    assert not isinstance(queue.do(FencedWrite(((stuck, 1),), Put(b"k", b"v"))), Failed)
     queue.pass_time(2 * SECOND_US)
     assert queue.take(next_one) == b"a"
-    assert isinstance(queue.do(Holding(((stuck, 1),), Put(b"k", b"w"))), Failed)
-    assert queue.do(Release(stuck, 1, done=True)) == Ended(queue.machine.revision, False)
+    assert isinstance(queue.do(FencedWrite(((stuck, 1),), Put(b"k", b"w"))), Failed)
+    assert queue.do(Release(stuck, 1, done=True)) == Revoked(queue.machine.revision, False)
     assert queue.length() == (0, 1, 0)
 
 
@@ -160,7 +160,7 @@ def test_empty_queues_take_no_memory(queue: Queue) -> None:
     lease = queue.lease()
     for number in range(1, 10):
         name = b"queue/%d" % number
-        assert queue.do(Take(lease, number, name, False)) == Claimed(0, False)
+        assert queue.do(Take(lease, number, name, False)) == ClaimState(0, False)
         queue.do(Take(lease, 10 + number, name))
         queue.do(Release(lease, 10 + number))
     assert not queue.machine._queues._queues
@@ -229,7 +229,7 @@ class AgainstAList(RuleBasedStateMachine):
     @rule(which=st.integers(0, 2))
     def end_lease(self, which: int) -> None:
         ended = self.leases[which]
-        self.queue.do(End(ended))
+        self.queue.do(RevokeLease(ended))
         self.leases[which] = self.queue.lease()
         self.waiting = [claim for claim in self.waiting if claim[0] != ended]
         for claim in [claim for claim in self.taken if claim[0] == ended]:
@@ -245,8 +245,8 @@ class AgainstAList(RuleBasedStateMachine):
     def every_item_is_where_the_model_has_it(self) -> None:
         assert self.queue.length() == (len(self.free), len(self.taken), 0)
         for claim, place in self.taken.items():
-            standing = self.queue.ask(Standing(*claim))
-            assert isinstance(standing, Claimed)
+            standing = self.queue.ask(GetClaimState(*claim))
+            assert isinstance(standing, ClaimState)
             assert standing.item is not None
             assert standing.item.place == place
 

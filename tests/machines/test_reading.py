@@ -7,27 +7,27 @@ import pytest
 
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import Append, Put, Swap, Txn
-from raycons.machines.kv.coordination import Deferring, Holding
+from raycons.machines.kv.commands import Append, CompareAndSwap, Put, Txn
+from raycons.machines.kv.coordination import DeferredWrite, FencedWrite
 from raycons.machines.kv.formats import AnyOperation
-from raycons.machines.sessions import Do, Open, Sessions
+from raycons.machines.sessions import Execute, OpenSession, SessionTable
 
 from .dict_state import DictState, rows
 
 PUTS = (Put(b"a", b"1"), Put(b"b", b"2"))
 BODIES: list[tuple[AnyOperation, ...]] = [
-    (Deferring(Txn((), PUTS, ())),),
-    (Deferring(Txn((), (*PUTS, *PUTS), ())),),  # invalid: it sets a key twice
+    (DeferredWrite(Txn((), PUTS, ())),),
+    (DeferredWrite(Txn((), (*PUTS, *PUTS), ())),),  # invalid: it sets a key twice
     (Txn((), (), (*PUTS, *PUTS)), Txn((), PUTS, ())),
-    (Deferring(Holding(((7, 1),), Txn((), PUTS, ()))),),
-    (Put(b"a", b"3"), Swap(b"a", b"3", b"4")),
+    (DeferredWrite(FencedWrite(((7, 1),), Txn((), PUTS, ()))),),
+    (Put(b"a", b"3"), CompareAndSwap(b"a", b"3", b"4")),
 ]
 
 
-def group() -> tuple[Sessions, DictState]:
+def group() -> tuple[SessionTable, DictState]:
     state = DictState()
-    sessions = Sessions(KeyValueMachine(state), state)
-    sessions.apply(Command(1, 1, 1, VERSION, msgspec.msgpack.encode(Open(bytes(16), 60.0))))
+    sessions = SessionTable(KeyValueMachine(state), state)
+    sessions.apply(Command(1, 1, 1, VERSION, msgspec.msgpack.encode(OpenSession(bytes(16), 60.0))))
     return sessions, state
 
 
@@ -37,7 +37,7 @@ def test_preparation_changes_nothing(body: bytes) -> None:
     append = msgspec.msgpack.encode((Append(b"a", b"x"), Txn((), (Append(b"a", b"y"),), ())))
     numbered = [(1, body), (1, body), (2, append), (3, body)]  # a copy of the first arrives, too
     for index, (number, each) in enumerate(numbered, start=2):
-        data = msgspec.msgpack.encode(Do(1, number, 0, msgspec.Raw(each)))
+        data = msgspec.msgpack.encode(Execute(1, number, 0, msgspec.Raw(each)))
         command = Command(index, 1, index, VERSION, data)
         if each is body:
             before, turns = rows(one), 0

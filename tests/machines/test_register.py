@@ -11,28 +11,28 @@ from raycons.machines.kv.commands import (
     FORGOTTEN,
     Append,
     Compact,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Put,
     PutDone,
     Range,
     RangeDone,
-    Swap,
     SwapDone,
     Txn,
 )
 from raycons.machines.kv.settings import KeyValueSettings
-from raycons.machines.register import Registry, Request, Settle, Settled
+from raycons.machines.register import Quiesce, Quiesced, RegisterMachine, Request
 
 KEY = b"k"
 SESSION = 10
 
 
-def registry(**bounds: int) -> Registry:
-    return Registry(KeyValueSettings(), RegisterSettings(**bounds))
+def registry(**bounds: int) -> RegisterMachine:
+    return RegisterMachine(KeyValueSettings(), RegisterSettings(**bounds))
 
 
 def ask(operation: Any, number: int = 1, *, session: int = SESSION, mark: int = 1) -> Request:
@@ -50,11 +50,11 @@ def test_operations_are_carried_out_in_order() -> None:
     value, told = carry_out(
         b"",
         ask(Put(KEY, b"a"), 1),
-        ask(Swap(KEY, b"b", b"c"), 2),
-        ask(Swap(KEY, b"a", b"b"), 3),
+        ask(CompareAndSwap(KEY, b"b", b"c"), 2),
+        ask(CompareAndSwap(KEY, b"a", b"b"), 3),
         ask(Delete(KEY), 4),
         ask(Delete(KEY), 5),
-        ask(Swap(KEY, None, b"d"), 6),
+        ask(CompareAndSwap(KEY, None, b"d"), 6),
     )
     assert told == [
         PutDone(1),
@@ -69,7 +69,7 @@ def test_operations_are_carried_out_in_order() -> None:
 
 
 def test_an_append_adds_once_and_not_beyond_the_limit() -> None:
-    one = Registry(KeyValueSettings(max_value_bytes=3), RegisterSettings())
+    one = RegisterMachine(KeyValueSettings(max_value_bytes=3), RegisterSettings())
     first = ask(Append(KEY, b"ab"), 1)
     second = ask(Append(KEY, b"c"), 2)
     third = ask(Append(KEY, b"d"), 3)
@@ -79,7 +79,7 @@ def test_an_append_adds_once_and_not_beyond_the_limit() -> None:
     assert told[:3] == [PutDone(1), PutDone(2), PutDone(1)]
     refused = told[3]
     assert isinstance(refused, Failed)
-    assert (refused.reason, refused.bound) == (Failure.TOO_LARGE, 3)
+    assert (refused.reason, refused.bound) == (FailureCode.TOO_LARGE, 3)
     _, _, told = one.change(value, 0, 2, [ask(Put(KEY, b""), 4), third])
     assert told == [PutDone(3), refused], "a retry is answered as before, though it would fit now"
 
@@ -99,7 +99,9 @@ def test_a_request_that_comes_again_is_answered_as_before() -> None:
     [found] = registry().look(value, [ask(Range(KEY), session=0)])
     assert found.pairs[0].value == b"b"
     # And in one and the same change.
-    _, told = carry_out(b"", ask(Swap(KEY, None, b"a"), 1), ask(Swap(KEY, None, b"a"), 1))
+    _, told = carry_out(
+        b"", ask(CompareAndSwap(KEY, None, b"a"), 1), ask(CompareAndSwap(KEY, None, b"a"), 1)
+    )
     assert told[0] == told[1] == SwapDone(1, True)
 
 
@@ -132,7 +134,7 @@ def test_the_oldest_sessions_go_first_where_answers_take_too_much_room() -> None
 
 def test_swaps_that_fail_leave_no_copies_of_the_value_in_the_record() -> None:
     value, _ = carry_out(b"", ask(Put(KEY, b"x" * 100_000)))
-    failing = [ask(Swap(KEY, b"", b"y"), session=session) for session in range(20, 40)]
+    failing = [ask(CompareAndSwap(KEY, b"", b"y"), session=session) for session in range(20, 40)]
     value, told = carry_out(value, *failing)
     assert told == [SwapDone(1, False)] * 20
     assert len(value) < 101_000
@@ -150,13 +152,13 @@ def test_an_absent_register_refuses_sessions_from_before_the_last_erasure() -> N
 
 def test_settling_a_tombstone_changes_nothing_and_reports_what_outlives_it() -> None:
     value, _ = carry_out(b"", ask(Put(KEY, b"a"), session=30), round=9)
-    same, told = carry_out(value, Settle("collect"))
-    assert (same, told) == (value, [Settled(False, 30, 9)])
+    same, told = carry_out(value, Quiesce("collect"))
+    assert (same, told) == (value, [Quiesced(False, 30, 9)])
     value, _ = carry_out(value, ask(Delete(KEY), session=20), round=11)
-    _, told = carry_out(value, Settle("collect"))
-    assert told == [Settled(True, 30, 11)]
-    _, told = carry_out(b"", Settle("collect"), erased=7)
-    assert told == [Settled(True, 7, 0)]
+    _, told = carry_out(value, Quiesce("collect"))
+    assert told == [Quiesced(True, 30, 11)]
+    _, told = carry_out(b"", Quiesce("collect"), erased=7)
+    assert told == [Quiesced(True, 7, 0)]
 
 
 @pytest.mark.parametrize(
@@ -174,15 +176,15 @@ def test_what_a_register_cannot_do_is_refused_with_its_name_and_a_remedy(
 ) -> None:
     refusal = registry().refusal(operation)
     assert isinstance(refusal, Failed)
-    assert refusal.reason is Failure.UNSUPPORTED
+    assert refusal.reason is FailureCode.UNSUPPORTED
     assert named in refusal.message
     assert 'protocol="raft"' in refusal.message
 
 
 def test_bounds_hold_as_in_the_other_protocols() -> None:
-    one = Registry(KeyValueSettings(max_key_bytes=2, max_value_bytes=3), RegisterSettings())
+    one = RegisterMachine(KeyValueSettings(max_key_bytes=2, max_value_bytes=3), RegisterSettings())
     assert one.refusal(Put(b"k", b"123")) is None
     for broken in (Put(b"", b"1"), Put(b"key", b"1"), Put(b"k", b"1234"), Delete(b""), Range(b"")):
         refusal = one.refusal(broken)
         assert refusal is not None, broken
-        assert refusal.reason is Failure.INVALID
+        assert refusal.reason is FailureCode.INVALID

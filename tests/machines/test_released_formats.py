@@ -10,7 +10,7 @@ import pytest
 from msgspec import inspect
 
 from raycons.machines.contract import VERSION
-from raycons.machines.kv.coordination import Holding
+from raycons.machines.kv.coordination import FencedWrite
 from raycons.machines.kv.formats import OPERATIONS, Coordination, first_format
 
 # Of `layout`. Add the digest of a format when it is released, and never change one.
@@ -52,7 +52,9 @@ def test_every_format_has_a_decoder() -> None:
     assert [*OPERATIONS] == [*range(1, VERSION + 1)]
 
 
-@pytest.mark.parametrize("kind", [each for each in get_args(Coordination) if each is not Holding])
+@pytest.mark.parametrize(
+    "kind", [each for each in get_args(Coordination) if each is not FencedWrite]
+)
 def test_clients_wait_for_the_first_format_that_decodes_an_operation(kind: type) -> None:
     blank = kind(*[None] * len(msgspec.structs.fields(kind)))
     first = min(each for each, body in OPERATIONS.items() if kind in get_args(get_args(body)[0]))

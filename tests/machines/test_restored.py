@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from raycons.machines.contract import VERSION, Command, Table
 from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.commands import Delete, Operation, Put, Range, RangeDone, SweepDone, Txn
-from raycons.machines.kv.coordination import CarryOn, Deferring
+from raycons.machines.kv.coordination import ApplyDeferred, DeferredWrite
 from raycons.machines.kv.formats import AnyOperation, AnyResults
-from raycons.machines.restored import SKIPPED_REVISIONS, restored, revision_in
+from raycons.machines.restored import SKIPPED_REVISIONS, restored_records, revision_in
 
 from .dict_state import DictState
 from .test_kv_model import operations
@@ -42,20 +42,20 @@ def test_the_keys_are_the_same_before_and_after_the_rest_is_carried_out(
     old = DictState()
     machine = KeyValueMachine(old, LIMITS)
     for operation in earlier:
-        do(machine, Deferring(operation) if isinstance(operation, Delete | Txn) else operation)
+        do(machine, DeferredWrite(operation) if isinstance(operation, Delete | Txn) else operation)
         if done:
-            do(machine, CarryOn(done))
+            do(machine, ApplyDeferred(done))
     backup = [*old.tables[Table.CURRENT].items()]
     assert revision_in(backup) == machine.revision
 
     new = DictState()
-    for key, value in restored(backup):
+    for key, value in restored_records(backup):
         new.put(Table.CURRENT, key, value)
     copy = KeyValueMachine(new, LIMITS)
     copy.load()
     expected = pairs(machine)
     assert pairs(copy) == expected
-    while do(copy, CarryOn(2)) != (SweepDone(0, True),):
+    while do(copy, ApplyDeferred(2)) != (SweepDone(0, True),):
         assert pairs(copy) == expected
     (put,) = do(copy, Put(b"new", b""))
     if machine.revision:

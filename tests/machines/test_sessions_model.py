@@ -10,19 +10,19 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from raycons.machines.sessions import (
-    Alive,
-    Close,
-    Do,
-    Done,
-    Expire,
-    Forgotten,
+    AlreadyAcknowledged,
+    CloseSession,
+    Execute,
+    Executed,
+    ExpireSessions,
     KeepAlive,
-    Open,
-    Opened,
+    OpenSession,
     SessionAnswer,
     SessionCommand,
-    Sessions,
+    SessionOk,
+    SessionOpened,
     SessionSettings,
+    SessionTable,
     UnknownSession,
 )
 
@@ -73,14 +73,14 @@ class AnySchedule(RuleBasedStateMachine):
 
     @rule(nonce=which, ttl_s=st.integers(1, 4))
     def register(self, nonce: int, ttl_s: float) -> None:
-        answer = self.send(Open(b"%016d" % nonce, ttl_s))
-        assert isinstance(answer, Opened)
+        answer = self.send(OpenSession(b"%016d" % nonce, ttl_s))
+        assert isinstance(answer, SessionOpened)
         for id, expected in self.open.items():
             if expected.nonce == nonce:
-                assert answer == Opened(id, expected.ttl_s)
+                assert answer == SessionOpened(id, expected.ttl_s)
                 expected.refresh(self.time_s, 0)
                 return
-        assert answer == Opened(self.steady.index, ttl_s)
+        assert answer == SessionOpened(self.steady.index, ttl_s)
         self.open[answer.session] = Expected(ttl_s, self.time_s, nonce)
         self.ever_opened.append(answer.session)
 
@@ -88,18 +88,18 @@ class AnySchedule(RuleBasedStateMachine):
     def do(self, pick: int, number: int, acknowledged: int) -> None:
         session = self.session(pick)
         body = b"%d of %d" % (number, session)
-        answer = self.send(Do(session, number, acknowledged, msgspec.Raw(encode(body))))
+        answer = self.send(Execute(session, number, acknowledged, msgspec.Raw(encode(body))))
         expected = self.open.get(session)
         if expected is None:
             assert answer == UnknownSession(session)
             return
         expected.refresh(self.time_s, acknowledged)
         if number < expected.mark:
-            assert answer == Forgotten(number)
+            assert answer == AlreadyAcknowledged(number)
         elif number in expected.answers:
             assert answer == expected.answers[number]
         else:
-            assert answer == Done(msgspec.Raw(encode((len(self.carried_out), b""))))
+            assert answer == Executed(msgspec.Raw(encode((len(self.carried_out), b""))))
             self.carried_out.append(body)
             expected.answers[number] = answer
 
@@ -108,14 +108,14 @@ class AnySchedule(RuleBasedStateMachine):
         session = self.session(pick)
         answer = self.send(KeepAlive(session, acknowledged))
         expected = self.open.get(session)
-        assert answer == (UnknownSession(session) if expected is None else Alive())
+        assert answer == (UnknownSession(session) if expected is None else SessionOk())
         if expected is not None:
             expected.refresh(self.time_s, acknowledged)
 
     @rule(pick=which)
     def close(self, pick: int) -> None:
         session = self.session(pick)
-        assert self.send(Close(session)) == Alive()
+        assert self.send(CloseSession(session)) == SessionOk()
         self.open.pop(session, None)
 
     @rule(seconds=st.sampled_from([0.0, 0.5, 1.0, 3.0]))
@@ -128,7 +128,7 @@ class AnySchedule(RuleBasedStateMachine):
         over = {id for id, s in self.open.items() if s.active_s + s.ttl_s < self.time_s}
         assert (self.steady.due() is not None) == bool(over)
         assert (self.restarted.due() is not None) == bool(over)
-        self.send(Expire())
+        self.send(ExpireSessions())
         self.open = {id: s for id, s in self.open.items() if id not in over}
 
     @rule()
@@ -155,7 +155,7 @@ def encode(value: object) -> bytes:
     return msgspec.msgpack.encode(value)
 
 
-def mirror(table: Sessions) -> list[tuple[int, int, int, int, bytes, int]]:
+def mirror(table: SessionTable) -> list[tuple[int, int, int, int, bytes, int]]:
     """What the table keeps in fields, in its order."""
     return [
         (id, s.mark, s.active_us, s.ttl_us, s.nonce, s.held_bytes)

@@ -9,19 +9,27 @@ import msgspec
 import pytest
 
 from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import Attach, End, Lengths, Push, Release, Settle, Take
+from raycons.machines.kv.coordination import (
+    GetQueueLengths,
+    Push,
+    PutAttached,
+    Release,
+    RetryOrDiscardAll,
+    RevokeLease,
+    Take,
+)
 from raycons.machines.kv.formats import Question, Replies
-from raycons.machines.kv.queues.messages import Enqueue, TakeMany, Terms
-from raycons.machines.kv.rate_limits.messages import Draw, Place, Rule
+from raycons.machines.kv.queues.messages import Enqueue, EnqueueOptions, TakeMany
+from raycons.machines.kv.rate_limits.messages import BorrowPermits, RateRule, WaiterGroup
 from raycons.machines.kv.stats.messages import (
-    Counts,
+    GetTtls,
+    ItemCounts,
     LimitRow,
     ListHolders,
     ListLimits,
     ListQueues,
-    Only,
+    QueueFilter,
     QueueRow,
-    TimesToLive,
 )
 from tests.work import counted_calls
 
@@ -40,7 +48,7 @@ class Asked(Group):
         (row,) = self.ask(ListQueues(JOBS, 1)).rows
         return row
 
-    def names(self, only: Only) -> list[bytes]:
+    def names(self, only: QueueFilter) -> list[bytes]:
         return [row.name for row in self.ask(ListQueues(b"", 100, only)).rows]
 
 
@@ -62,10 +70,10 @@ def test_the_oldest_item_ages_without_entries_and_over_a_restart(group: Asked) -
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_oldest_item_may_starve_behind_higher_priorities(group: Asked, restarts: bool) -> None:
-    starving = group.do(Enqueue(JOBS, (b"a",), terms=Terms(priority=-1))).first
+    starving = group.do(Enqueue(JOBS, (b"a",), terms=EnqueueOptions(priority=-1))).first
     group.pass_time(SECOND_US)
     for priority in (0, 5):
-        group.do(Enqueue(JOBS, (b"b",) * 300, terms=Terms(priority=priority)))
+        group.do(Enqueue(JOBS, (b"b",) * 300, terms=EnqueueOptions(priority=priority)))
     if restarts:
         group.restart()
         group.pass_time(0)
@@ -73,7 +81,7 @@ def test_the_oldest_item_may_starve_behind_higher_priorities(group: Asked, resta
 
 
 def test_a_delayed_or_retried_item_ages_from_when_it_is_free(group: Asked) -> None:
-    group.do(Enqueue(JOBS, (b"a",), terms=Terms(after_us=60 * SECOND_US)))
+    group.do(Enqueue(JOBS, (b"a",), terms=EnqueueOptions(after_us=60 * SECOND_US)))
     assert group.row().oldest_us is None
     group.pass_time(60 * SECOND_US)
     assert group.row().oldest_us == 0
@@ -81,7 +89,7 @@ def test_a_delayed_or_retried_item_ages_from_when_it_is_free(group: Asked) -> No
     group.do(Take(lease, 1, JOBS, most_deliveries=1))
     group.do(Release(lease, 1))
     group.pass_time(SECOND_US)
-    group.do(Settle(JOBS, retry=True))
+    group.do(RetryOrDiscardAll(JOBS, retry=True))
     assert group.row().oldest_us == 0
 
 
@@ -112,11 +120,13 @@ def test_the_index_agrees_with_the_lengths_and_changes_no_state(seed: int) -> No
         name = b"queue/%d" % random.randrange(4)
         operation = random.choice(
             [
-                Enqueue(name, (b"v",), terms=Terms(random.randrange(2), random.choice([0, 9]))),
+                Enqueue(
+                    name, (b"v",), terms=EnqueueOptions(random.randrange(2), random.choice([0, 9]))
+                ),
                 Take(lease, number, name, most_deliveries=1),
                 TakeMany(lease, 1000 * number, name, waits=False, most=2),
                 *[Release(lease, random.randrange(number), done=random.random() < 0.5)] * 3,
-                Settle(name, retry=random.random() < 0.5),
+                RetryOrDiscardAll(name, retry=random.random() < 0.5),
             ]
         )
         for each in (group, unasked):
@@ -124,16 +134,19 @@ def test_the_index_agrees_with_the_lengths_and_changes_no_state(seed: int) -> No
             each.pass_time(5)
         listed = group.ask(ListQueues(b"", 100))
         lengths = {
-            name: Counts(*rest) for name, *rest in map(_fields, group.ask(Lengths(b"")).queues)
+            name: ItemCounts(*rest)
+            for name, *rest in map(_fields, group.ask(GetQueueLengths(b"")).queues)
         }
         assert {row.name: row.counts for row in listed.rows} == lengths
-        assert listed.counts == Counts(*map(sum, zip(*map(_fields, lengths.values()), strict=True)))
-        assert group.names(Only.FAILED) == sorted(n for n, c in lengths.items() if c.failed)
-        assert group.names(Only.IDLE) == sorted(
+        assert listed.counts == ItemCounts(
+            *map(sum, zip(*map(_fields, lengths.values()), strict=True))
+        )
+        assert group.names(QueueFilter.FAILED) == sorted(n for n, c in lengths.items() if c.failed)
+        assert group.names(QueueFilter.IDLE) == sorted(
             n for n, c in lengths.items() if c.free and not c.taken
         )
-    group.do(End(lease))
-    unasked.do(End(lease))
+    group.do(RevokeLease(lease))
+    unasked.do(RevokeLease(lease))
     assert rows(group.state) == rows(unasked.state)
 
 
@@ -157,8 +170,8 @@ def test_a_page_of_queues_takes_the_same_work_among_many() -> None:
 def test_rate_limits_are_listed_with_their_use_until_it_has_passed(group: Asked) -> None:
     for name in (b"a", b"b"):
         for taker, permits in ((1, 7), (2, 5)):
-            rules, places = (Rule(10, SECOND_US),), (Place(permits, 0),)
-            group.do(Draw(name, rules, taker, 1, 0, 0, 0, 1000, permits, places))
+            rules, places = (RateRule(10, SECOND_US),), (WaiterGroup(permits, 0),)
+            group.do(BorrowPermits(name, rules, taker, 1, 0, 0, 0, 1000, permits, places))
     listed = group.ask(ListLimits(b"", 1))
     assert (listed.rows, listed.next) == ((LimitRow(b"a", 10, SECOND_US, 7, 5),), b"b")
     group.pass_time(2 * SECOND_US)
@@ -167,8 +180,8 @@ def test_rate_limits_are_listed_with_their_use_until_it_has_passed(group: Asked)
 
 def test_keys_have_their_own_time_to_live_or_that_of_their_lease(group: Asked) -> None:
     group.do(Put(b"plain", b""))
-    group.do(Attach(Put(b"timed", b""), ttl_us=60 * SECOND_US))
-    group.do(Attach(Put(b"leased", b""), lease=group.lease(10 * SECOND_US)))
+    group.do(PutAttached(Put(b"timed", b""), ttl_us=60 * SECOND_US))
+    group.do(PutAttached(Put(b"leased", b""), lease=group.lease(10 * SECOND_US)))
     group.pass_time(SECOND_US)
-    left_us = group.ask(TimesToLive((b"plain", b"timed", b"leased", b"absent"))).left_us
+    left_us = group.ask(GetTtls((b"plain", b"timed", b"leased", b"absent"))).left_us
     assert left_us == (None, 59 * SECOND_US, 9 * SECOND_US, None)

@@ -8,24 +8,24 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from raycons.machines.kv.commands import Delete, Failed, Failure, Put, Range, Txn
+from raycons.machines.kv.commands import Delete, Failed, FailureCode, Put, Range, Txn
 from raycons.machines.kv.coordination import (
-    Alive,
     Change,
-    Changes,
     ChangesDone,
-    Claimed,
-    Deferring,
-    End,
-    Ended,
+    ClaimState,
+    DeferredWrite,
+    GetChanges,
+    GetClaimState,
+    LeasesRenewed,
     Release,
-    Renew,
-    Renewed,
-    Standing,
+    RenewLeases,
+    Revoked,
+    RevokeLease,
+    WaitForLeaseEnd,
 )
 from raycons.machines.kv.formats import Question, Replies, Reply
-from raycons.machines.kv.mvcc.recent import Recent
-from raycons.machines.kv.waiting import is_news
+from raycons.machines.kv.mvcc.recent import RecentChanges
+from raycons.machines.kv.waiting import ends_wait
 
 from .test_kv_model import ends, user_keys
 from .test_leases import Group
@@ -48,7 +48,7 @@ def group() -> Group:
 
 def test_a_watch_waits_for_the_next_change_of_its_keys(group: Group) -> None:
     group.do(Put(b"jobs/1", b"old"))
-    watch = Changes(b"jobs/", b"jobs0", after=1)
+    watch = GetChanges(b"jobs/", b"jobs0", after=1)
     assert ask(group, watch) is None
     group.do(Put(b"elsewhere", b""))
     assert group.machine.woken() == []
@@ -60,21 +60,21 @@ def test_a_watch_waits_for_the_next_change_of_its_keys(group: Group) -> None:
 
 
 def test_a_change_beside_very_many_others_wakes_its_watch(group: Group) -> None:
-    assert ask(group, Changes(b"jobs/1", None, after=0)) is None
+    assert ask(group, GetChanges(b"jobs/1", None, after=0)) is None
     many = [Put(b"many/%d" % number, b"") for number in range(5000)]
     steps = (Put(b"jobs/1", b"new"), Range(b"jobs/1"), *many)
-    group.do(Deferring(Txn((), steps, ())), version=3)
+    group.do(DeferredWrite(Txn((), steps, ())), version=3)
     assert group.machine.woken() == [TICKET]
 
 
 def test_a_watch_does_not_miss_a_deletion_that_is_no_longer_in_memory() -> None:
-    recent = Recent(0, most_bytes=40_000)
+    recent = RecentChanges(0, most_bytes=40_000)
     keys = [b"%03d" % number for number in range(200)]
     for revision, key in enumerate(keys, 1):
         recent.add(revision, b"a", b"")
         recent.add_erased(revision, key, key + b"~")
     recent.trim()
-    asked = [Changes(key, None, after) for after, key in enumerate(keys)]
+    asked = [GetChanges(key, None, after) for after, key in enumerate(keys)]
     assert not any(map(recent.has, asked))
 
 
@@ -82,45 +82,45 @@ def test_a_waiter_is_woken_by_its_own_grant_alone(group: Group) -> None:
     holder, first, second = (group.lease() for _ in range(3))
     for lease in (holder, first, second):
         group.token(lease)
-    assert ask(group, Standing(first, 1), 1) is None
-    assert ask(group, Standing(second, 1), 2) is None
-    group.do(End(holder))
+    assert ask(group, GetClaimState(first, 1), 1) is None
+    assert ask(group, GetClaimState(second, 1), 2) is None
+    group.do(RevokeLease(holder))
     assert group.machine.woken() == [1]
-    granted = ask(group, Standing(first, 1), 1)
-    assert isinstance(granted, Claimed)
+    granted = ask(group, GetClaimState(first, 1), 1)
+    assert isinstance(granted, ClaimState)
     assert granted.token > 0
 
 
 def test_a_holder_is_woken_when_its_lock_is_lost(group: Group) -> None:
     holder = group.lease()
-    held = Standing(holder, 1, group.token(holder))
+    held = GetClaimState(holder, 1, group.token(holder))
     assert ask(group, held) is None
-    group.do(End(holder))
+    group.do(RevokeLease(holder))
     assert group.machine.woken() == [TICKET]
     refused = ask(group, held)
     assert isinstance(refused, Failed)
-    assert refused.reason is Failure.LEASE_ENDED
+    assert refused.reason is FailureCode.LEASE_ENDED
 
 
 def test_a_replica_that_is_behind_the_client_waits_until_it_has_caught_up(group: Group) -> None:
-    assert ask(group, Changes(b"a", None, after=2)) is None
+    assert ask(group, GetChanges(b"a", None, after=2)) is None
     group.do(Put(b"a", b"1"))
     group.do(Put(b"a", b"2"))
-    assert ask(group, Changes(b"a", None, after=2)) is None
+    assert ask(group, GetChanges(b"a", None, after=2)) is None
     group.do(Put(b"a", b"3"))
-    assert ask(group, Changes(b"a", None, after=2)) == ChangesDone(
+    assert ask(group, GetChanges(b"a", None, after=2)) == ChangesDone(
         3, (Change(b"a", b"3", 3, 1, 3),), False
     )
 
 
 def test_a_replaced_state_wakes_everybody(group: Group) -> None:
-    assert ask(group, Changes(b"a", None, after=0)) is None
+    assert ask(group, GetChanges(b"a", None, after=0)) is None
     group.machine.load()
     assert group.machine.woken() == [TICKET]
 
 
 def test_a_question_that_was_withdrawn_before_a_snapshot_gets_its_changes(group: Group) -> None:
-    watch = Changes(b"a", None, after=0)
+    watch = GetChanges(b"a", None, after=0)
     deposed = group.machine
     assert ask(group, watch) is None
     deposed.withdraw(TICKET)
@@ -132,7 +132,7 @@ def test_a_question_that_was_withdrawn_before_a_snapshot_gets_its_changes(group:
 
 
 def test_a_cancelled_question_is_not_woken(group: Group) -> None:
-    assert ask(group, Changes(b"a", None, after=0)) is None
+    assert ask(group, GetChanges(b"a", None, after=0)) is None
     group.machine.withdraw(TICKET)
     group.do(Put(b"a", b"1"))
     assert group.machine.woken() == []
@@ -140,18 +140,18 @@ def test_a_cancelled_question_is_not_woken(group: Group) -> None:
 
 def test_an_owner_is_connected_until_its_question_is_lost(group: Group) -> None:
     lease = group.lease()
-    assert ask(group, Alive(lease, grace_us=250)) is None
+    assert ask(group, WaitForLeaseEnd(lease, grace_us=250)) is None
     lost = group.machine.asker_lost(TICKET)
     assert lost is not None
     grace_us, command = lost
     assert grace_us == 250
-    (end,) = msgspec.msgpack.decode(command, type=tuple[End])
-    group.do(Renew((lease,)))  # over another connection
-    assert group.do(end) == Ended(0, False)
-    assert ask(group, Alive(lease, 250)) is None
-    group.do(End(lease))
+    (end,) = msgspec.msgpack.decode(command, type=tuple[RevokeLease])
+    group.do(RenewLeases((lease,)))  # over another connection
+    assert group.do(end) == Revoked(0, False)
+    assert ask(group, WaitForLeaseEnd(lease, 250)) is None
+    group.do(RevokeLease(lease))
     assert group.machine.woken() == [TICKET]
-    assert ask(group, Alive(lease, 250)) == Renewed((lease,))
+    assert ask(group, WaitForLeaseEnd(lease, 250)) == LeasesRenewed((lease,))
 
 
 class AgainstAskingEverybody(RuleBasedStateMachine):
@@ -171,12 +171,12 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
 
     @rule(key=user_keys | st.just(b""), end=ends)
     def watch(self, key: bytes, end: bytes | None) -> None:
-        self.wait(Changes(key or b"a", end, self.group.machine.revision))
+        self.wait(GetChanges(key or b"a", end, self.group.machine.revision))
 
     @rule(place=st.integers(0, 2), number=st.integers(1, 2))
     def stand(self, place: int, number: int) -> None:
         token = self.group.token(self.leases[place], number)
-        self.wait(Standing(self.leases[place], number, token))
+        self.wait(GetClaimState(self.leases[place], number, token))
 
     @rule(place=st.integers(0, 2), number=st.integers(1, 2))
     def release(self, place: int, number: int) -> None:
@@ -205,7 +205,7 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
             replies = msgspec.msgpack.decode(self.group.machine.query(data), type=Replies)
             woken = {*self.group.machine.woken()}
             for (ticket, question), reply in zip(self.waiting.items(), replies, strict=True):
-                assert ticket in woken or not is_news(reply, question)
+                assert ticket in woken or not ends_wait(reply, question)
 
 
 AgainstAskingEverybody.TestCase.settings = settings(

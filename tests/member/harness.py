@@ -10,7 +10,7 @@ from typing import Any
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.machines.contract import VERSION, Command, Live, State, Table, Tell
+from raycons.machines.contract import VERSION, Command, Live, Notify, State, Table
 from raycons.member.engine import Engine, bootstrap
 from raycons.member.protocol import Answer, Submit
 from raycons.store.contract import Batch
@@ -55,7 +55,7 @@ class Journal:
         self.prepared += 1
         return self.prepared % 3 != 0
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         if command.data == b"poison":
             raise RuntimeError("this command breaks the machine")
         self.count += 1
@@ -107,7 +107,7 @@ class Journal:
 
 
 class Node:
-    """One engine's side of the world: the `Ports`."""
+    """One engine's side of the world: the `EnginePorts`."""
 
     def __init__(self, world: World, id: int, store: Recorder) -> None:
         self.world = world

@@ -17,12 +17,12 @@ from raycons.machines.kv import commands
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.member.caspaxos.engine import RegisterEngine, bootstrap
 from raycons.member.protocol import (
-    Add,
+    AddLearner,
     Answer,
-    Manage,
-    Managed,
+    ChangeMembership,
+    MembershipChanged,
     Read,
-    Reserve,
+    ReserveId,
     Submit,
 )
 from raycons.store.memory import MemoryStore
@@ -139,7 +139,7 @@ class Group:
         """The results of a frame of operations."""
         self.requests += 1
         body = msgspec.Raw(encode(operations))
-        command = encode(sessions.Do(session, number, number, body))
+        command = encode(sessions.Execute(session, number, number, body))
         return results(self.ask(id, Submit(self.requests, 0, command)))
 
     def get(self, id: int, key: bytes) -> bytes | None:
@@ -157,16 +157,16 @@ class Group:
         """What becomes of a change of members."""
         self.requests += 1
         based_on = self.members[id].engine.electorate.epoch
-        return self.ask(id, Manage(self.requests, based_on, action))
+        return self.ask(id, ChangeMembership(self.requests, based_on, action))
 
     def join(self, through: int, replaces: int = 0) -> int:
         """Add a voter."""
-        reserved = self.manage(through, Reserve())
-        assert isinstance(reserved, Managed)
+        reserved = self.manage(through, ReserveId())
+        assert isinstance(reserved, MembershipChanged)
         id = reserved.value
         self.members[id] = Member(id, Configuration((), 0))
-        added = self.manage(through, Add(id, 100 + id, "host", True, replaces))
-        assert isinstance(added, Managed)
+        added = self.manage(through, AddLearner(id, 100 + id, "host", True, replaces))
+        assert isinstance(added, MembershipChanged)
         self.pass_time(1.0)
         return id
 
@@ -176,7 +176,7 @@ def results(answer: Any) -> Any:
     if not isinstance(answer, Answer):
         return answer
     done = msgspec.msgpack.decode(answer.body, type=sessions.SessionAnswer)
-    if not isinstance(done, sessions.Done):
+    if not isinstance(done, sessions.Executed):
         return done
     return msgspec.msgpack.decode(bytes(done.body), type=commands.Results)
 

@@ -18,11 +18,11 @@ from raycons.consensus.contract import (
     StageChunk,
 )
 from raycons.machines.contract import VERSION
-from raycons.member.protocol import Answer, Code, Refused
+from raycons.member.protocol import Answer, RefusalCode, Refused
 from raycons.member.serving.applier import LONG_BYTES, PREPARED_BYTES, Applier
-from raycons.member.serving.requests import Requests, Waiting
+from raycons.member.serving.requests import PendingCommand, PendingRequests
 from raycons.member.storage.layout import bootstrap
-from raycons.member.storage.slot_ledger import SlotLedger
+from raycons.member.storage.slot_ledger import MultiPaxosStorage
 from raycons.store.memory import MemoryStore
 
 from .harness import CLIENT, GROUP, Journal
@@ -41,8 +41,8 @@ class World:
         self.events: list[tuple[str, int]] = []
         store = MemoryStore()
         bootstrap(store, GROUP, 1, 9, FIRST, "multipaxos")
-        self.ledger = SlotLedger(store, GROUP, MemberSettings())
-        self.requests = Requests(self)
+        self.ledger = MultiPaxosStorage(store, GROUP, MemberSettings())
+        self.requests = PendingRequests(self)
         self.machine = Journal(self.ledger.state)
         self.applier = Applier(
             self.ledger,
@@ -99,9 +99,11 @@ def test_a_change_that_came_with_a_snapshot_begins_in_its_slot(world: World) -> 
 
 def test_commands_that_a_snapshot_skips_end_with_an_unknown_outcome(world: World) -> None:
     for index in (7, 8, 9):
-        world.requests.commands[index] = Waiting(3, CLIENT, 100 + index)
+        world.requests.commands[index] = PendingCommand(3, CLIENT, 100 + index)
     world.install(SnapshotMeta((8, 3), 800, FIRST, 0))
-    assert world.responses == [Refused(each, Code.LEADERSHIP_LOST, 0, "") for each in (107, 108)]
+    assert world.responses == [
+        Refused(each, RefusalCode.LEADERSHIP_LOST, 0, "") for each in (107, 108)
+    ]
     assert list(world.requests.commands) == [9]
 
 
@@ -112,7 +114,7 @@ def test_answers_to_long_commands_and_the_last_one_leave_before_the_work(world: 
         for index, data in enumerate(commands, start=1)
     ]
     for entry in entries:
-        world.requests.commands[entry.index] = Waiting(1, CLIENT, entry.index)
+        world.requests.commands[entry.index] = PendingCommand(1, CLIENT, entry.index)
     world.applier.add(entries, 0.0)
     world.applier.apply(0.0)
     assert world.machine.told_early == [b"1", b"3"]

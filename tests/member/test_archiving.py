@@ -7,21 +7,21 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from raycons.member.ports import Ports
+from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
     ArchiveNews,
     ArchiveReport,
     ArchiveState,
     AwaitArchived,
     AwaitSync,
-    Code,
-    Inspect,
-    Inspected,
+    GetStatus,
     LogTail,
     Read,
     ReadLevel,
     ReadLog,
+    RefusalCode,
     Refused,
+    StatusReply,
     Submit,
 )
 from raycons.member.serving.archiving import Archiving, Link
@@ -36,7 +36,7 @@ WRITE, READ = Submit(7, 0, b""), Read(8, 0, ReadLevel.STALE, b"")
 class Member:
     def __init__(self) -> None:
         self.sent: list[tuple[int, Any]] = []
-        self.archiving = Archiving(cast(Ports, self))
+        self.archiving = Archiving(cast(EnginePorts, self))
         self.archiving.connected(ARCHIVER)
         self.archiving.connected(CLIENT)
 
@@ -58,12 +58,12 @@ class Member:
         now: float = 0.0,
     ) -> list[tuple[int, Any]]:
         report = ArchiveReport(token, state, archived, now, trouble)
-        sent = self.gets(ARCHIVER, Inspect(1, archive=report), now)
+        sent = self.gets(ARCHIVER, GetStatus(1, archive=report), now)
         return [each for each in sent if getattr(each[1], "request", 0) != 1]
 
     def refusal(self, message: Any, now: float = 0.0) -> str:
         refusals = [each for _, each in self.gets(CLIENT, message, now) if type(each) is Refused]
-        assert all(each.code == Code.ARCHIVE for each in refusals)
+        assert all(each.code == RefusalCode.ARCHIVE for each in refusals)
         return refusals[0].message if refusals else ""
 
 
@@ -106,23 +106,23 @@ def test_a_superseded_member_tells_its_clients_and_never_serves_that_run_again()
     assert told == [(CLIENT, ArchiveNews("a successor"))]
     member.report(9)  # of an archiver that was paused
     assert member.refusal(READ) == "a successor"
-    assert member.gets(CLIENT, Inspect(5, archive=AwaitArchived(9))) == told
+    assert member.gets(CLIENT, GetStatus(5, archive=AwaitArchived(9))) == told
 
 
 def test_sync_wakes_the_archiver_and_is_answered_when_its_index_is_archived() -> None:
     member = serving()
-    assert member.gets(ARCHIVER, Inspect(4, archive=AwaitSync(0))) == []
-    woken = Inspected(4, msgspec.msgpack.encode({"wanted": 9}))
-    assert member.gets(CLIENT, Inspect(5, archive=AwaitArchived(9))) == [(ARCHIVER, woken)]
+    assert member.gets(ARCHIVER, GetStatus(4, archive=AwaitSync(0))) == []
+    woken = StatusReply(4, msgspec.msgpack.encode({"wanted": 9}))
+    assert member.gets(CLIENT, GetStatus(5, archive=AwaitArchived(9))) == [(ARCHIVER, woken)]
     assert member.report(8) == member.report(9, token="another") == []
-    assert member.report(9) == [(CLIENT, Inspected(5, msgspec.msgpack.encode({"archived": 9})))]
+    assert member.report(9) == [(CLIENT, StatusReply(5, msgspec.msgpack.encode({"archived": 9})))]
 
 
 def tail(world: World, member: int, after: int, max_bytes: int = 10**6) -> LogTail | None:
     world.responses.clear()
-    world.client(member, Inspect(1, archive=ReadLog(after, max_bytes)))
+    world.client(member, GetStatus(1, archive=ReadLog(after, max_bytes)))
     world.run(0.05)
-    told = [message for _, message in world.responses if isinstance(message, Inspected)]
+    told = [message for _, message in world.responses if isinstance(message, StatusReply)]
     return msgspec.msgpack.decode(told[0].status, type=LogTail) if told else None
 
 

@@ -8,27 +8,27 @@ import pytest
 from raycons.cluster.settings import WINDOW
 from raycons.machines.contract import Table
 from raycons.member.engine import bootstrap
-from raycons.member.protocol import Copied, Inspect, Inspected
+from raycons.member.protocol import BackupChunk, GetStatus, StatusReply
 from raycons.member.serving.streams import COPY_IDLE_S
 from raycons.member.storage.layout import LogBase
-from raycons.member.storage.state_view import Staging
+from raycons.member.storage.state_view import SnapshotInstaller
 
 from .harness import CLIENT, GROUP, Recorder, World
 
-decode_copied = msgspec.msgpack.Decoder(Copied).decode
+decode_copied = msgspec.msgpack.Decoder(BackupChunk).decode
 
 
-def ask(world: World, member: int, copy: int, piece: int) -> Copied:
+def ask(world: World, member: int, copy: int, piece: int) -> BackupChunk:
     """The answer to one question."""
     world.responses.clear()
-    world.client(member, Inspect(copy * 1000 + piece, copy=copy, piece=piece))
+    world.client(member, GetStatus(copy * 1000 + piece, copy=copy, piece=piece))
     world.run(0.1)
-    [told] = [message for _, message in world.responses if isinstance(message, Inspected)]
+    [told] = [message for _, message in world.responses if isinstance(message, StatusReply)]
     assert told.request == copy * 1000 + piece
     return decode_copied(told.status)
 
 
-def copied(world: World, member: int, copy: int) -> list[Copied]:
+def copied(world: World, member: int, copy: int) -> list[BackupChunk]:
     """All pieces of a copy, while others write."""
     pieces = [ask(world, member, copy, 0)]
     while not pieces[-1].final:
@@ -46,7 +46,7 @@ def filled(entries: int = 50) -> World:
     return world
 
 
-def records(pieces: list[Copied]) -> dict[bytes, bytes]:
+def records(pieces: list[BackupChunk]) -> dict[bytes, bytes]:
     decoded = [msgspec.msgpack.decode(piece.records) for piece in pieces]
     assert {table for piece in decoded for table, _, _ in piece} == {Table.CURRENT}
     return {key: value for piece in decoded for _, key, value in piece}
@@ -78,10 +78,10 @@ def test_a_copy_includes_writes_that_its_member_had_not_received_yet() -> None:
 def test_a_request_that_is_repeated_at_once_opens_one_view() -> None:
     world = filled()
     for request in (1, 2):
-        world.client(world.leader(), Inspect(request, copy=7))
+        world.client(world.leader(), GetStatus(request, copy=7))
     world.responses.clear()
     world.run(0.1)
-    told = [message for _, message in world.responses if isinstance(message, Inspected)]
+    told = [message for _, message in world.responses if isinstance(message, StatusReply)]
     assert told[-1].request == 2
     assert len({message.status for message in told}) == 1
 
@@ -115,7 +115,7 @@ def test_a_group_begins_with_the_copied_state(protocol: str) -> None:
     base = LogBase(pieces[0].index, pieces[0].term, pieces[0].time_us)
     for id in (1, 2, 3):
         store = Recorder()
-        staging = Staging(store, GROUP, 1)
+        staging = SnapshotInstaller(store, GROUP, 1)
         for piece in pieces:
             staging.add(piece.records)
         bootstrap(store, GROUP, id, 100 + id, configuration, protocol, base=base)

@@ -9,7 +9,7 @@ import pytest
 
 from raycons.consensus.messages import ReadIndex, SnapshotChunk
 from raycons.member.protocol import BOUNDED, Answer, Read, Refused
-from raycons.member.serving.bounded_reads import WAIT_S, BoundedReads
+from raycons.member.serving.bounded_reads import WAIT_S, BoundedStalenessReads
 from tests.member.harness import CLIENT, World
 from tests.member.test_catching_up import behind_the_log, led, write
 
@@ -161,14 +161,14 @@ def test_a_member_refuses_while_a_snapshot_replaces_its_state() -> None:
 def test_reads_that_wait_cost_nothing_until_the_state_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    looks, suffices = 0, BoundedReads._suffices
+    looks, suffices = 0, BoundedStalenessReads._suffices
 
-    def counted(self: BoundedReads, asked: Any) -> bool:
+    def counted(self: BoundedStalenessReads, asked: Any) -> bool:
         nonlocal looks
         looks += 1
         return suffices(self, asked)
 
-    monkeypatch.setattr(BoundedReads, "_suffices", counted)
+    monkeypatch.setattr(BoundedStalenessReads, "_suffices", counted)
     world, _, follower = led()
     isolate(world, follower)
     requests = []

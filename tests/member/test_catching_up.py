@@ -10,7 +10,7 @@ from raycons.config import MIB
 from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.raft.messages import Append
 from raycons.consensus.raft.progress import Mode
-from raycons.member.storage.state_view import STAGED_AT_ONCE
+from raycons.member.storage.state_view import STAGED_PER_BATCH
 from raycons.store.contract import Space
 
 from .harness import Recorder, World
@@ -123,7 +123,7 @@ def test_a_follower_yields_the_processor_between_the_batches_of_a_snapshot() -> 
     staged = [at for at in long if at >= begun]
     assert len(staged) >= 5
     assert node.aside_before.issuperset(staged)
-    assert max(len(store.batches[at].operations) for at in staged) <= STAGED_AT_ONCE
+    assert max(len(store.batches[at].operations) for at in staged) <= STAGED_PER_BATCH
 
 
 @pytest.mark.parametrize(("delay_s", "pieces"), [(0.0005, 10), (0.02, 3)])

@@ -45,7 +45,7 @@ SAMPLES: dict[Any, Any] = {
     Ballot: Ballot(9, 2, 2**47),
     Configuration: CONFIGURATION,
     SnapshotMeta: META,
-    protocol.Action: protocol.Add(id=3, nonce=4, host="h", voter=False, replaces=2),
+    protocol.Action: protocol.AddLearner(id=3, nonce=4, host="h", voter=False, replaces=2),
     tuple[tuple[int, str, int], ...]: ((1, "10.0.0.1", 7000), (2, "::1", 7001)),
 }
 
@@ -73,10 +73,15 @@ def test_a_message_comes_back_as_it_was(type_: type[msgspec.Struct]) -> None:
 
 @pytest.mark.parametrize(
     "action",
-    [protocol.Reserve(), protocol.Remove(id=4), protocol.Transfer(to=0), SAMPLES[protocol.Action]],
+    [
+        protocol.ReserveId(),
+        protocol.RemoveReplica(id=4),
+        protocol.TransferLeadership(to=0),
+        SAMPLES[protocol.Action],
+    ],
 )
 def test_every_action_keeps_its_type(action: Any) -> None:
-    message = protocol.Manage(request=1, based_on=2, action=action)
+    message = protocol.ChangeMembership(request=1, based_on=2, action=action)
     assert CODEC.decode(*CODEC.encode(message)) == message
 
 

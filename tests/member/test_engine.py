@@ -14,23 +14,23 @@ from raycons.member.codec import MemberCodec
 from raycons.member.engine import bootstrap
 from raycons.member.protocol import (
     AWAITED,
-    Add,
+    AddLearner,
     Answer,
-    Code,
-    Inspect,
-    Inspected,
-    Leader,
-    Manage,
-    Managed,
+    ChangeMembership,
+    GetStatus,
+    LeaderHint,
+    MembershipChanged,
     Read,
     ReadLevel,
+    RefusalCode,
     Refused,
-    Remove,
-    Reserve,
-    Transfer,
+    RemoveReplica,
+    ReserveId,
+    StatusReply,
+    TransferLeadership,
 )
-from raycons.member.serving.requests import MAX_PREPARED_BYTES, Requests
-from raycons.member.storage.layout import Keys, restore
+from raycons.member.serving.requests import MAX_PREPARED_BYTES, PendingRequests
+from raycons.member.storage.layout import GroupKeys, restore
 from raycons.member.storage.state import CHUNK_BYTES
 from raycons.store.contract import Batch, Space
 
@@ -47,14 +47,18 @@ def add_replica(world: World, replaces: int = 0) -> int:
     """Reserve an id, make a store, add the replica; gives its id."""
     leader = world.leader()
     based_on = world.nodes[leader].engine.replica.configuration_index
-    world.client(leader, Manage(901, based_on, Reserve()))
+    world.client(leader, ChangeMembership(901, based_on, ReserveId()))
     world.run(0.2)
-    id = next(m.value for _, m in world.responses if isinstance(m, Managed) and m.request == 901)
+    id = next(
+        m.value for _, m in world.responses if isinstance(m, MembershipChanged) and m.request == 901
+    )
     store = Recorder()
     bootstrap(store, GROUP, id, 100 + id, Configuration((), 0))
     world.open(id, store)
     based_on = world.nodes[leader].engine.replica.configuration_index
-    world.client(leader, Manage(902, based_on, Add(id, 100 + id, "host", True, replaces)))
+    world.client(
+        leader, ChangeMembership(902, based_on, AddLearner(id, 100 + id, "host", True, replaces))
+    )
     return id
 
 
@@ -98,7 +102,7 @@ def test_a_follower_refuses_and_names_the_leader() -> None:
     follower = next(id for id in world.nodes if id != leader)
     request = world.submit(follower, b"a")
     refused = world.responses[-1][1]
-    assert refused == Refused(request, Code.NOT_LEADER, leader, "not-leader")
+    assert refused == Refused(request, RefusalCode.NOT_LEADER, leader, "not-leader")
 
 
 def test_commands_in_the_log_of_a_deposed_leader_are_unknown() -> None:
@@ -107,7 +111,7 @@ def test_commands_in_the_log_of_a_deposed_leader_are_unknown() -> None:
         world.cut |= {(leader, other), (other, leader)}
     request = world.submit(leader, b"a")
     world.run(1.0)
-    assert world.responses[-1][1] == Refused(request, Code.LEADERSHIP_LOST, 0, "")
+    assert world.responses[-1][1] == Refused(request, RefusalCode.LEADERSHIP_LOST, 0, "")
 
 
 def test_a_follower_gives_the_disk_its_write_before_it_applies() -> None:
@@ -188,7 +192,7 @@ def test_uncommitted_bytes_are_bounded() -> None:
         node.disk_stalled = True
     requests = [world.submit(leader, bytes(1024 * 1024)) for _ in range(80)]
     refused = [m for _, m in world.responses if isinstance(m, Refused)]
-    assert refused and all(m.code == Code.OVERLOADED for m in refused)
+    assert refused and all(m.code == RefusalCode.OVERLOADED for m in refused)
     assert {m.request for m in refused} < set(requests)
 
 
@@ -198,7 +202,7 @@ def test_a_leader_whose_commands_wait_says_so(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(replica, "propose", lambda *_: Refusal("congested", leader))
     world.submit(leader, b"x")
     [refused] = [m for _, m in world.responses if isinstance(m, Refused)]
-    assert refused.code == Code.OVERLOADED
+    assert refused.code == RefusalCode.OVERLOADED
     assert "have waited for long" in refused.message
 
 
@@ -214,7 +218,7 @@ def test_a_command_that_no_frame_could_carry_is_refused_and_the_next_ones_commit
     world.run(0.1)
     assert world.answers().keys() == {fits, after}
     told = {m.request: m for _, m in world.responses if isinstance(m, Refused)}
-    assert [told[request].code for request in refused] == [Code.INVALID] * 2
+    assert [told[request].code for request in refused] == [RefusalCode.INVALID] * 2
     assert f"{longest + 1} bytes; at most {longest} are allowed" in told[refused[0]].message
 
 
@@ -247,7 +251,7 @@ def test_an_answer_is_looked_up_while_others_confirm_the_read() -> None:
 
 
 def test_an_early_answer_is_worth_nothing_below_its_reads_index() -> None:
-    requests = Requests(Mock())
+    requests = PendingRequests(Mock())
     old, new = (Read(request, 0, ReadLevel.LINEARIZABLE, b"") for request in (1, 2))
     contexts = [requests.add_read(CLIENT, read) for read in (old, new)]
     requests.prepare_reads(5, lambda payload: b"at 5")
@@ -258,7 +262,7 @@ def test_an_early_answer_is_worth_nothing_below_its_reads_index() -> None:
 
 
 def test_early_answers_take_bounded_memory() -> None:
-    requests = Requests(Mock())
+    requests = PendingRequests(Mock())
     looked_up = []
 
     def query(payload: bytes) -> bytes:
@@ -320,7 +324,7 @@ def test_clients_are_told_of_a_new_leader() -> None:
     world.responses.clear()
     world.crash(leader)
     world.run(0.1)
-    told = [m for _, m in world.responses if isinstance(m, Leader)]
+    told = [m for _, m in world.responses if isinstance(m, LeaderHint)]
     assert told and told[-1].leader == world.leader() != leader
 
 
@@ -386,7 +390,7 @@ def test_a_damaged_record_is_refused() -> None:
     world, leader = elected()
     store = world.nodes[leader].store
     batch = Batch()
-    batch.delete(Space.META, Keys(GROUP).state)
+    batch.delete(Space.META, GroupKeys(GROUP).state)
     store.write(batch)
     with pytest.raises(StoreCorrupt, match="lacks record"):
         restore(store, GROUP)
@@ -477,12 +481,14 @@ def test_an_id_is_never_used_twice() -> None:
     world.run(1.0)
     leader = world.leader()
     replica = world.nodes[leader].engine.replica
-    world.client(leader, Manage(903, replica.configuration_index, Remove(first)))
+    world.client(leader, ChangeMembership(903, replica.configuration_index, RemoveReplica(first)))
     world.run(1.0)
     assert first not in replica.configuration.ids
-    world.client(leader, Manage(904, replica.configuration_index, Add(first, 5, "host")))
+    world.client(
+        leader, ChangeMembership(904, replica.configuration_index, AddLearner(first, 5, "host"))
+    )
     refused = world.responses[-1][1]
-    assert isinstance(refused, Refused) and refused.code == Code.INVALID
+    assert isinstance(refused, Refused) and refused.code == RefusalCode.INVALID
     assert f"replica {first} was not reserved" in refused.message
 
 
@@ -490,35 +496,35 @@ def test_a_removed_replica_learns_it() -> None:
     world, leader = elected()
     gone = next(id for id in world.nodes if id != leader)
     index = world.nodes[leader].engine.replica.configuration_index
-    world.client(leader, Manage(903, index, Remove(gone)))
+    world.client(leader, ChangeMembership(903, index, RemoveReplica(gone)))
     world.run(0.5)
-    assert any(isinstance(m, Managed) and m.request == 903 for _, m in world.responses)
+    assert any(isinstance(m, MembershipChanged) and m.request == 903 for _, m in world.responses)
     assert any(name == "removed" for name, _ in world.nodes[gone].events)
 
 
 def test_a_change_computed_from_another_configuration_is_refused() -> None:
     world, leader = elected()
-    world.client(leader, Manage(903, 12345, Reserve()))
+    world.client(leader, ChangeMembership(903, 12345, ReserveId()))
     refused = world.responses[-1][1]
-    assert isinstance(refused, Refused) and refused.code == Code.CONFIGURATION_CHANGED
+    assert isinstance(refused, Refused) and refused.code == RefusalCode.CONFIGURATION_CHANGED
 
 
 def test_the_last_voter_and_strangers_cannot_be_removed() -> None:
     world, leader = elected(1)
     index = world.nodes[leader].engine.replica.configuration_index
-    world.client(leader, Manage(903, index, Remove(leader)))
-    assert world.responses[-1][1].code == Code.LAST_VOTER
-    world.client(leader, Manage(904, index, Remove(42)))
-    assert world.responses[-1][1].code == Code.NO_SUCH_MEMBER
+    world.client(leader, ChangeMembership(903, index, RemoveReplica(leader)))
+    assert world.responses[-1][1].code == RefusalCode.LAST_VOTER
+    world.client(leader, ChangeMembership(904, index, RemoveReplica(42)))
+    assert world.responses[-1][1].code == RefusalCode.NO_SUCH_MEMBER
 
 
 def test_a_transfer_ends_with_the_chosen_leader() -> None:
     world, leader = elected()
     to = max(id for id in world.nodes if id != leader)
-    world.client(leader, Manage(905, 0, Transfer(to)))
+    world.client(leader, ChangeMembership(905, 0, TransferLeadership(to)))
     world.run(0.5)
     assert world.leader() == to
-    assert Managed(905, 0, to) in [m for _, m in world.responses]
+    assert MembershipChanged(905, 0, to) in [m for _, m in world.responses]
 
 
 # --- disks and digests ------------------------------------------------------------------------
@@ -555,8 +561,8 @@ def test_replicas_have_equal_digests_whatever_way_they_came_by_their_state() -> 
     world.run(2.0)
     assert world.nodes[lost].engine.snapshots_installed == 1
     for request, id in enumerate(world.nodes, start=700):
-        world.client(id, Inspect(request, digest=True))
+        world.client(id, GetStatus(request, digest=True))
     world.run(1.0)
-    seen = [msgpack.decode(m.status) for _, m in world.responses if isinstance(m, Inspected)]
+    seen = [msgpack.decode(m.status) for _, m in world.responses if isinstance(m, StatusReply)]
     assert len(seen) == 3
     assert len({(status["digest"], status["digest_at"]) for status in seen}) == 1

@@ -6,7 +6,7 @@ import pytest
 
 from raycons.consensus.contract import EntryId
 from raycons.machines.contract import VERSION
-from raycons.member.protocol import Code, Read, ReadLevel, Refused, Submit
+from raycons.member.protocol import Read, ReadLevel, RefusalCode, Refused, Submit
 from raycons.member.serving.applier import UnreadableEntry
 
 from .harness import World
@@ -33,7 +33,7 @@ def test_a_request_for_a_machine_that_there_is_not_is_refused(message: Submit | 
     world.run(0.1)
     ((_, answer),) = [told for told in world.responses if getattr(told[1], "request", 0) == 8]
     assert isinstance(answer, Refused)
-    assert answer.code == Code.INVALID
+    assert answer.code == RefusalCode.INVALID
     assert "no state machine 5" in answer.message
     assert world.nodes[leader].engine.replica.log.last_index == last
 

@@ -8,14 +8,14 @@ import pytest
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.consensus.shapes import Sizes
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.commands import Compact, Delete, Put, Range, Swap, Txn
-from raycons.machines.kv.coordination import Add, Deferring, Expiring, Push
+from raycons.machines.kv.additions import PushDeduplicated
+from raycons.machines.kv.commands import Compact, CompareAndSwap, Delete, Put, Range, Txn
+from raycons.machines.kv.coordination import DeferredWrite, Increment, Push, WriteWithTtl
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.machine import KeyValueMachine
-from raycons.machines.sessions import Do, KeepAlive
-from raycons.member.disk_space import HEARD_S, Freeing, GroupRoom, is_freeing
-from raycons.member.protocol import Code, Cramped, Submit
+from raycons.machines.sessions import Execute, KeepAlive
+from raycons.member.disk_space import HEARD_S, GroupDiskSpace, SpaceFreeingTxn, frees_space
+from raycons.member.protocol import DiskFull, RefusalCode, Submit
 from tests.machines.dict_state import DictState
 
 encode = msgspec.msgpack.encode
@@ -27,11 +27,11 @@ def voters(*ids: int, shape: Sizes | None = None) -> Configuration:
 
 
 def test_one_full_disk_of_three_stops_nobody() -> None:
-    room, three = GroupRoom(), voters(1, 2, 3)
-    room.heard(1, Cramped(), now=0.0)
+    room, three = GroupDiskSpace(), voters(1, 2, 3)
+    room.heard(1, DiskFull(), now=0.0)
     room.look(three, now=0.0)
     assert not room.full
-    room.heard(2, Cramped(), now=1.0)
+    room.heard(2, DiskFull(), now=1.0)
     room.look(three, now=1.0)
     assert room.full
     room.look(three, now=HEARD_S + 0.5)  # the first is silent: it has room again, or is gone
@@ -39,9 +39,9 @@ def test_one_full_disk_of_three_stops_nobody() -> None:
 
 
 def test_flexible_quorums_and_roles_apart_count() -> None:
-    room = GroupRoom()
+    room = GroupDiskSpace()
     for id in (1, 2):
-        room.heard(id, Cramped(), now=0.0)
+        room.heard(id, DiskFull(), now=0.0)
     room.look(voters(1, 2, 3, 4, shape=Sizes(3, 2)), now=0.0)
     assert not room.full
     apart = Configuration(
@@ -62,28 +62,28 @@ def test_flexible_quorums_and_roles_apart_count() -> None:
     ("operations", "adds"),
     [
         ([Put(b"a", b"1")], True),
-        ([Delete(b"a"), Swap(b"a", None, b"1")], True),
+        ([Delete(b"a"), CompareAndSwap(b"a", None, b"1")], True),
         ([Txn((), (), (Put(b"a", b"1"),))], True),
         ([Delete(b"a", b""), Compact(7), Range(b"a"), Txn((), (Delete(b"a"),), ())], False),
-        ([Expiring(Add(b"a", 1), ttl_us=1)], True),
+        ([WriteWithTtl(Increment(b"a", 1), ttl_us=1)], True),
         ([Push(b"q", b"1")], True),
-        ([PushOnce(b"q", b"1", b"k")], True),
+        ([PushDeduplicated(b"q", b"1", b"k")], True),
         ([Put(b"raycons/actors/a/fields/n", b"1")], True),
         ([Txn((), (Delete(b"a"), Put(b"raycons/actors/a/head", b"abort")), ())], True),
-        ([Freeing((), (Delete(b"a"), Put(b"record", b"1")), ())], False),
-        ([Delete(b"a"), Deferring(Freeing((), (Put(b"record", b"1"),), ()))], False),
-        ([Freeing((), (Delete(b"a"), Put(b"record", bytes(5000))), ())], True),
-        ([Freeing((), (Put(b"record", b"1"),), ()), Txn((), (Put(b"b", b"1"),), ())], True),
+        ([SpaceFreeingTxn((), (Delete(b"a"), Put(b"record", b"1")), ())], False),
+        ([Delete(b"a"), DeferredWrite(SpaceFreeingTxn((), (Put(b"record", b"1"),), ()))], False),
+        ([SpaceFreeingTxn((), (Delete(b"a"), Put(b"record", bytes(5000))), ())], True),
+        ([SpaceFreeingTxn((), (Put(b"record", b"1"),), ()), Txn((), (Put(b"b", b"1"),), ())], True),
     ],
 )
 def test_only_what_stores_a_value_adds_data(operations: list[AnyOperation], adds: bool) -> None:
     refusal = full_room().refusal(submitted(*operations), None)
-    assert (refusal is not None and refusal[0] is Code.NO_ROOM) is adds
+    assert (refusal is not None and refusal[0] is RefusalCode.NO_ROOM) is adds
 
 
 def test_the_mark_of_a_transaction_does_not_enter_the_log() -> None:
     parts = (), (Delete(b"a"),), ()
-    assert encode(Freeing(*parts)) == encode(Txn(*parts))
+    assert encode(SpaceFreeingTxn(*parts)) == encode(Txn(*parts))
 
 
 def test_commands_without_operations_are_accepted() -> None:
@@ -92,15 +92,15 @@ def test_commands_without_operations_are_accepted() -> None:
 
 
 def submitted(*operations: AnyOperation) -> Submit:
-    freeing = tuple(place for place, each in enumerate(operations) if is_freeing(each))
-    return Submit(1, 0, encode(Do(1, 1, 1, msgspec.Raw(encode(operations)))), freeing)
+    freeing = tuple(place for place, each in enumerate(operations) if frees_space(each))
+    return Submit(1, 0, encode(Execute(1, 1, 1, msgspec.Raw(encode(operations)))), freeing)
 
 
-def full_room(**cramped: object) -> GroupRoom:
+def full_room(**cramped: object) -> GroupDiskSpace:
     """The room of a group whose members all have full disks."""
-    room = GroupRoom()
+    room = GroupDiskSpace()
     for id in (1, 2, 3):
-        room.heard(id, Cramped(**cramped), now=0.0)  # type: ignore[arg-type]
+        room.heard(id, DiskFull(**cramped), now=0.0)  # type: ignore[arg-type]
     room.look(voters(1, 2, 3), now=0.0)
     return room
 
@@ -118,7 +118,9 @@ def test_no_more_is_deleted_at_once_than_the_history_has_room_for(state: DictSta
     everything, folder = submitted(Delete(b"", b"")), submitted(Delete(b"a", b"b"))
     refusal = full_room(deletable_bytes=6000).refusal(everything, state)
     assert refusal is not None
-    assert refusal[0] is Code.NO_ROOM  # it would end the members, and again after each restart
+    assert (
+        refusal[0] is RefusalCode.NO_ROOM
+    )  # it would end the members, and again after each restart
     assert "delete fewer keys at a time" in refusal[1]
     assert full_room(deletable_bytes=12_000).refusal(everything, state) is None
     assert full_room(deletable_bytes=6000).refusal(folder, state) is None
@@ -130,7 +132,7 @@ def test_a_long_range_needs_no_room_at_once(state: DictState) -> None:
     KeyValueMachine(state).apply(Command(2, 1, 0, 2, encode([Put(b"a/long", bytes(300_000))])))
     refusal = full_room(deletable_bytes=6000).refusal
     assert refusal(submitted(Delete(b"", b"")), state) is not None
-    assert refusal(submitted(Deferring(Delete(b"", b""))), state) is None
+    assert refusal(submitted(DeferredWrite(Delete(b"", b""))), state) is None
 
 
 def test_deletions_wait_for_a_new_look_at_the_disks(state: DictState) -> None:
@@ -138,7 +140,7 @@ def test_deletions_wait_for_a_new_look_at_the_disks(state: DictState) -> None:
     assert room.refusal(folder, state) is None
     refusal = room.refusal(folder, state)
     assert refusal is not None
-    assert refusal[0] is Code.OVERLOADED  # the client tries again by itself
+    assert refusal[0] is RefusalCode.OVERLOADED  # the client tries again by itself
     room.look(voters(1, 2, 3), now=0.1)
     assert room.refusal(folder, state) is None
 
@@ -147,16 +149,16 @@ def test_deletions_wait_while_the_space_of_earlier_ones_is_freed(state: DictStat
     room = full_room(deletable_bytes=100, freeing=True)
     refusal = room.refusal(submitted(Delete(b"a/0")), state)
     assert refusal is not None
-    assert refusal[0] is Code.OVERLOADED
+    assert refusal[0] is RefusalCode.OVERLOADED
 
 
 def test_a_large_deletion_is_refused_before_the_disk_is_full(state: DictState) -> None:
-    room = GroupRoom()
-    room.look(voters(1, 2, 3), now=0.0, own=Cramped(deletable_bytes=6000))
+    room = GroupDiskSpace()
+    room.look(voters(1, 2, 3), now=0.0, own=DiskFull(deletable_bytes=6000))
     assert room.guarded
     assert not room.full
     assert room.refusal(submitted(Put(b"a", b"1")), state) is None
     assert room.refusal(submitted(Delete(b"", b"")), state) is not None
-    room.heard(1, Cramped(deletable_bytes=0), now=0.0)
+    room.heard(1, DiskFull(deletable_bytes=0), now=0.0)
     room.look(voters(1, 2, 3), now=0.0)  # alone, it stops nobody
     assert room.refusal(submitted(Delete(b"", b"")), state) is None

@@ -6,11 +6,11 @@ import logging
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
-from raycons.member.monitoring.logs import LASTS_S, Once
+from raycons.member.monitoring.logs import LASTS_S, RepeatFilter
 
 
 def test_a_condition_that_lasts_is_logged_once() -> None:
-    once = Once()
+    once = RepeatFilter()
 
     def is_written(text: str, at: float, line: int = 1, error: Exception | None = None) -> bool:
         reason = (type(error), error, None) if error is not None else None
@@ -30,7 +30,7 @@ def test_a_condition_that_lasts_is_logged_once() -> None:
 
 
 def test_threads_can_log_at_once() -> None:
-    once = Once()
+    once = RepeatFilter()
 
     def log(first: int) -> None:
         for number in range(first, first + 3000):

@@ -11,13 +11,13 @@ import ray
 
 from raycons import errors
 from raycons.cluster import connection, hosts, lifecycle
-from raycons.cluster.connection import Reach, find, has_supervisor
+from raycons.cluster.connection import ClusterLocator, find_live_members, has_supervisor
 from raycons.cluster.joining import connect_cluster
-from raycons.cluster.member_actors import Charter, Fleet
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings
-from raycons.member.runtime.lookup import actor_named, actor_names, resolver
+from raycons.member.runtime.lookup import actor_named, actor_names, member_resolver
 
-CHARTER = Charter(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
+CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 REPLACED = ray.exceptions.RayError(
     "RPC error: WrongClusterID: Perhaps the client is accessing GCS after it has restarted."
 )
@@ -54,12 +54,12 @@ def test_a_refusal_names_the_remedy(refused: None) -> None:
 @pytest.mark.parametrize(
     "question",
     [
-        lambda: find(CHARTER),
+        lambda: find_live_members(CHARTER),
         lambda: has_supervisor("prod"),
-        lambda: Fleet(CHARTER).refresh(),
+        lambda: MemberActors(CHARTER).refresh(),
         lambda: connect_cluster("prod"),
         lambda: lifecycle.stop_cluster("prod", destroy=True, path=None),
-        lambda: hosts.look_everywhere("prod", ClusterSettings()),
+        lambda: hosts.inspect_hosts("prod", ClusterSettings()),
     ],
     ids=["find", "supervisor", "refresh", "connect", "stop", "hosts"],
 )
@@ -75,7 +75,7 @@ def test_every_lookup_raises_an_error_of_raycons(
 
 
 def test_a_line_to_an_actor_tries_again(refused: None) -> None:
-    assert resolver("prod")(1) is None
+    assert member_resolver("prod")(1) is None
 
 
 def test_a_stop_that_cannot_find_the_members_ends_nobody(
@@ -109,8 +109,8 @@ def test_no_ray_is_started_by_asking(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_members_in_a_ray_that_goes_on_may_come_back(
     monkeypatch: pytest.MonkeyPatch, started_here: bool
 ) -> None:
-    monkeypatch.setattr(connection, "started_here", lambda: started_here)
-    reach = Reach(CHARTER)
+    monkeypatch.setattr(connection, "started_ray_here", lambda: started_here)
+    reach = ClusterLocator(CHARTER)
     monkeypatch.setattr(ray, "is_initialized", lambda: False)  # this process has left
     with pytest.raises(errors.Unavailable) as raised:
         asyncio.run(reach.search())

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raycons.consensus.messages import SnapshotChunk
-from raycons.member.monitoring.metrics import STATUS_EVERY, Exporter, Meter
+from raycons.member.monitoring.metrics import STATUS_EVERY, MetricCounters, MetricsExporter
 
 from .harness import World
 
@@ -51,7 +51,7 @@ def published(monkeypatch: pytest.MonkeyPatch) -> Published:
 
 
 def test_only_real_campaigns_count_as_elections() -> None:
-    meter = Meter()
+    meter = MetricCounters()
     for role in ("pre-candidate", "follower", "pre-candidate", "candidate", "leader"):
         meter.count_event("role-changed", {"role": role})
     meter.count_event("log-compacted", {"through": 7})
@@ -85,9 +85,9 @@ def test_snapshots_are_counted_at_both_ends_and_under_one_name_each(published: P
         published.made.clear()
         status = world.nodes[id].engine.status(world.now)
         assert status["last_snapshot_bytes"] == sum(sizes)
-        exporter = Exporter("c", id)
+        exporter = MetricsExporter("c", id)
         for _ in range(STATUS_EVERY + 1):
-            exporter.publish(Meter(), lambda status=status: status, None)
+            exporter.publish(MetricCounters(), lambda status=status: status, None)
         assert published.values[name] == 1
         assert published.values["raycons_snapshot_bytes"] == sum(sizes)
         assert max(published.made.values()) == 1
@@ -101,10 +101,10 @@ def test_the_status_is_looked_at_now_and_then(published: Published) -> None:
         asked.append(status["commit"])
         return status
 
-    exporter = Exporter("c", 1)
+    exporter = MetricsExporter("c", 1)
     for commit in range(2 * STATUS_EVERY + 1):
         status["commit"] = commit
-        meter = Meter()
+        meter = MetricCounters()
         meter.submitted(100)
         exporter.publish(meter, look, None)
     assert asked == [0, STATUS_EVERY, 2 * STATUS_EVERY]

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.store.memory import MemoryStore
-from raycons.transport.contract import SPOKEN, Address, Greeting
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, Greeting
 
 
 def greeting(
     incarnation: int, opening: int, *, nonce: int = 7, address: tuple[str, int] | None = None
 ) -> Greeting:
     return Greeting(
-        versions=SPOKEN,
+        versions=SUPPORTED_VERSIONS,
         cluster="c",
         id=2,
         nonce=nonce,
@@ -22,14 +22,14 @@ def greeting(
 
 
 def test_a_peer_may_come_again_and_grow_older() -> None:
-    book = PeerBook(MemoryStore())
+    book = PeerTable(MemoryStore())
     for each in (greeting(1, 100), greeting(1, 100), greeting(2, 200), greeting(5, 500)):
         assert book.refusal(each) is None
         book.meet(each)
 
 
 def test_an_older_incarnation_is_an_old_copy() -> None:
-    book = PeerBook(MemoryStore())
+    book = PeerTable(MemoryStore())
     book.meet(greeting(5, 500))
     refusal = book.refusal(greeting(4, 400))
     assert refusal is not None
@@ -37,7 +37,7 @@ def test_an_older_incarnation_is_an_old_copy() -> None:
 
 
 def test_the_same_incarnation_with_another_opening_is_a_twin() -> None:
-    book = PeerBook(MemoryStore())
+    book = PeerTable(MemoryStore())
     book.meet(greeting(5, 500))
     refusal = book.refusal(greeting(5, 501))
     assert refusal is not None
@@ -46,8 +46,8 @@ def test_the_same_incarnation_with_another_opening_is_a_twin() -> None:
 
 def test_what_was_seen_is_remembered_across_restarts() -> None:
     store = MemoryStore()
-    PeerBook(store).meet(greeting(5, 500, address=("10.0.0.2", 4000)))
-    again = PeerBook(store)
+    PeerTable(store).meet(greeting(5, 500, address=("10.0.0.2", 4000)))
+    again = PeerTable(store)
     assert again.refusal(greeting(4, 400)) is not None
     assert again.refusal(greeting(5, 501)) is not None
     assert again.refusal(greeting(6, 600)) is None
@@ -55,7 +55,7 @@ def test_what_was_seen_is_remembered_across_restarts() -> None:
 
 
 def test_addresses_come_from_greetings_and_from_elsewhere() -> None:
-    book = PeerBook(MemoryStore())
+    book = PeerTable(MemoryStore())
     assert book.locate({2: Address("10.0.0.2", 4000)})
     assert not book.locate({2: Address("10.0.0.2", 4000)})
     book.meet(greeting(1, 100))  # says nothing of an address

@@ -7,12 +7,12 @@ import asyncio
 import pytest
 
 from raycons.member.runtime import rediscovery
-from raycons.member.runtime.rediscovery import Found
-from raycons.member.spec import Introduction, MemberState
+from raycons.member.runtime.rediscovery import FoundMember
+from raycons.member.spec import MemberInfo, MemberState
 
 
-def found(id: int) -> Found:
-    introduction = Introduction(
+def found(id: int) -> FoundMember:
+    introduction = MemberInfo(
         uuid="1",
         id=id,
         state=MemberState.SERVING,
@@ -28,17 +28,17 @@ def found(id: int) -> Found:
         secret=b"",
         settings=b"",
     )
-    return Found(None, introduction)
+    return FoundMember(None, introduction)
 
 
 def test_one_answer_does_not_wait_long_for_members_that_are_paused(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def find(cluster: str, uuid: str, id: int) -> Found | None:
+    async def find(cluster: str, uuid: str, id: int) -> FoundMember | None:
         await asyncio.sleep({1: 0.0, 2: 0.01, 3: 60.0}[id])
         return found(id)
 
-    async def search() -> dict[int, Found]:
+    async def search() -> dict[int, FoundMember]:
         async with asyncio.timeout(10.0):
             return await rediscovery.find_members("prod", "", (1, 2, 3), rest_s=1.0)
 

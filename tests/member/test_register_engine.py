@@ -19,17 +19,17 @@ from raycons.member.caspaxos.engine import bootstrap
 from raycons.member.caspaxos.holdings import PAGE_REGISTERS
 from raycons.member.protocol import (
     NO_LOG,
-    Add,
-    Code,
-    Inspect,
-    Leader,
+    AddLearner,
+    GetStatus,
+    LeaderHint,
     Read,
+    RefusalCode,
     Refused,
-    Reserve,
+    ReserveId,
     Submit,
 )
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import opened
+from raycons.store.openings import record_opening
 from tests.member.register_group import CLIENT, GROUP, Group, Member, encode, results
 
 # --- turns, disks, bundles ------------------------------------------------------------------------
@@ -54,7 +54,7 @@ def test_one_frame_and_one_sync_cover_many_keys() -> None:
     one, other = group.members[1], group.members[2]
     puts = [commands.Put(b"key-%d" % number, b"v") for number in range(100)]
     body = msgspec.Raw(encode(puts))
-    command = encode(sessions.Do(2**40, 1, 1, body))
+    command = encode(sessions.Execute(2**40, 1, 1, body))
     one.engine.client(CLIENT, Submit(1, 0, command), 0.0)
     one.engine.end_of_turn(0.0)
     assert [to for to, _ in one.sent] == [2, 3]
@@ -71,7 +71,7 @@ def test_no_bundle_outgrows_a_frame_however_long_the_keys_are() -> None:
     one = group.members[1]
     for number in range(30):
         puts = [commands.Put(b"%d.%d" % (number, place) + b"k" * 8000, b"") for place in range(100)]
-        command = encode(sessions.Do(2**40, number + 1, 1, msgspec.Raw(encode(puts))))
+        command = encode(sessions.Execute(2**40, number + 1, 1, msgspec.Raw(encode(puts))))
         one.engine.client(CLIENT, Submit(number, 0, command), 0.0)
     one.engine.end_of_turn(0.0)
     sizes = [len(encode(bundle)) for to, bundle in one.sent if to == 2]
@@ -86,9 +86,9 @@ def test_a_command_of_no_session_is_refused_and_ends_nobody() -> None:
 def test_any_member_serves_and_a_retry_anywhere_is_answered_as_before() -> None:
     group = Group()
     assert group.do(1, commands.Put(b"a", b"1"), commands.Put(b"b", b"2"))
-    swapped = group.do(2, commands.Swap(b"a", b"1", b"3"), number=2)
+    swapped = group.do(2, commands.CompareAndSwap(b"a", b"1", b"3"), number=2)
     assert swapped[0].succeeded
-    assert group.do(3, commands.Swap(b"a", b"1", b"3"), number=2) == swapped
+    assert group.do(3, commands.CompareAndSwap(b"a", b"1", b"3"), number=2) == swapped
     assert [group.get(id, b"a") for id in (1, 2, 3)] == [b"3"] * 3
 
 
@@ -134,7 +134,7 @@ def test_without_a_quorum_nothing_is_certain_but_what_was_not_proposed() -> None
     group.pass_time(5.0)
     codes = {told.request: told.code for told in member.told if isinstance(told, Refused)}
     # The first was proposed at once, by the promises of the change before; the other never was.
-    assert codes == {2: Code.LEADERSHIP_LOST, 3: Code.UNAVAILABLE}
+    assert codes == {2: RefusalCode.LEADERSHIP_LOST, 3: RefusalCode.UNAVAILABLE}
     group.down = set()
     assert group.get(2, b"a") in (b"1", b"2")
 
@@ -152,7 +152,7 @@ def test_of_a_frame_with_a_crowded_key_nothing_is_done() -> None:
     for number in (1, 2):  # one is under way, the other waits
         group.do(1, *[commands.Put(b"a", b"1")] * RegisterSettings().max_waiting, number=number)
     refused = group.do(1, commands.Put(b"b", b"2"), commands.Put(b"a", b"2"), number=3)
-    assert refused.code == Code.OVERLOADED
+    assert refused.code == RefusalCode.OVERLOADED
     group.down = set()
     group.pass_time(1.0)
     assert (group.get(2, b"a"), group.get(2, b"b")) == (b"1", None)
@@ -165,12 +165,12 @@ def test_a_member_lists_its_registers_page_by_page() -> None:
     told: list[list[Any]] = []
     behind = b""
     while not told or told[-1]:
-        answer = group.ask(2, Inspect(1, behind=behind))
+        answer = group.ask(2, GetStatus(1, behind=behind))
         told.append(msgspec.msgpack.decode(answer.status)["registers"])
         behind = told[-1][-1][0] if told[-1] else b""
     assert [len(page) for page in told] == [PAGE_REGISTERS, 10, 0]
     assert [one[0] for page in told for one in page] == keys
-    other = msgspec.msgpack.decode(group.ask(3, Inspect(1, behind=b"")).status)["registers"]
+    other = msgspec.msgpack.decode(group.ask(3, GetStatus(1, behind=b"")).status)["registers"]
     assert other == told[0]
 
 
@@ -182,22 +182,22 @@ def test_sessions_are_numbers_that_no_other_has() -> None:
     found = set()
     for id in (1, 2, 3):
         for _ in range(50):
-            opening = encode(sessions.Open(bytes(16), 30.0))
+            opening = encode(sessions.OpenSession(bytes(16), 30.0))
             answer = results(group.ask(id, Submit(1, 0, opening)))
             assert answer.ttl_s == 30.0
             found.add(answer.session)
     assert len(found) == 150
     group.members[1].open(group.now)  # nobody counted its openings here
     for id in (2, 3):
-        opened(group.members[id].store)
+        record_opening(group.members[id].store)
         group.members[id].open(group.now)
-        answer = results(group.ask(id, Submit(1, 0, encode(sessions.Open(bytes(16), 30.0)))))
+        answer = results(group.ask(id, Submit(1, 0, encode(sessions.OpenSession(bytes(16), 30.0)))))
         assert answer.session not in found
 
 
 def test_a_process_never_runs_out_of_sessions() -> None:
     group = Group(1)
-    opening = Submit(1, 0, encode(sessions.Open(bytes(16), 30.0)))
+    opening = Submit(1, 0, encode(sessions.OpenSession(bytes(16), 30.0)))
     found = [results(group.ask(1, opening)).session for _ in range(5000)]
     assert found == sorted(set(found))
 
@@ -207,7 +207,10 @@ def test_a_client_is_told_that_this_member_serves() -> None:
     member = group.members[3]
     member.engine.client_connected(CLIENT)
     member.engine.update_addresses(((1, "host", 1),))
-    assert member.told == [Leader(0, 3, (), NO_LOG), Leader(0, 3, ((1, "host", 1),), NO_LOG)]
+    assert member.told == [
+        LeaderHint(0, 3, (), NO_LOG),
+        LeaderHint(0, 3, ((1, "host", 1),), NO_LOG),
+    ]
 
 
 # --- deletion -------------------------------------------------------------------------------------
@@ -224,7 +227,7 @@ def test_a_deleted_register_is_erased_everywhere_and_its_retries_stay_away() -> 
     assert group.get(3, b"a") is None
     late = group.do(3, commands.Put(b"a", b"1"), session=session, number=1)
     assert late == (commands.FORGOTTEN,)
-    fresh = results(group.ask(3, Submit(9, 0, encode(sessions.Open(bytes(16), 30.0)))))
+    fresh = results(group.ask(3, Submit(9, 0, encode(sessions.OpenSession(bytes(16), 30.0)))))
     [put] = group.do(3, commands.Put(b"a", b"2"), session=fresh.session)
     assert put.revision > 2  # revisions go on rising
 
@@ -286,13 +289,13 @@ def test_any_member_finishes_an_interrupted_collection() -> None:
 
 def test_a_learner_with_an_old_configuration_does_not_block_a_collection() -> None:
     group = Group()
-    reserved = group.manage(1, Reserve())
+    reserved = group.manage(1, ReserveId())
     learner = Member(reserved.value, Configuration((), 0))
     group.members[learner.id] = learner
-    group.manage(1, Add(learner.id, 100 + learner.id, "host", False))
+    group.manage(1, AddLearner(learner.id, 100 + learner.id, "host", False))
     group.pass_time(1.0)
     group.down = {learner.id}
-    group.manage(1, Reserve())
+    group.manage(1, ReserveId())
     group.down = set()
     assert learner.engine.electorate.epoch == group.members[1].engine.electorate.epoch - 1
     group.do(1, commands.Put(b"a", b"1"), commands.Delete(b"a"))

@@ -10,15 +10,15 @@ from raycons.consensus.shapes import Sizes
 from raycons.machines.kv import commands
 from raycons.member.protocol import (
     NO_LOG,
-    Add,
-    Code,
-    Leader,
-    Manage,
-    Managed,
+    AddLearner,
+    ChangeMembership,
+    LeaderHint,
+    MembershipChanged,
+    RefusalCode,
     Refused,
-    Remove,
-    Reserve,
-    Transfer,
+    RemoveReplica,
+    ReserveId,
+    TransferLeadership,
 )
 from tests.member.register_group import CLIENT, Group, Member
 
@@ -43,37 +43,39 @@ def test_all_members_can_be_replaced_one_by_one_and_keep_every_register() -> Non
 
 def test_a_change_needs_the_present_epoch_and_that_none_is_under_way() -> None:
     group = Group()
-    stale = group.ask(1, Manage(1, 0, Reserve()))
-    assert stale.code == Code.CONFIGURATION_CHANGED
-    assert group.manage(1, Transfer(2)).code == Code.INVALID
-    assert group.manage(1, Remove(8)).code == Code.NO_SUCH_MEMBER
-    assert group.manage(1, Remove(2)) is None  # under way
-    assert group.manage(1, Remove(3)).code == Code.CHANGE_IN_PROGRESS
+    stale = group.ask(1, ChangeMembership(1, 0, ReserveId()))
+    assert stale.code == RefusalCode.CONFIGURATION_CHANGED
+    assert group.manage(1, TransferLeadership(2)).code == RefusalCode.INVALID
+    assert group.manage(1, RemoveReplica(8)).code == RefusalCode.NO_SUCH_MEMBER
+    assert group.manage(1, RemoveReplica(2)) is None  # under way
+    assert group.manage(1, RemoveReplica(3)).code == RefusalCode.CHANGE_IN_PROGRESS
     lone = Group(1)
-    assert lone.manage(1, Remove(1)).code == Code.LAST_VOTER
+    assert lone.manage(1, RemoveReplica(1)).code == RefusalCode.LAST_VOTER
 
 
 def test_only_one_of_two_equal_concurrent_changes_succeeds() -> None:
     """Or two supervisors would make a replica of one id, and each end the other's."""
     group = Group()
     for id in (1, 2):
-        group.members[id].engine.client(CLIENT, Manage(1, 1, Reserve()), 0.0)
+        group.members[id].engine.client(CLIENT, ChangeMembership(1, 1, ReserveId()), 0.0)
     for id in (1, 2):
         group.members[id].engine.end_of_turn(0.0)
     group.pass_time(2.0)
     told = [group.members[id].told[-1] for id in (1, 2)]
-    assert sorted(type(one) is Managed for one in told) == [False, True]
+    assert sorted(type(one) is MembershipChanged for one in told) == [False, True]
     [other] = [one for one in told if isinstance(one, Refused)]
-    assert other.code == Code.CONFIGURATION_CHANGED
+    assert other.code == RefusalCode.CONFIGURATION_CHANGED
 
 
 def test_a_change_goes_on_without_the_member_that_began_it() -> None:
     group = Group()
-    reserved = group.manage(1, Reserve())
+    reserved = group.manage(1, ReserveId())
     id = reserved.value
     group.members[id] = Member(id, Configuration((), 0))
     based_on = group.members[1].engine.electorate.epoch
-    group.members[1].engine.client(CLIENT, Manage(9, based_on, Add(id, 104, "host")), group.now)
+    group.members[1].engine.client(
+        CLIENT, ChangeMembership(9, based_on, AddLearner(id, 104, "host")), group.now
+    )
     for _ in range(200):  # until the joint configuration is chosen, and no further
         group.members[1].engine.end_of_turn(group.now)
         if group.members[2].engine.configuration.joint:
@@ -101,22 +103,22 @@ def _one_step(group: Group) -> None:
 
 def test_a_member_that_was_removed_sends_its_clients_away_and_proposes_nothing() -> None:
     group = Group(4)
-    assert group.manage(1, Remove(4)) is None  # not before it is out
+    assert group.manage(1, RemoveReplica(4)) is None  # not before it is out
     group.pass_time(1.0)
-    assert isinstance(group.members[1].told[-1], Managed)
+    assert isinstance(group.members[1].told[-1], MembershipChanged)
     removed = group.members[4]
     assert 4 not in removed.engine.configuration.ids
     refused = group.do(4, commands.Put(b"a", b"1"))
-    assert (refused.code, refused.leader) == (Code.NOT_LEADER, 0)
+    assert (refused.code, refused.leader) == (RefusalCode.NOT_LEADER, 0)
     removed.told.clear()
     removed.engine.client_connected(CLIENT)
-    assert removed.told == [Leader(0, 0, (), NO_LOG)]
+    assert removed.told == [LeaderHint(0, 0, (), NO_LOG)]
 
 
 def test_a_returning_member_learns_the_configuration_from_any_peer() -> None:
     group = Group()
     group.down = {3}
-    group.manage(1, Reserve())
+    group.manage(1, ReserveId())
     group.down = set()
     assert group.members[3].engine.electorate.epoch == 1
     assert group.do(3, commands.Put(b"a", b"1"))  # refused by the others, told, and begun anew
@@ -126,7 +128,7 @@ def test_a_returning_member_learns_the_configuration_from_any_peer() -> None:
 
 def test_an_older_configuration_is_not_taken_for_news() -> None:
     group = Group()
-    group.manage(1, Reserve())
+    group.manage(1, ReserveId())
     member = group.members[2]
     member.engine.receive(1, Bundle((Inform(1, group.founders, 0),)), 0.0)
     member.engine.end_of_turn(0.0)
@@ -169,7 +171,7 @@ def test_a_value_that_a_read_finds_on_a_quorum_since_a_voter_left_stays() -> Non
         return isinstance(message, Inherited)
 
     group.loses = keep_the_change_from_ending
-    group.manage(1, Remove(4))
+    group.manage(1, RemoveReplica(4))
     group.pass_time(0.5)
     assert len(held) == 2
     group.loses = lambda sender, to, message: sender == 2 and to != 1 and type(message) is Accept

@@ -9,7 +9,7 @@ from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
 from raycons.consensus.paxos.multipaxos.messages import Accept
 from raycons.machines.contract import VERSION
-from raycons.machines.kv.etcd.messages import GrantNamed
+from raycons.machines.kv.etcd.messages import EtcdLeaseGrant
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.member.engine import bootstrap
 from tests.member.harness import GROUP, Node, Recorder, World
@@ -40,7 +40,7 @@ def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Wo
         world.open(peer.id, store)
     world.run(5)
     serving = world.leader() if roles is None else peers[-1].id
-    world.submit(serving, msgspec.msgpack.encode((GrantNamed(NAME, TTL_S * 10**6),)))
+    world.submit(serving, msgspec.msgpack.encode((EtcdLeaseGrant(NAME, TTL_S * 10**6),)))
     world.run(TTL_S / 2)
     return world
 

@@ -14,10 +14,10 @@ from raycons.consensus.messages import SnapshotChunk
 from raycons.machines import sessions
 from raycons.machines.contract import Command, Table
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.kv.commands import Delete, Operation, Put, Range, Swap, Txn
-from raycons.machines.sessions import Sessions
+from raycons.machines.kv.commands import CompareAndSwap, Delete, Operation, Put, Range, Txn
+from raycons.machines.sessions import SessionTable
 from raycons.member.codec import MemberCodec
-from raycons.member.opening import key_value_bounds
+from raycons.member.opening import key_value_limits
 from raycons.member.protocol import Answer
 from tests.machines.dict_state import DictState
 
@@ -33,9 +33,9 @@ class Group:
     def __init__(self, settings: MemberSettings) -> None:
         self.settings = settings
         self.state = DictState()
-        machine = KeyValueMachine(self.state, key_value_bounds(settings))
-        self.machine = Sessions(machine, self.state)
-        self.apply(sessions.Open(bytes(16), 60.0))
+        machine = KeyValueMachine(self.state, key_value_limits(settings))
+        self.machine = SessionTable(machine, self.state)
+        self.apply(sessions.OpenSession(bytes(16), 60.0))
         self.number = 0
 
     def apply(self, command: sessions.SessionCommand) -> bytes:
@@ -44,7 +44,7 @@ class Group:
     def do(self, *operations: Operation) -> bytes:
         self.number += 1
         body = msgspec.Raw(encode(operations))
-        return self.apply(sessions.Do(1, self.number, self.number, body))
+        return self.apply(sessions.Execute(1, self.number, self.number, body))
 
     def fits(self, message: msgspec.Struct) -> bool:
         return len(MemberCodec().encode(message)[1]) <= self.settings.max_frame_bytes
@@ -61,7 +61,7 @@ class Group:
         [Txn((), (Range(key),), ()) for key in KEYS],
         [Txn((), tuple(map(Range, KEYS)), ())],
         [Txn((), (Range(b"", b""),) * 8, ())] * 3,
-        [Swap(key, b"", b"") for key in KEYS],
+        [CompareAndSwap(key, b"", b"") for key in KEYS],
         [Range(key) for key in KEYS],
         [Delete(b"", b"")],
     ],

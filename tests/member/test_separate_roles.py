@@ -8,8 +8,14 @@ from typing import Any
 
 from raycons.config import MemberSettings
 from raycons.consensus.configuration import Configuration
-from raycons.member.protocol import Manage, Placed, Refused, Submit, Transfer
-from raycons.member.serving.requests import Requests
+from raycons.member.protocol import (
+    ChangeMembership,
+    IndexAssigned,
+    Refused,
+    Submit,
+    TransferLeadership,
+)
+from raycons.member.serving.requests import PendingRequests
 from raycons.member.serving.separate_roles import COMMAND_S, ReplicaService
 
 
@@ -34,7 +40,7 @@ def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     service.submit_due(b"sweep", 0.02)
     [first] = ports.sent
     assert isinstance(first, Submit)
-    assert service.from_peer(1, Placed(first.request, 7, 1), 0.03)
+    assert service.from_peer(1, IndexAssigned(first.request, 7, 1), 0.03)
     assert service.due_placed == 7
     service.submit_due(b"sweep", 0.04)
     assert len(ports.sent) == 2
@@ -48,10 +54,10 @@ def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, unused, random=Random(1)
     )
-    service.asked(7, Manage(1, Transfer(2), 0), 0.0)
+    service.asked(7, ChangeMembership(1, TransferLeadership(2), 0), 0.0)
     service.submit_due(b"lapse", 1.0)
     service.submit_due(b"lapse", 1.1 + COMMAND_S)  # the leader has got neither
-    assert [type(each) for each in ports.sent] == [Manage, Submit, Submit]
+    assert [type(each) for each in ports.sent] == [ChangeMembership, Submit, Submit]
 
 
 def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
@@ -61,7 +67,7 @@ def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
         replica,
         unused,
         unused,
-        Requests(ports),  # type: ignore[arg-type]
+        PendingRequests(ports),  # type: ignore[arg-type]
         unused,
         ports,
         unused,

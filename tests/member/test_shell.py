@@ -23,13 +23,13 @@ from raycons.consensus.raft.messages import (
 )
 from raycons.errors import StoreCorrupt
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.sessions import Open, Opened, SessionAnswer, Sessions
+from raycons.machines.sessions import OpenSession, SessionAnswer, SessionOpened, SessionTable
 from raycons.member.clock import boottime
 from raycons.member.engine import bootstrap
-from raycons.member.protocol import GROUP, Answer, Leader, Submit
-from raycons.member.shell import LATE_S, Shell
+from raycons.member.protocol import GROUP, Answer, LeaderHint, Submit
+from raycons.member.shell import LATE_S, EngineRunner
 from raycons.store.memory import MemoryStore
-from raycons.transport.contract import SPOKEN, Address, ClientId, Greeting, PeerId
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting, PeerId
 
 RAFT = RaftSettings(election_timeout_s=0.2, heartbeat_interval_s=0.1)
 
@@ -63,7 +63,7 @@ class Wire:
 
 def greeting(id: PeerId, nonce: int, *, cluster: str = "c", incarnation: int = 1) -> Greeting:
     return Greeting(
-        versions=SPOKEN,
+        versions=SUPPORTED_VERSIONS,
         cluster=cluster,
         id=id,
         nonce=nonce,
@@ -84,10 +84,10 @@ class Rig:
         self.failures: list[BaseException] = []
         self.retirements: list[str] = []
         self.wire = Wire()
-        self.shell = Shell(
+        self.shell = EngineRunner(
             greeting=greeting(1, 101),
             store=self.store,
-            make_machine=lambda state: Sessions(KeyValueMachine(state), state),
+            make_machine=lambda state: SessionTable(KeyValueMachine(state), state),
             raft=RAFT,
             member=MemberSettings(),
             durable_store=False,
@@ -119,15 +119,15 @@ def test_a_command_goes_in_and_its_answer_comes_out() -> None:
         rig = Rig(voters=1)
         rig.shell.client_connected(7)
         await until(lambda: rig.shell.engine.replica.role == "leader")
-        payload = msgspec.msgpack.encode(Open(nonce=b"n" * 16, ttl_s=60.0))
+        payload = msgspec.msgpack.encode(OpenSession(nonce=b"n" * 16, ttl_s=60.0))
         rig.shell.client_received(7, GROUP, Submit(1, 0, payload))
         rig.shell.turn_over()
         await until(lambda: any(type(said) is Answer for _, said in rig.wire.responses))
         answer = next(said for _, said in rig.wire.responses if type(said) is Answer)
         opened = msgspec.msgpack.decode(answer.body, type=SessionAnswer)
-        assert isinstance(opened, Opened)
+        assert isinstance(opened, SessionOpened)
         # The client was told who leads, and where everyone listens.
-        leaders = [said for _, said in rig.wire.responses if type(said) is Leader]
+        leaders = [said for _, said in rig.wire.responses if type(said) is LeaderHint]
         assert leaders[-1].leader == 1
         assert leaders[-1].addresses == ((1, "10.0.0.1", 4001),)
         assert len(rig.shell.meter.commit_s) == 1

@@ -19,8 +19,8 @@ from raycons.consensus.contract import (
 )
 from raycons.machines.contract import Table
 from raycons.member.protocols import PROTOCOLS
-from raycons.member.storage.layout import Keys, bootstrap, identity_of
-from raycons.member.storage.slot_ledger import SlotLedger
+from raycons.member.storage.layout import GroupKeys, bootstrap, read_identity
+from raycons.member.storage.slot_ledger import MultiPaxosStorage
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
 
@@ -28,8 +28,8 @@ GROUP = 1
 FIRST = Configuration((Peer(1, 9, Role.VOTER),), 2, window=4)
 
 
-def ledger(store: MemoryStore, limit_bytes: int = 10_000) -> SlotLedger:
-    return SlotLedger(store, GROUP, MemberSettings(log_limit_bytes=limit_bytes))
+def ledger(store: MemoryStore, limit_bytes: int = 10_000) -> MultiPaxosStorage:
+    return MultiPaxosStorage(store, GROUP, MemberSettings(log_limit_bytes=limit_bytes))
 
 
 def a_store() -> MemoryStore:
@@ -42,20 +42,20 @@ def accepted(slot: int, ballot: int, data: bytes = b"x") -> Proposal:
     return Proposal(ballot, Entry(slot, 3, EntryKind.COMMAND, 0, 1, slot, data))
 
 
-def apply(book: SlotLedger, index: int, time_us: int) -> None:
+def apply(book: MultiPaxosStorage, index: int, time_us: int) -> None:
     book.state.put(Table.CURRENT, b"key", b"%d" % index)
     book.state.end_entry(index, 3, time_us)
     book.entries_applied(time_us)
 
 
 def test_a_store_says_which_protocol_made_it() -> None:
-    assert identity_of(a_store(), GROUP).protocol == "multipaxos"
+    assert read_identity(a_store(), GROUP).protocol == "multipaxos"
     older = MemoryStore()
     bootstrap(older, GROUP, 1, 9, FIRST)
     batch = Batch()  # as it was written before there was a choice
-    batch.put(Space.META, Keys(GROUP).identity, msgspec.msgpack.encode((1, 9)))
+    batch.put(Space.META, GroupKeys(GROUP).identity, msgspec.msgpack.encode((1, 9)))
     older.write(batch)
-    assert identity_of(older, GROUP).protocol == "raft"
+    assert read_identity(older, GROUP).protocol == "raft"
     assert set(PROTOCOLS) >= {"raft", "multipaxos"}
 
 
@@ -124,5 +124,5 @@ def test_a_snapshot_leaves_what_was_accepted_above_it() -> None:
 def test_every_protocol_opens_what_it_made(protocol: str) -> None:
     store = MemoryStore()
     bootstrap(store, GROUP, 1, 9, FIRST, protocol)
-    made = PROTOCOLS[identity_of(store, GROUP).protocol]
+    made = PROTOCOLS[read_identity(store, GROUP).protocol]
     assert made.ledger(store, GROUP, MemberSettings()).identity.id == 1

@@ -11,9 +11,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raycons.machines.contract import Table
-from raycons.member.storage.state import Digest, Staging, WriteBehindState, state_prefix, sweep
-from raycons.member.storage.state_view import SLICE_BYTES, SLICE_RECORDS, Pieces
-from raycons.store.contract import Batch, Space, Store, after
+from raycons.member.storage.state import (
+    SnapshotInstaller,
+    StateDigest,
+    WriteBehindState,
+    delete_other_generations,
+    state_prefix,
+)
+from raycons.member.storage.state_view import SLICE_BYTES, SLICE_RECORDS, SnapshotEncoder
+from raycons.store.contract import Batch, Space, Store, prefix_end
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 
@@ -251,7 +257,7 @@ def filled(store: Store, entries: int = 300) -> WriteBehindState:
 
 def digest_of(state: WriteBehindState) -> str:
     view = state.view()
-    digest = Digest(view, lambda table, key, value: not key.startswith(b"dead"))
+    digest = StateDigest(view, lambda table, key, value: not key.startswith(b"dead"))
     while digest.step(17):
         pass
     view.close()
@@ -266,7 +272,7 @@ def test_a_view_is_refused_while_something_waits() -> None:
         state.view()
 
 
-def travelling(pieces: Pieces) -> Iterator[bytes]:
+def travelling(pieces: SnapshotEncoder) -> Iterator[bytes]:
     yield pieces.take()
     while not pieces.over:
         yield pieces.take()
@@ -276,7 +282,7 @@ def test_a_state_travels_in_pieces_while_it_changes(store: Store) -> None:
     state = filled(store)
     before = digest_of(state)
     view = state.view()
-    pieces = travelling(Pieces(view.records(), 2000))
+    pieces = travelling(SnapshotEncoder(view.records(), 2000))
     received = [next(pieces)]
     for number in range(1, 300, 2):
         state.put(CURRENT, b"key%05d" % number, b"changed")
@@ -289,7 +295,7 @@ def test_a_state_travels_in_pieces_while_it_changes(store: Store) -> None:
     assert max(map(len, received)) <= 2000
 
     other = MemoryStore()
-    staging = Staging(other, GROUP, GENERATION + 4)
+    staging = SnapshotInstaller(other, GROUP, GENERATION + 4)
     assert sum(staging.add(piece) for piece in received) == 300 + 90
     installed = WriteBehindState(other, GROUP, GENERATION + 4, header_key=HEADER_KEY)
     assert digest_of(installed) == before
@@ -298,7 +304,7 @@ def test_a_state_travels_in_pieces_while_it_changes(store: Store) -> None:
 
 def test_a_piece_has_what_there_was_time_to_read() -> None:
     state = filled(MemoryStore(), 10 * SLICE_RECORDS)
-    pieces = Pieces(state.view().records(), 100_000)
+    pieces = SnapshotEncoder(state.view().records(), 100_000)
     sizes = []
     for slices in (0, 1, 2, 3, 100):
         for _ in range(slices):
@@ -314,7 +320,7 @@ def test_a_record_larger_than_a_piece_travels_alone() -> None:
         state.put(CURRENT, key, bytes(size_bytes))
     state.end_entry(1, 1)
     write_all(state)
-    pieces = travelling(Pieces(state.view().records(), 1000))
+    pieces = travelling(SnapshotEncoder(state.view().records(), 1000))
     records = [msgspec.msgpack.decode(piece) for piece in pieces]
     assert [[key for _, key, _ in piece] for piece in records] == [[b"a"], [b"b"], [b"c"]]
 
@@ -322,9 +328,9 @@ def test_a_record_larger_than_a_piece_travels_alone() -> None:
 def test_staging_begins_empty_and_is_seen_only_after_the_switch(store: Store) -> None:
     state = filled(store, 20)
     content = dict(state.scan(CURRENT, b"", LAST))
-    torn = Staging(store, GROUP, GENERATION + 1)
+    torn = SnapshotInstaller(store, GROUP, GENERATION + 1)
     torn.add(msgspec.msgpack.encode([(0, b"torn", b"")]))
-    whole = Staging(store, GROUP, GENERATION + 1)
+    whole = SnapshotInstaller(store, GROUP, GENERATION + 1)
     whole.add(msgspec.msgpack.encode([(0, b"new", b"1"), (1, b"new", b"2")]))
     assert dict(state.scan(CURRENT, b"", LAST)) == content
     state.put(CURRENT, b"pending", b"")
@@ -338,13 +344,13 @@ def test_staging_begins_empty_and_is_seen_only_after_the_switch(store: Store) ->
 
 
 def test_a_long_piece_is_staged_in_slices_with_pauses(store: Store) -> None:
-    staging = Staging(store, GROUP, 2)
+    staging = SnapshotInstaller(store, GROUP, 2)
     prefix = state_prefix(GROUP, 2)
     written: list[int] = []
     piece = [(0, b"%05d" % number, b"") for number in range(500)]
 
     def pause() -> None:
-        written.append(len(list(store.scan(Space.CURRENT, prefix, after(prefix)))))
+        written.append(len(list(store.scan(Space.CURRENT, prefix, prefix_end(prefix)))))
 
     assert staging.add(msgspec.msgpack.encode(piece), pause) == 500
     assert written == [0, 200, 400]
@@ -355,7 +361,7 @@ def test_a_long_piece_is_staged_in_slices_with_pauses(store: Store) -> None:
 @pytest.mark.parametrize("data", [b"", b"\xc1", msgspec.msgpack.encode([(2, b"k", b"v")])])
 def test_a_malformed_piece_writes_nothing(data: bytes) -> None:
     store = MemoryStore()
-    staging = Staging(store, GROUP, 2)
+    staging = SnapshotInstaller(store, GROUP, 2)
     with pytest.raises(msgspec.MsgspecError):
         staging.add(data)
     assert store.size_bytes() == 0
@@ -365,12 +371,12 @@ def test_sweep_keeps_one_generation_and_the_other_groups(store: Store) -> None:
     kept = []
     for group in (GROUP - 1, GROUP, GROUP + 1):
         for generation in (0, 1, 2, 3, 0xFFFFFFFF):
-            staging = Staging(store, group, generation)
+            staging = SnapshotInstaller(store, group, generation)
             staging.add(msgspec.msgpack.encode([(0, b"", b""), (1, b"\xff\xff", b"")]))
             if group != GROUP or generation == 2:
                 kept.append(state_prefix(group, generation))
-    assert sweep(store, GROUP, 2)
-    assert not sweep(store, GROUP, 2)
+    assert delete_other_generations(store, GROUP, 2)
+    assert not delete_other_generations(store, GROUP, 2)
     for space, key in ((Space.CURRENT, b""), (Space.HISTORY, b"\xff\xff")):
         found = [found for found, _ in store.scan(space, b"", LAST * 4)]
         assert found == [prefix + key for prefix in kept]
@@ -410,7 +416,7 @@ def test_a_slice_of_a_digest_is_small_in_records_and_in_bytes() -> None:
 
     for _ in range(2):
         view = state.view()
-        digest = Digest(view, live)
+        digest = StateDigest(view, live)
         slices, more = [], True
         while more:
             read.clear()

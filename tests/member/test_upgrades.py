@@ -15,7 +15,7 @@ from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.contract import Entry, EntryId, EntryKind
 from raycons.machines.contract import VERSION
 from raycons.member.process import hosting
-from raycons.member.process.hosting import Hosting
+from raycons.member.process.hosting import MemberProcess
 from raycons.member.protocol import GROUP
 from raycons.member.serving.applier import OutdatedRelease
 from raycons.member.spec import MemberSpec, MemberState
@@ -156,7 +156,7 @@ def test_a_member_older_than_its_group_says_so_once_and_waits(
     spec = member_of_a_newer_group(tmp_path)
 
     async def story() -> None:
-        member = Hosting(spec)
+        member = MemberProcess(spec)
         await member._opened.wait()
         await asyncio.sleep(0.1)  # ten times as long as one that may recover waits
         assert member.state is MemberState.OUTDATED
@@ -171,7 +171,7 @@ def test_a_member_that_learns_of_a_newer_group_while_it_serves_says_so(tmp_path:
     spec = member_of_a_newer_group(tmp_path)
 
     async def story() -> None:
-        member = Hosting(spec)
+        member = MemberProcess(spec)
         await member._opened.wait()
         member._become(MemberState.SERVING, "")
         member._failed(OutdatedRelease(NEXT, VERSION))

@@ -9,11 +9,18 @@ import pytest
 
 from raycons.consensus.contract import Refusal
 from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import Alive, Changes, ChangesDone, End, Ended, Renewed
+from raycons.machines.kv.coordination import (
+    ChangesDone,
+    GetChanges,
+    LeasesRenewed,
+    Revoked,
+    RevokeLease,
+    WaitForLeaseEnd,
+)
 from raycons.machines.kv.formats import Question, Replies
-from raycons.member.protocol import AWAITED, Answer, Code, Read, Refused
+from raycons.member.protocol import AWAITED, Answer, Read, RefusalCode, Refused
 from raycons.member.serving import watches
-from raycons.member.serving.watches import HOLD_S, Watches, _Death
+from raycons.member.serving.watches import LONG_POLL_S, PendingPolls, _PendingRevocation
 from tests.machines.test_leases import Group
 from tests.member.test_catching_up import led
 
@@ -25,7 +32,7 @@ class Member:
 
     def __init__(self) -> None:
         self.group = Group()
-        self.watches = Watches(self.group.machine, self)  # type: ignore[arg-type]
+        self.watches = PendingPolls(self.group.machine, self)  # type: ignore[arg-type]
         self.told: list[tuple[int, Any]] = []
 
     def respond(self, client: int, message: Any) -> None:
@@ -50,7 +57,7 @@ def member() -> Member:
 
 
 def test_a_question_is_answered_once_when_there_is_news(member: Member) -> None:
-    member.ask(CLIENT, 1, Changes(b"a", None, 0))
+    member.ask(CLIENT, 1, GetChanges(b"a", None, 0))
     member.watches.serve(1.0)
     assert member.take() == []
     member.group.do(Put(b"a", b"1"))
@@ -64,17 +71,17 @@ def test_a_question_is_answered_once_when_there_is_news(member: Member) -> None:
 
 
 def test_an_idle_watch_is_answered_with_the_current_revision(member: Member) -> None:
-    member.ask(CLIENT, 1, Changes(b"a", None, 0), now=5.0)
+    member.ask(CLIENT, 1, GetChanges(b"a", None, 0), now=5.0)
     member.group.do(Put(b"b", b""))
-    assert member.watches.next_deadline() == 5.0 + HOLD_S
-    member.watches.serve(5.0 + HOLD_S)
+    assert member.watches.next_deadline() == 5.0 + LONG_POLL_S
+    member.watches.serve(5.0 + LONG_POLL_S)
     assert member.take() == [(CLIENT, 1, ChangesDone(1, (), False))]
     assert not member.watches.in_use
 
 
 def test_a_disconnected_client_gets_no_answer(member: Member) -> None:
-    member.ask(CLIENT, 1, Changes(b"a", None, 0))
-    member.ask(OTHER, 1, Changes(b"a", None, 0))
+    member.ask(CLIENT, 1, GetChanges(b"a", None, 0))
+    member.ask(OTHER, 1, GetChanges(b"a", None, 0))
     member.watches.gone(CLIENT)
     member.group.do(Put(b"a", b"1"))
     member.watches.serve(0.0)
@@ -83,21 +90,21 @@ def test_a_disconnected_client_gets_no_answer(member: Member) -> None:
 
 def test_the_death_of_an_owner_ends_its_lease_after_a_grace(member: Member) -> None:
     lease = member.group.lease()
-    member.ask(CLIENT, 1, Alive(lease, grace_us=250_000))
+    member.ask(CLIENT, 1, WaitForLeaseEnd(lease, grace_us=250_000))
     member.watches.gone(CLIENT)
     member.watches.serve(3.0)
     assert member.watches.next_deadline() == 3.25
     assert member.watches.deaths(3.2) == []
     (command,) = member.watches.deaths(3.25)
-    (end,) = msgspec.msgpack.decode(command, type=tuple[End])
-    assert member.group.do(end) == Ended(0, True)
+    (end,) = msgspec.msgpack.decode(command, type=tuple[RevokeLease])
+    assert member.group.do(end) == Revoked(0, True)
     assert not member.watches.in_use
 
 
 def test_an_owner_that_dies_before_its_question_is_confirmed_is_dead_all_the_same(
     member: Member,
 ) -> None:
-    payload = msgspec.msgpack.encode((Alive(member.group.lease(), grace_us=250_000),))
+    payload = msgspec.msgpack.encode((WaitForLeaseEnd(member.group.lease(), grace_us=250_000),))
     member.watches.gone(CLIENT, reads=[Read(1, 0, AWAITED, payload)])
     member.watches.serve(3.0)
     assert len(member.watches.deaths(3.25)) == 1
@@ -105,23 +112,23 @@ def test_an_owner_that_dies_before_its_question_is_confirmed_is_dead_all_the_sam
 
 def test_an_owner_that_comes_back_within_the_grace_lives(member: Member) -> None:
     lease = member.group.lease()
-    member.ask(CLIENT, 1, Alive(lease, grace_us=250_000))
+    member.ask(CLIENT, 1, WaitForLeaseEnd(lease, grace_us=250_000))
     member.watches.gone(CLIENT)
     member.watches.serve(3.0)
-    member.ask(OTHER, 1, Alive(lease, grace_us=250_000))
+    member.ask(OTHER, 1, WaitForLeaseEnd(lease, grace_us=250_000))
     assert member.watches.deaths(9.0) == []
-    member.group.do(End(lease))
+    member.group.do(RevokeLease(lease))
     member.watches.serve(9.0)
-    assert member.take() == [(OTHER, 1, Renewed((lease,)))]
+    assert member.take() == [(OTHER, 1, LeasesRenewed((lease,)))]
 
 
 def test_too_many_questions_are_refused(member: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watches, "MAX_WAITING", 1)
-    member.ask(CLIENT, 1, Changes(b"a", None, 0))
-    member.ask(CLIENT, 2, Changes(b"a", None, 0))
+    member.ask(CLIENT, 1, GetChanges(b"a", None, 0))
+    member.ask(CLIENT, 2, GetChanges(b"a", None, 0))
     ((_, refused),) = member.told
     assert isinstance(refused, Refused)
-    assert (refused.request, refused.code) == (2, Code.OVERLOADED)
+    assert (refused.request, refused.code) == (2, RefusalCode.OVERLOADED)
 
 
 def test_an_owner_is_dead_though_its_leader_was_busy_at_that_moment(
@@ -135,7 +142,7 @@ def test_an_owner_is_dead_though_its_leader_was_busy_at_that_moment(
         return refusals.pop() if refusals else propose(*arguments)
 
     monkeypatch.setattr(type(engine.replica), "propose", busy)
-    engine._watches._deaths[b"question"] = _Death(world.now, b"the owner is dead")
+    engine._watches._deaths[b"question"] = _PendingRevocation(world.now, b"the owner is dead")
     world.run(1.0)
     assert not refusals
     assert world.nodes[leader].machine.count == 1  # type: ignore[union-attr]

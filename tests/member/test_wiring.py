@@ -11,11 +11,11 @@ import ray
 
 from raycons.config import MemberSettings, RaftSettings
 from raycons.errors import StoreFull
-from raycons.member.process.wiring import wire
+from raycons.member.process.wiring import start_transports
 from raycons.member.spec import MemberSpec
 from raycons.store.contract import Batch
 from raycons.store.memory import MemoryStore
-from raycons.transport.contract import SPOKEN, Address, Greeting
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, Greeting
 from raycons.transport.local import connect_locally
 
 
@@ -49,7 +49,13 @@ def test_nobody_is_greeted_for_a_replica_whose_store_is_full(
         settings=b"",
     )
     greeting = Greeting(
-        versions=SPOKEN, cluster="u", id=1, nonce=1, incarnation=1, opening=1, address=None
+        versions=SUPPORTED_VERSIONS,
+        cluster="u",
+        id=1,
+        nonce=1,
+        incarnation=1,
+        opening=1,
+        address=None,
     )
     store = FullStore()
 
@@ -62,7 +68,7 @@ def test_nobody_is_greeted_for_a_replica_whose_store_is_full(
     async def fail() -> None:
         shell: Any = Deaf()
         with pytest.raises(StoreFull):
-            await wire(spec, greeting, shell, store)
+            await start_transports(spec, greeting, shell, store)
         await asyncio.sleep(0.01)
         assert store.port
         assert connect_locally(Address("127.0.0.1", store.port)) is None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from raycons.config import MemberSettings
-from raycons.member.protocol import Code, Refused, Submit
+from raycons.member.protocol import RefusalCode, Refused, Submit
 from raycons.transport.contract import PeerId
 
 from .test_work_queues import Office, in_an_office
@@ -17,7 +17,7 @@ class LimitedOffice(Office):
     def carry_out(self, member: PeerId, message: Any) -> Any:
         bound = MemberSettings().max_command_bytes
         if isinstance(message, Submit) and len(message.payload) > bound:
-            return Refused(message.request, Code.INVALID, 0)
+            return Refused(message.request, RefusalCode.INVALID, 0)
         return super().carry_out(member, message)
 
 

@@ -10,7 +10,7 @@ from raycons.client.claims import acquiring
 from raycons.client.shell import AsyncClient
 from raycons.machines.kv.formats import COORDINATION
 from raycons.queues import AsyncQueue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
 
 from .cluster import ADDRESSES, Cluster
@@ -34,7 +34,9 @@ def test_an_item_that_its_codec_cannot_read_returns_to_the_queue() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, QueueBuilder("jobs", Failing(), client.settings, attempts=5))
+        queue = AsyncQueue(
+            client, QueueOperationBuilder("jobs", Failing(), client.settings, attempts=5)
+        )
         await queue.put(b"1")
         with pytest.raises(KeyError, match="mine"):
             await queue.take()
@@ -57,7 +59,7 @@ def test_a_block_can_finish_its_items_itself() -> None:
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
-            client, QueueBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
+            client, QueueOperationBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
         )
         await queue.put_all([b"1", b"2", b"3", b"4"])
         async with await queue.take() as item:
@@ -78,14 +80,14 @@ def test_a_block_can_finish_its_items_itself() -> None:
 def test_taking_many_items_waits_as_long_for_the_cluster_as_taking_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(acquiring, "ANSWER_S", 0.01)
+    monkeypatch.setattr(acquiring, "REPLY_TIMEOUT_S", 0.01)
 
     async def take() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
         queue = AsyncQueue(
-            client, QueueBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
+            client, QueueOperationBuilder("jobs", codec_named("bytes"), client.settings, attempts=5)
         )
         await queue.put_all([b"1", b"2", b"3"])
         await (await queue.take()).done()
@@ -121,7 +123,9 @@ def test_an_unreadable_item_does_not_keep_back_the_others() -> None:
         cluster = Cluster()
         cluster.version = COORDINATION
         client = AsyncClient(cluster.transport, ADDRESSES)
-        queue = AsyncQueue(client, QueueBuilder("jobs", OnlyLetters(), client.settings, attempts=2))
+        queue = AsyncQueue(
+            client, QueueOperationBuilder("jobs", OnlyLetters(), client.settings, attempts=2)
+        )
         await queue.put_all(["a", "1", "b"])
         async with await queue.take_many(3) as items:
             assert [item.value for item in items] == ["a", "b"]

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from raycons.errors import BadArgument
-from raycons.queues.rules import Rule, time_of
+from raycons.queues.rules import ScheduleRule, tick_time
 
 ZONE = "Europe/Berlin"
 
@@ -39,10 +39,10 @@ def microseconds(text: str) -> int:
 def test_ticks_are_the_same_when_clocks_change_wherever_a_proposer_begins(
     cron: str, start: str, expected: list[str]
 ) -> None:
-    rule = Rule.read(Rule.of(cron, ZONE, "all").stored())
+    rule = ScheduleRule.read(ScheduleRule.of(cron, ZONE, "all").stored())
     last_us = microseconds(start)
     ticks = [*islice(rule.ticks(last_us), len(expected))]
-    assert [f"{time_of(t).astimezone(ZoneInfo(ZONE)):%d %H:%M%z}" for t in ticks] == expected
+    assert [f"{tick_time(t).astimezone(ZoneInfo(ZONE)):%d %H:%M%z}" for t in ticks] == expected
     for tick_us in ticks:
         assert next(rule.ticks(last_us)) == next(rule.ticks(tick_us - 1)) == tick_us
         last_us = tick_us
@@ -50,8 +50,8 @@ def test_ticks_are_the_same_when_clocks_change_wherever_a_proposer_begins(
 
 def test_the_latest_of_millions_of_missed_ticks_is_found_without_counting_them() -> None:
     now_us = microseconds("2030-01-01T00:00:30+00:00")
-    assert Rule.of("* * * * *", "UTC", "latest").due(0, now_us) == [now_us - 30 * 10**6]
-    assert len(Rule.of(1, "UTC", "all").due(0, now_us)) == 1000
+    assert ScheduleRule.of("* * * * *", "UTC", "latest").due(0, now_us) == [now_us - 30 * 10**6]
+    assert len(ScheduleRule.of(1, "UTC", "all").due(0, now_us)) == 1000
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_the_latest_of_millions_of_missed_ticks_is_found_without_counting_them()
     ],
 )
 def test_a_clear_spelling_is_stored_as_earlier_releases_read_it(typed: str, plain: str) -> None:
-    assert Rule.of(typed, "UTC", "all").cron == plain
+    assert ScheduleRule.of(typed, "UTC", "all").cron == plain
 
 
 @pytest.mark.parametrize(
@@ -95,12 +95,12 @@ def test_a_clear_spelling_is_stored_as_earlier_releases_read_it(typed: str, plai
 )
 def test_an_unclear_schedule_is_refused_with_its_cause(when: Any, cause: str) -> None:
     with pytest.raises(BadArgument, match=cause):
-        Rule.of(when, ZONE, "all")
+        ScheduleRule.of(when, ZONE, "all")
 
 
 def test_a_stored_rule_that_is_refused_today_goes_on_ticking() -> None:
-    stored = Rule("*/90 * * * *", 0, "UTC", "all").stored()
-    assert next(Rule.read(stored).ticks(0)) == 3600 * 10**6
+    stored = ScheduleRule("*/90 * * * *", 0, "UTC", "all").stored()
+    assert next(ScheduleRule.read(stored).ticks(0)) == 3600 * 10**6
 
 
 @pytest.mark.parametrize(
@@ -114,12 +114,12 @@ def test_a_stored_rule_that_is_refused_today_goes_on_ticking() -> None:
     ],
 )
 def test_a_schedule_follows_its_zone(when: Any, zone: Any, expected: list[str]) -> None:
-    rule = Rule.of(when, zone, "all")
+    rule = ScheduleRule.of(when, zone, "all")
     ticks = islice(rule.ticks(microseconds("2026-03-28T12:00+00:00")), 2)
-    local = [time_of(each).astimezone(ZoneInfo(rule.zone)) for each in ticks]
+    local = [tick_time(each).astimezone(ZoneInfo(rule.zone)) for each in ticks]
     assert [f"{each:%d %H:%M%z}" for each in local] == expected
 
 
 @pytest.mark.parametrize("seconds", [7, 60, 3600])
 def test_an_interval_that_its_zone_does_not_move_keeps_its_rule(seconds: int) -> None:
-    assert Rule.of(seconds, ZONE, "all") == Rule("", seconds * 10**6, ZONE, "all")
+    assert ScheduleRule.of(seconds, ZONE, "all") == ScheduleRule("", seconds * 10**6, ZONE, "all")

@@ -18,14 +18,14 @@ from raycons import errors
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
 from raycons.machines.contract import VERSION, Command, Table
-from raycons.machines.kv.coordination import End
+from raycons.machines.kv.coordination import RevokeLease
 from raycons.machines.kv.queues import schedules
 from raycons.machines.kv.queues.messages import Tick
 from raycons.member.protocol import AWAITED, Answer, Read, Submit
 from raycons.queues import AsyncQueue, Length, handle
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.rules import LATE_US
-from raycons.queues.ticker import Ticker, wall_us
+from raycons.queues.ticker import ScheduleTicker, wall_us
 from raycons.serialization.codecs import codec_named
 
 from .cluster import ADDRESSES, Cluster
@@ -61,7 +61,7 @@ class Office(Cluster):
     def queue(self, codec: str = "cloudpickle", **options: Any) -> AsyncQueue[Any]:
         """The queue, for a program of its own."""
         client = self.connect()
-        builder = QueueBuilder("jobs", codec_named(codec), client.settings, **options)
+        builder = QueueOperationBuilder("jobs", codec_named(codec), client.settings, **options)
         return AsyncQueue(client, builder)
 
     def pass_time(self, seconds: float) -> None:
@@ -75,7 +75,7 @@ class Office(Cluster):
             self._apply(body)
 
     def end_lease(self, lease: int) -> None:
-        self._apply(msgspec.msgpack.encode((End(lease),)))
+        self._apply(msgspec.msgpack.encode((RevokeLease(lease),)))
 
     def _apply(self, body: bytes) -> None:
         self.index += 1
@@ -435,7 +435,7 @@ async def test_a_half_upgraded_group_serves_what_earlier_releases_could(
 
 async def propose(office: Office, now_us: int, proposers: int = 2) -> None:
     """Let proposers run for a moment, whose clocks show this time."""
-    tickers = [Ticker(office.connect(), lambda: now_us) for _ in range(proposers)]
+    tickers = [ScheduleTicker(office.connect(), lambda: now_us) for _ in range(proposers)]
     running = [asyncio.ensure_future(ticker.run()) for ticker in tickers]
     await turns()
     for each in running:
@@ -523,7 +523,9 @@ async def test_a_paused_schedule_ticks_only_from_its_resumption_on(
     await propose(office, wall_us())
     await drained(queue)
     for key, record in [*state.scan(Table.CURRENT, b"", b"\xff")]:
-        state.put(Table.CURRENT, key, schedules.paused(key, schedules.paused(key, record)))
+        state.put(
+            Table.CURRENT, key, schedules.pause_record(key, schedules.pause_record(key, record))
+        )
     office.key_value._timetable.load()
     await propose(office, now_us)
     assert [(each.paused, each.next) for each in await queue.schedules()] == [(True, None)]
@@ -546,7 +548,7 @@ async def test_a_group_with_format_4_has_schedules(office: Office) -> None:
 
 @in_an_office
 async def test_a_running_proposer_learns_of_a_new_schedule(office: Office) -> None:
-    running = asyncio.ensure_future(Ticker(office.connect()).run())
+    running = asyncio.ensure_future(ScheduleTicker(office.connect()).run())
     await turns()
     queue = office.queue()
     await queue.every(0.01, "often")
@@ -574,7 +576,7 @@ async def test_a_tick_that_is_to_be_skipped_does_not_enter_after_its_proposer_wa
 
     proposed: list[int] = []
     monkeypatch.setattr(AsyncClient, "submit", paused)
-    running = asyncio.ensure_future(Ticker(office.connect(), lambda: clock_us[0]).run())
+    running = asyncio.ensure_future(ScheduleTicker(office.connect(), lambda: clock_us[0]).run())
     await turns()
     running.cancel()
     assert proposed

@@ -17,10 +17,10 @@ from raycons import errors
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.endings import exit_on_sigterm
-from raycons.machines.kv.coordination import Who
+from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import AsyncQueue, sigterm
 from raycons.queues.blocking import Queue
-from raycons.queues.builder import QueueBuilder
+from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
 
 from .test_work_queues import Office, in_an_office, office, turns  # noqa: F401
@@ -39,7 +39,7 @@ class Program:
         return self.office.connect()
 
     def queue(self, codec: str = "cloudpickle", **options: Any) -> Queue[Any]:
-        builder = QueueBuilder("jobs", codec_named(codec), self.client.settings, **options)
+        builder = QueueOperationBuilder("jobs", codec_named(codec), self.client.settings, **options)
         return Queue(self.client, builder)
 
     def left(self) -> list[tuple[str, int]]:
@@ -51,7 +51,9 @@ class Program:
 
         async def watch(client: AsyncClient) -> None:
             async with asyncio.timeout(PATIENCE_S):
-                while not any(not each.token for each in (await client.ask(Who(b""))).claims):
+                while not any(
+                    not each.token for each in (await client.ask(ListClaims(b""))).claims
+                ):
                     await turns()
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 

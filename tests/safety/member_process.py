@@ -30,7 +30,7 @@ import msgspec  # noqa: E402
 
 from raycons.config import MemberSettings  # noqa: E402
 from raycons.consensus.configuration import Configuration  # noqa: E402
-from raycons.member.process.hosting import Hosting  # noqa: E402
+from raycons.member.process.hosting import MemberProcess  # noqa: E402
 from raycons.transport.contract import Address  # noqa: E402
 
 
@@ -42,7 +42,7 @@ def read_bytes() -> int:
 class Obedient:
     """Carries out what the test asks for."""
 
-    def __init__(self, member: Hosting, began: float) -> None:
+    def __init__(self, member: MemberProcess, began: float) -> None:
         self.member = member
         self._began, self._began_cpu = began, time.process_time()
         self._read_before = read_bytes()
@@ -123,7 +123,7 @@ async def main() -> None:
     threading.Thread(target=read, daemon=True).start()
     began = time.monotonic()
     spec = town.member_spec(Path(sys.argv[1]), int(sys.argv[2]), member=settings)
-    obedient = Obedient(Hosting(spec), began)
+    obedient = Obedient(MemberProcess(spec), began)
     while line := await lines.get():
         method, arguments = msgspec.json.decode(line)
         answer = await getattr(obedient, method)(*arguments)

@@ -9,14 +9,14 @@ import pytest
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.kv.handle import AsyncKv
 from raycons.member.process import hosting
-from raycons.member.process.hosting import Hosting
+from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
 
 from .town import eventually, play, town
 
 
-async def break_down(member: Hosting) -> None:
+async def break_down(member: MemberProcess) -> None:
     def tick(now: float) -> None:
         raise ZeroDivisionError("planted")
 

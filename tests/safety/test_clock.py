@@ -13,7 +13,7 @@ import pytest
 
 import raycons
 from raycons.kv.handle import AsyncKv
-from raycons.machines.sessions import Sessions
+from raycons.machines.sessions import SessionTable
 from raycons.member.clock import boottime
 from raycons.store.contract import Space
 from tests.recording import Recordings
@@ -99,7 +99,7 @@ def sessions(members: Town, id: int) -> set[int]:
     shell = members.members[id].shell
     assert shell is not None
     table = shell.engine._machine
-    assert isinstance(table, Sessions)
+    assert isinstance(table, SessionTable)
     return set(table._sessions)
 
 

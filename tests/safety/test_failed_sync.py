@@ -12,7 +12,7 @@ import pytest
 
 from raycons.errors import StoreFull
 from raycons.member.process import hosting
-from raycons.member.process.hosting import Hosting
+from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberState
 from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
@@ -134,7 +134,7 @@ def test_a_member_that_is_out_of_room_says_so_and_comes_back(
 
             with monkeypatch.context() as patch:
                 patch.setattr(directory.MemberDirectory, "open_store", full)
-                member = Hosting(member_spec(members.root(1), 1))
+                member = MemberProcess(member_spec(members.root(1), 1))
                 members.members[1] = member
                 await eventually(lambda: member.state is MemberState.FAILED)
                 assert "no space left; free some" in member.reason

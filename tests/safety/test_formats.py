@@ -17,12 +17,12 @@ from raycons.consensus.messages import TimeoutNow
 from raycons.consensus.raft import messages as raft
 from raycons.kv.handle import AsyncKv
 from raycons.member.codec import MemberCodec
-from raycons.member.protocol import Leader, Submit
+from raycons.member.protocol import LeaderHint, Submit
 from raycons.store.contract import Space
 from raycons.store.directory import FORMAT
-from raycons.transport.contract import PROTOCOL_VERSION, SPOKEN, Address, Greeting
+from raycons.transport.contract import PROTOCOL_VERSION, SUPPORTED_VERSIONS, Address, Greeting
 from raycons.transport.greeting import MAGIC
-from raycons.transport.inlet import Inlet
+from raycons.transport.inlet import FrameReceiver
 from raycons.transport.tcp import TcpMemberTransport
 
 from .town import SECRET, UUID, Town, eventually, play, town
@@ -75,7 +75,7 @@ async def impostor(
     """A transport that greets as replica `id`, to say what that replica never would."""
     status = members.status(id)
     transport = await TcpMemberTransport.create(
-        Greeting(SPOKEN, UUID, id, status["nonce"], status["incarnation"] + 1, 5, None),
+        Greeting(SUPPORTED_VERSIONS, UUID, id, status["nonce"], status["incarnation"] + 1, 5, None),
         SECRET,
         listener,
         FutureCodec(),
@@ -117,7 +117,9 @@ def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize(
-    "message", [Submit(1, 0, b""), Leader(10**6, 2, ())], ids=lambda message: type(message).__name__
+    "message",
+    [Submit(1, 0, b""), LeaderHint(10**6, 2, ())],
+    ids=lambda message: type(message).__name__,
 )
 def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> None:
     async def story() -> None:
@@ -175,7 +177,7 @@ def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
                 writer.write(MAGIC + struct.pack("<HHH", strange, strange, 5))
                 said = await reader.read()  # to the end: the connection is closed
                 assert said[: len(MAGIC)] == MAGIC
-                assert struct.unpack_from("<HH", said, len(MAGIC)) == SPOKEN
+                assert struct.unpack_from("<HH", said, len(MAGIC)) == SUPPORTED_VERSIONS
                 writer.close()
             assert members.counters(leader)["rejected_version"] == 50
             assert {id: members.status(id)["term"] for id in members.members} == terms
@@ -245,15 +247,15 @@ def test_frames_carry_version_kind_group_and_incarnation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     heard: list[tuple[int, ...]] = []
-    take = Inlet._frame
+    take = FrameReceiver._frame
 
-    def frame(inlet: Inlet, *header_and_body: Any) -> None:
+    def frame(inlet: FrameReceiver, *header_and_body: Any) -> None:
         version, kind, group, incarnation, _ = header_and_body
         if inlet._sender and inlet._incarnation:  # from a peer to a member, not to a client
             heard.append((inlet._incarnation, version, kind, group, incarnation))
         take(inlet, *header_and_body)
 
-    monkeypatch.setattr(Inlet, "_frame", frame)
+    monkeypatch.setattr(FrameReceiver, "_frame", frame)
 
     async def story() -> None:
         async with town(tmp_path) as members:

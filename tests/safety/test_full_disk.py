@@ -10,40 +10,40 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raycons.actors.storage import Batch, Head, Storage
+from raycons.actors.storage import ActorMetadata, ActorStorage, WriteBatch
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.consensus.commitment.names import TransactionId
-from raycons.databases.records import Records
+from raycons.databases.records import TransactionRecords
 from raycons.errors import NoRoom
 from raycons.kv.handle import AsyncKv
-from raycons.store.room import MIB, Reserve, Room
+from raycons.store.room import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
 
 from .town import eventually, play, town
 
-HEAD = Head(kind="A", version=0, parameters=[], epoch=1, made=True, host="here", pid=1)
+HEAD = ActorMetadata(kind="A", version=0, parameters=[], epoch=1, made=True, host="here", pid=1)
 PARTS = 40  # in which the keys are deleted
 
 
 def test_data_is_refused_and_deletions_go_on_until_there_is_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    left = dict.fromkeys((1, 2, 3), Room.ENOUGH)
+    left = dict.fromkeys((1, 2, 3), SpaceLevel.ENOUGH)
 
-    def look(reserve: Reserve) -> Room:
+    def look(reserve: SpaceReserve) -> SpaceLevel:
         reserve.free_bytes = MIB
         return left[int(reserve._directory.parent.name.removeprefix("replica-"))]
 
-    monkeypatch.setattr(Reserve, "look", look)
+    monkeypatch.setattr(SpaceReserve, "look", look)
 
     async def story() -> None:
         async with town(tmp_path) as members:
             await members.found()
             kv = AsyncKv(members.client())
             await kv.put("old", b"1")
-            left[1] = Room.NONE
+            left[1] = SpaceLevel.NONE
             await kv.put("new", b"1")  # the other two are a quorum
-            left[2] = Room.NONE
+            left[2] = SpaceLevel.NONE
             await eventually(lambda: all(members.status(id)["refuses_data"] for id in left))
             # Together in one frame: the deletion is carried out, the put is not.
             put, deleted = await asyncio.gather(
@@ -54,7 +54,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
             assert deleted == 1
             assert await kv.get("new") == b"1"
             await kv.compact((await kv.range(prefix="new")).revision)
-            left[2] = Room.SCARCE
+            left[2] = SpaceLevel.SCARCE
             await eventually(lambda: not any(members.status(id)["refuses_data"] for id in left))
             await kv.put("new", b"3")
             assert await kv.get("old") is None
@@ -65,29 +65,29 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
 def test_what_frees_space_may_store_small_records(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    left = [Room.ENOUGH]
+    left = [SpaceLevel.ENOUGH]
 
-    def look(reserve: Reserve) -> Room:
+    def look(reserve: SpaceReserve) -> SpaceLevel:
         reserve.free_bytes = MIB
         return left[0]
 
-    monkeypatch.setattr(Reserve, "look", look)
+    monkeypatch.setattr(SpaceReserve, "look", look)
 
     async def story() -> None:
         async with town(tmp_path) as members:
             await members.found()
             client = members.client()
-            records, actor = Records(client), Storage(AsyncKv(client), "a")
-            batch = Batch()
+            records, actor = TransactionRecords(client), ActorStorage(AsyncKv(client), "a")
+            batch = WriteBatch()
             batch.change(actor.prefix + b"maps/m/1", b"1")
             assert await actor.begin(HEAD, None)
             await actor.commit(batch)
             await records.forgotten()  # as each program does before its first transaction
-            left[0] = Room.NONE
+            left[0] = SpaceLevel.NONE
             await eventually(lambda: all(members.status(id)["refuses_data"] for id in (1, 2, 3)))
             with pytest.raises(NoRoom):
                 await actor.commit(batch)
-            answers = Batch()
+            answers = WriteBatch()
             answers.change(actor.prefix + b"answers/0", None)
             answers.change(actor.prefix + b"answers/1", b"the answer")
             with pytest.raises(NoRoom):

@@ -12,22 +12,22 @@ import pytest
 from raycons.consensus.configuration import Configuration
 from raycons.errors import StoreCorrupt, StoreError
 from raycons.kv.handle import AsyncKv
-from raycons.member.process.hosting import Hosting
+from raycons.member.process.hosting import MemberProcess
 from raycons.member.process.local_store import LocalStore
 from raycons.member.spec import MemberState
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.simulation.mutants.patch import Patch
 from raycons.store import directory, openings
-from raycons.store.contract import Batch, OpenSync, Space
+from raycons.store.contract import Batch, FileSyncable, Space
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
-from raycons.transport.contract import SPOKEN, Greeting
+from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
 from raycons.transport.greeting import MAX_GREETING_BYTES, encode_greeting
 
 from .town import CLUSTER, Town, eventually, member_spec, play, town
 
 
-async def opened(member: Hosting) -> Hosting:
+async def opened(member: MemberProcess) -> MemberProcess:
     """Wait until it is known whether the member can serve."""
     await eventually(lambda: member.state is not MemberState.OPENING)
     return member
@@ -61,7 +61,7 @@ def plant_making_constructor(patch: Patch) -> None:
     """A constructor that finds no store makes one."""
     patch.edit(
         LocalStore.open,
-        'return Absence(MemberState.VACANT, f"there is no store at {self.path}")',
+        'return NoStoreReason(MemberState.VACANT, f"there is no store at {self.path}")',
         "self.create_directory()",
     )
 
@@ -217,10 +217,10 @@ def test_a_disk_image_from_yesterday_does_not_serve(tmp_path: Path) -> None:
 
 
 def test_a_store_is_known_by_the_openings_on_the_way() -> None:
-    book = PeerBook(MemoryStore())
+    book = PeerTable(MemoryStore())
 
     def greeting(incarnation: int, opening: int, *earlier: int) -> Greeting:
-        return Greeting(SPOKEN, "c", 2, 7, incarnation, opening, None, earlier)
+        return Greeting(SUPPORTED_VERSIONS, "c", 2, 7, incarnation, opening, None, earlier)
 
     assert book.meet(greeting(5, 500, 400, 300))
     assert not book.meet(greeting(5, 500, 400, 300))  # no news
@@ -234,11 +234,11 @@ def test_a_store_is_known_by_the_openings_on_the_way() -> None:
 
 def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
     store = MemoryStore()
-    told = [openings.opened(store) for _ in range(openings.REMEMBERED_OPENINGS + 10)]
+    told = [openings.record_opening(store) for _ in range(openings.REMEMBERED_OPENINGS + 10)]
     before = tuple(each.opening for each in reversed(told[:-1]))
     assert told[-1].incarnation == len(told)
     assert told[-1].earlier == before[: openings.REMEMBERED_OPENINGS]
-    whole = Greeting(SPOKEN, "c" * 36, 2, 2**63, 2**32, 2**63, ("h" * 255, 65535))
+    whole = Greeting(SUPPORTED_VERSIONS, "c" * 36, 2, 2**63, 2**32, 2**63, ("h" * 255, 65535))
     whole = msgspec.structs.replace(whole, earlier=(2**63,) * openings.REMEMBERED_OPENINGS)
     assert len(encode_greeting(whole)) <= MAX_GREETING_BYTES
 
@@ -254,7 +254,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
             await members.reopen(copied)
             await members.connected(leader, copied)
             before = members.counters(leader)
-            twin = await opened(Hosting(member_spec(tmp_path / "twin", copied)))
+            twin = await opened(MemberProcess(member_spec(tmp_path / "twin", copied)))
             twin.locate(members.addresses())
             await eventually(
                 lambda: (
@@ -303,7 +303,7 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
             assert one.local.store is not None
             synced: list[bytes | None] = []
             store, key = one.local.store, b"\xfe\xff\xff\xffpeer/" + (9).to_bytes(8, "big")
-            assert isinstance(store, OpenSync)
+            assert isinstance(store, FileSyncable)
             begin_sync = store.begin_sync
 
             def beginning() -> list[int] | None:
@@ -313,7 +313,7 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
                 return files
 
             store.begin_sync = beginning  # type: ignore[method-assign]
-            stranger = Greeting(SPOKEN, "x", 9, 5, 3, 77, None)
+            stranger = Greeting(SUPPORTED_VERSIONS, "x", 9, 5, 3, 77, None)
             one.shell.connected(9, stranger)
             await eventually(lambda: any(synced), "a sync that covers the record", 5.0)
             record = msgspec.msgpack.decode(synced[-1] or b"")
@@ -326,7 +326,7 @@ def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
     async def story() -> None:
         async with town(tmp_path) as members:
             await members.found([1])
-            twin = await opened(Hosting(member_spec(members.root(1), 1)))
+            twin = await opened(MemberProcess(member_spec(members.root(1), 1)))
             assert twin.state is MemberState.FAILED
             assert "held by process" in twin.reason
             for task in twin._tasks:
@@ -339,7 +339,7 @@ def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -
     async def story() -> None:
         directory.create(tmp_path, cluster_name=CLUSTER, cluster_id="another", replica=1)
         before = directory.read_identity(directory.replica_path(tmp_path, CLUSTER, 1))
-        member = await opened(Hosting(member_spec(tmp_path, 1)))
+        member = await opened(MemberProcess(member_spec(tmp_path, 1)))
         assert member.state is MemberState.VACANT
         assert "another cluster" in member.reason
         with pytest.raises(StoreError, match="exists already"):

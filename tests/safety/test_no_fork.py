@@ -10,7 +10,7 @@ import pytest
 
 from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
-from raycons.cluster.markers import Marker, read_marker, remove_marker, write_marker
+from raycons.cluster.markers import ClusterMarker, read_marker, remove_marker, write_marker
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision import membership, opening
 from raycons.errors import ClusterExists, MembersMissing
@@ -27,7 +27,7 @@ def survey(
         return answers
 
     patch.setattr(hosts, "on_every_node", on_every_node)
-    return asyncio.run(hosts.look_everywhere("prod", settings))
+    return asyncio.run(hosts.inspect_hosts("prod", settings))
 
 
 @pytest.mark.parametrize("storage", ["disk", "memory"])
@@ -37,7 +37,7 @@ def test_nothing_is_created_while_a_node_has_not_said_what_it_holds(
     async def found_cluster(*asked: Any) -> None:
         pytest.fail("a cluster was created")
 
-    monkeypatch.setattr(opening, "found_cluster", found_cluster)
+    monkeypatch.setattr(opening, "create_cluster", found_cluster)
     settings = ClusterSettings(storage=storage)
     reports = survey(monkeypatch, {"n1": SEEN, "n2": None}, settings)
     with pytest.raises(MembersMissing, match="nodes n2 did not report"):
@@ -53,7 +53,7 @@ def test_a_cluster_is_created_where_every_node_has_spoken(
     async def found_cluster(charter: Any, *asked: Any) -> None:
         made.append(charter)
 
-    monkeypatch.setattr(opening, "found_cluster", found_cluster)
+    monkeypatch.setattr(opening, "create_cluster", found_cluster)
     settings = ClusterSettings(storage=storage)
     reports = survey(monkeypatch, {"n1": SEEN}, settings)
     asyncio.run(opening.create_or_resume("prod", settings, reports))
@@ -80,7 +80,7 @@ def test_a_silent_node_gets_no_replica(monkeypatch: pytest.MonkeyPatch) -> None:
         assert [report.node for report in reports if report.host] == ["n1"]
 
 
-A_MARKER = Marker(name="prod", uuid="u", hosts=("h7", "h8"))
+A_MARKER = ClusterMarker(name="prod", uuid="u", hosts=("h7", "h8"))
 
 
 @pytest.fixture
@@ -90,7 +90,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     async def found_cluster(*asked: Any) -> None:
         pytest.fail("a cluster was created")
 
-    monkeypatch.setattr(opening, "found_cluster", found_cluster)
+    monkeypatch.setattr(opening, "create_cluster", found_cluster)
     root = tmp_path / "usual"
     monkeypatch.setenv("RAYCONS_HOME", str(root))
     return root
@@ -105,7 +105,7 @@ def try_to_create(path: str | None = None, storage: Any = "disk") -> None:
 
 def test_the_error_of_a_start_without_its_path_names_the_path(home: Path, tmp_path: Path) -> None:
     place = str(tmp_path / "place")
-    assert write_marker(Marker(name="prod", uuid="u", path=place)) == ""
+    assert write_marker(ClusterMarker(name="prod", uuid="u", path=place)) == ""
     for other in (None, str(tmp_path / "third")):
         with pytest.raises(ClusterExists, match=f"start it with path='{place}'"):
             try_to_create(other)
@@ -131,8 +131,8 @@ def test_a_marker_that_cannot_be_read_still_forbids(home: Path) -> None:
 
 def test_a_marker_grows_and_is_not_written_over_by_another_cluster(home: Path) -> None:
     write_marker(A_MARKER)
-    write_marker(Marker(name="prod", uuid="u", hosts=("h9",)))
-    assert "of another cluster: u" in write_marker(Marker(name="prod", uuid="v"))
+    write_marker(ClusterMarker(name="prod", uuid="u", hosts=("h9",)))
+    assert "of another cluster: u" in write_marker(ClusterMarker(name="prod", uuid="v"))
     assert read_marker("prod") == A_MARKER.with_hosts(["h9"])
 
 
@@ -166,12 +166,12 @@ def test_a_start_looks_again_until_its_deadline(monkeypatch: pytest.MonkeyPatch)
 
     async def start(timeout_s: float) -> Any:
         looks.clear()
-        keeper = membership.Upkeep("prod")
+        keeper = membership.MemberManager("prod")
         return await keeper._opened(ClusterSettings(), boottime() + timeout_s)
 
-    monkeypatch.setattr(membership, "LOOK_S", 0.01)
-    monkeypatch.setattr(membership, "adopt", nothing)
-    monkeypatch.setattr(membership, "look_everywhere", nothing)
+    monkeypatch.setattr(membership, "POLL_S", 0.01)
+    monkeypatch.setattr(membership, "find_member_actors", nothing)
+    monkeypatch.setattr(membership, "inspect_hosts", nothing)
     monkeypatch.setattr(membership, "create_or_resume", come_back_at_the_third_look)
     with pytest.raises(MembersMissing):
         asyncio.run(start(0.0))

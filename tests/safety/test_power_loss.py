@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from raycons.cluster.hosts import encode_settings, look_here
-from raycons.cluster.markers import Marker, read_marker, write_marker
+from raycons.cluster.markers import ClusterMarker, read_marker, write_marker
 from raycons.cluster.settings import BOUND_TO_DATA, ClusterSettings, differences
-from raycons.cluster.supervision.lost_settings import origins_here, settings_of
+from raycons.cluster.supervision.lost_settings import origins_here, settings_from_origin
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Rows, Shape, Sizes
 from raycons.kv.handle import AsyncKv
 from raycons.member.opening import bootstrap
-from raycons.member.origin import Origin, origin_of
+from raycons.member.origin import StoreOrigin, read_origin
 from raycons.member.protocol import GROUP
 from raycons.store.directory import DATABASE, SETTINGS
 from raycons.store.memory import MemoryStore
@@ -73,7 +73,7 @@ def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
     home = tmp_path / "new" / "home"
     monkeypatch.setenv("RAYCONS_HOME", str(home))
     settings = ClusterSettings(replicas=1)
-    marker = Marker(name=CLUSTER, uuid=UUID)
+    marker = ClusterMarker(name=CLUSTER, uuid=UUID)
 
     async def before() -> None:
         async with town(tmp_path, settings=encode_settings(settings)) as members:
@@ -127,7 +127,7 @@ ROLES = Roles(proposers=2, proxies=1, acceptors=3, replicas=2)
 )
 def test_settings_are_rebuilt_from_the_records_of_a_store(settings: ClusterSettings) -> None:
     store = MemoryStore()
-    assert origin_of(store) is None
+    assert read_origin(store) is None
     founders = enumerate(duties(settings.roles, settings.replicas), 1)
     peers = tuple(
         Peer(id, 7, Role.VOTER if duty.accepts else Role.LEARNER, duty=duty)
@@ -141,9 +141,9 @@ def test_settings_are_rebuilt_from_the_records_of_a_store(settings: ClusterSetti
         shape=settings.quorums,
     )
     bootstrap(store, GROUP, 1, 7, configuration, settings.protocol, peers[0].duty)
-    origin = origin_of(store)
+    origin = read_origin(store)
     assert origin is not None
-    rebuilt = settings_of(origin, ASKED)
+    rebuilt = settings_from_origin(origin, ASKED)
     assert differences(rebuilt, settings, BOUND_TO_DATA) == ""
 
 
@@ -152,7 +152,7 @@ def test_quorums_that_name_replaced_members_are_as_asked_for(shape: Shape, known
     peers = tuple(Peer(id, 7, Role.VOTER) for id in (1, 3, 4, 5))
     now = Configuration(peers, 6, shape=Rows(((1, 5), (3, 4))))
     asked = ClusterSettings(replicas=4, protocol="multipaxos", quorums=shape)
-    rebuilt = settings_of(Origin("multipaxos", 9, now), asked)
+    rebuilt = settings_from_origin(StoreOrigin("multipaxos", 9, now), asked)
     assert (rebuilt.quorums == shape) is known
 
 
@@ -165,7 +165,7 @@ def test_a_store_that_is_held_says_so_and_the_others_speak(tmp_path: Path) -> No
             assert "held by process" in str(held)
             await members.stop(1)
             (origin,) = origins_here(CLUSTER, root, UUID, "n1")
-            assert isinstance(origin, Origin)
+            assert isinstance(origin, StoreOrigin)
             assert origin.configuration.voters == {1}
             assert origins_here(CLUSTER, root, "another", "n1") == []
 

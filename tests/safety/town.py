@@ -25,11 +25,11 @@ from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.member.codec import MemberCodec
 from raycons.member.process import hosting
-from raycons.member.process.hosting import Hosting
+from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store
-from raycons.transport.contract import SPOKEN, Address, ClientHandler, Greeting
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientHandler, Greeting
 from raycons.transport.tcp_client import TcpClientTransport
 
 CLUSTER, UUID, SECRET = "prod", "11111111-2222-3333-4444-555555555555", b"s" * 32
@@ -60,12 +60,12 @@ def member_spec(root: Path, id: int, **fields: Any) -> MemberSpec:
 def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
     """Let members run without a Ray."""
 
-    async def no_upkeep(self: Hosting, shell: Any) -> None:
+    async def no_upkeep(self: MemberProcess, shell: Any) -> None:
         """Metrics and the search for peers go through Ray."""
 
     patch.setattr(hosting, "_node_id", lambda: "node")
     patch.setattr(ray.util, "get_node_ip_address", lambda: "127.0.0.1")
-    patch.setattr(Hosting, "_upkeep", no_upkeep)
+    patch.setattr(MemberProcess, "_upkeep", no_upkeep)
 
 
 async def eventually(
@@ -85,7 +85,7 @@ class Town:
 
     def __init__(self, path: Path, **spec: Any) -> None:
         self.path = path
-        self.members: dict[int, Hosting] = {}
+        self.members: dict[int, MemberProcess] = {}
         self.configuration: Configuration | None = None
         self._spec = spec
         self._clients: list[AsyncClient] = []
@@ -98,9 +98,9 @@ class Town:
         """The directory of member `id`'s store."""
         return directory.replica_path(self.root(id), CLUSTER, id)
 
-    def open(self, id: int, root: Path | None = None) -> Hosting:
+    def open(self, id: int, root: Path | None = None) -> MemberProcess:
         """Start a member's process; it opens what it finds."""
-        member = Hosting(member_spec(root or self.root(id), id, **self._spec))
+        member = MemberProcess(member_spec(root or self.root(id), id, **self._spec))
         self.members[id] = member
         return member
 
@@ -128,7 +128,7 @@ class Town:
             if member.state is MemberState.SERVING
         }
 
-    async def reopen(self, id: int, root: Path | None = None) -> Hosting:
+    async def reopen(self, id: int, root: Path | None = None) -> MemberProcess:
         """Start a member's process again, and wait until it serves."""
         member = self.open(id, root)
         await eventually(lambda: member.state is not MemberState.OPENING)
@@ -187,7 +187,7 @@ class Town:
 
 def client_greeting() -> Greeting:
     """A client's; its version is this one's."""
-    return Greeting(SPOKEN, UUID, 0, 0, 0, 0, None)
+    return Greeting(SUPPORTED_VERSIONS, UUID, 0, 0, 0, 0, None)
 
 
 @asynccontextmanager

@@ -12,7 +12,7 @@ JOBS = """
 import collections, dataclasses, enum, pickle, sys
 from raycons.serialization.codecs import codec_named
 from raycons.serialization.pickles import dumps, loads
-from raycons.serialization.classes import learn_from
+from raycons.serialization.classes import register_classes_of
 
 class Status(enum.Enum):
     OPEN = 1
@@ -50,7 +50,7 @@ def store(path):
         pickle.dump([dumps(stored), codec_named("cloudpickle").encode(stored)], file)
 
 def check(path):
-    learn_from(step)
+    register_classes_of(step)
     with open(path, "rb") as file:
         for data in pickle.load(file):
             check_same(*loads(data))

@@ -12,7 +12,7 @@ from typing import Any
 import cloudpickle  # type: ignore[import-untyped]
 import pytest
 
-from raycons.serialization.copies import for_any_program, with_own_classes
+from raycons.serialization.copies import portable_result, with_own_classes
 
 PROGRAM = """
 import collections, dataclasses, enum
@@ -47,7 +47,7 @@ def run_of(source: str, monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_an_answer_arrives_with_the_classes_of_the_next_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    answer = for_any_program(values(run_of(PROGRAM, monkeypatch)), "__main__")
+    answer = portable_result(values(run_of(PROGRAM, monkeypatch)), "__main__")
     whole, parts = cloudpickle.dumps(answer), [cloudpickle.dumps(part) for part in answer]
     second = run_of(PROGRAM, monkeypatch)
     assert pickle.loads(whole) == [pickle.loads(part) for part in parts] == values(second)
@@ -63,7 +63,7 @@ def test_other_objects_are_not_copied(monkeypatch: pytest.MonkeyPatch) -> None:
     assert with_own_classes(first.Job.Place(lock)) == second.Job.Place(lock)
     for value in [lock, 1], values(second):
         assert with_own_classes(value) is value
-    assert for_any_program(plain := [lock, 1], "__main__") is plain
+    assert portable_result(plain := [lock, 1], "__main__") is plain
 
 
 def test_what_does_not_fit_the_class_stays_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,11 +6,11 @@ from unittest.mock import call
 
 import pytest
 
-from raycons.serialization.origins import MAIN, Origin, file_of
+from raycons.serialization.origins import MAIN, CodeOrigin, file_of
 
-IMPORTED = Origin("package.jobs", "train", "/new/package/jobs.py")
-SCRIPT = Origin(MAIN, "train", "/new/package/jobs.py")
-NOTEBOOK = Origin(MAIN, "train", "")
+IMPORTED = CodeOrigin("package.jobs", "train", "/new/package/jobs.py")
+SCRIPT = CodeOrigin(MAIN, "train", "/new/package/jobs.py")
+NOTEBOOK = CodeOrigin(MAIN, "train", "")
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ NOTEBOOK = Origin(MAIN, "train", "")
         (NOTEBOOK, "package.jobs.train", "/new/package/jobs.py", False),
     ],
 )
-def test_code_is_recognized(origin: Origin, label: str, file: str, is_same: bool) -> None:
+def test_code_is_recognized(origin: CodeOrigin, label: str, file: str, is_same: bool) -> None:
     assert origin.is_stored_as(label, file) is is_same
 
 

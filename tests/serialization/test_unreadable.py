@@ -12,7 +12,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.formats import COORDINATION
-from raycons.serialization.unreadable import Tolerant, Unreadable
+from raycons.serialization.unreadable import TolerantCodec, Unreadable
 
 from .cluster import ADDRESSES, Cluster
 
@@ -54,7 +54,7 @@ def test_the_error_names_the_key(read: Read) -> None:
 
 def test_a_follower_can_go_on() -> None:
     async def use(client: AsyncClient) -> None:
-        config: AsyncKv[Any] = AsyncKv(client, Tolerant("json"))
+        config: AsyncKv[Any] = AsyncKv(client, TolerantCodec("json"))
         batch, model, rate = (entry.value for entry in await config.range(prefix="config/"))
         assert (batch, rate) == (32, 10)
         assert isinstance(model, Unreadable)

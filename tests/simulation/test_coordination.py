@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from raycons.machines.kv.coordination import Claim, Claimed, End, Ended, Grant, Granted
+from raycons.machines.kv.coordination import (
+    Claim,
+    ClaimState,
+    GrantLease,
+    LeaseGranted,
+    Revoked,
+    RevokeLease,
+)
 from raycons.machines.kv.formats import Coordination
 from raycons.simulation.coordination.contenders import GRACE_S
 from raycons.simulation.coordination.model import IDS_A_COMMAND, CoordinationOracle
@@ -40,7 +47,7 @@ class Judged:
         self.oracle = CoordinationOracle(100, self.referee)
         self.referee.granted = self.oracle.granted
         self.index = 0
-        self.told(Grant(2_000_000, b"%d" % OWNER), Granted(LEASE))
+        self.told(GrantLease(2_000_000, b"%d" % OWNER), LeaseGranted(LEASE))
         self.referee.renewed(LEASE, 0.0)
 
     def told(self, operation: Coordination, result: object) -> None:
@@ -54,14 +61,14 @@ def test_only_some_seeds_have_such_clients() -> None:
 
 def test_a_second_holder_is_a_wrong_answer() -> None:
     group = Judged()
-    group.told(Claim(LEASE, 1, b"lock"), Claimed(1, False))
+    group.told(Claim(LEASE, 1, b"lock"), ClaimState(1, False))
     with pytest.raises(Violation, match="machine-answers"):
-        group.told(Claim(LEASE, 2, b"lock"), Claimed(2, False))
+        group.told(Claim(LEASE, 2, b"lock"), ClaimState(2, False))
 
 
 def test_no_client_gets_a_grant_that_has_expired_on_its_clock() -> None:
     group = Judged()
-    group.told(Claim(LEASE, 1, b"lock"), Claimed(1, False))
+    group.told(Claim(LEASE, 1, b"lock"), ClaimState(1, False))
     group.referee.holds(Client(), CLAIM, 1)
     group.world.run(2.1)
     with pytest.raises(Violation, match="under a lease that has run out"):
@@ -72,18 +79,18 @@ def test_only_a_lost_connection_ends_a_lease_early() -> None:
     group = Judged()
     group.world.run(1.0)
     with pytest.raises(Violation, match="had been disconnected for"):
-        group.told(End(LEASE, 0), Ended(0, True))
+        group.told(RevokeLease(LEASE, 0), Revoked(0, True))
     group = Judged()
     group.network.streams[OWNER].append(0.5)
     group.world.run(1.0)
-    group.told(End(LEASE, 0), Ended(0, True))
+    group.told(RevokeLease(LEASE, 0), Revoked(0, True))
 
 
 def test_a_client_must_notice_that_its_lease_has_ended() -> None:
     group = Judged()
-    group.told(Claim(LEASE, 1, b"lock"), Claimed(1, False))
+    group.told(Claim(LEASE, 1, b"lock"), ClaimState(1, False))
     group.referee.holds(Client(), CLAIM, 1)
     group.referee.gives_back(LEASE)
-    group.told(End(LEASE), Ended(1, True))
+    group.told(RevokeLease(LEASE), Revoked(1, True))
     with pytest.raises(Violation, match="still believes"):
         group.world.run(3.0)

@@ -7,8 +7,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raycons.client.requests.core import Lagging
-from raycons.client.requests.follower_reads import SESSION, Bound
+from raycons.client.requests.core import StaleResult
+from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.machines.kv.commands import PutDone, RangeDone
 from raycons.member.protocol import ReadLevel
@@ -31,9 +31,9 @@ class Judged:
         self.timeline = Timeline()
         self.session = Expectations(self.timeline, lambda: self.committed, slowest, self.counts)
 
-    def read(self, level: Bound, revision: int, now: float) -> None:
+    def read(self, level: StalenessBound, revision: int, now: float) -> None:
         least = self.session.least(level, now)
-        self.session.ended(Lagging(RangeDone(revision, (), 0, False), 0.0), least, now)
+        self.session.ended(StaleResult(RangeDone(revision, (), 0, False), 0.0), least, now)
 
 
 def test_a_session_never_goes_back() -> None:
@@ -66,8 +66,8 @@ def test_after_an_unknown_outcome_everything_committed_is_expected() -> None:
 def test_a_limited_age_counts_from_the_answers_to_any_client(slowest: float, at: float) -> None:
     judged = Judged(slowest)
     judged.timeline.note(1.0, 3)
-    assert judged.session.least(Bound(0.5), at - 0.15) == 0
-    assert judged.session.least(Bound(0.5), at) == 3
+    assert judged.session.least(StalenessBound(0.5), at - 0.15) == 0
+    assert judged.session.least(StalenessBound(0.5), at) == 3
     assert judged.session.least(ReadLevel.STALE, at) == 0
 
 

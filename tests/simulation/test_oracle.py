@@ -9,6 +9,7 @@ from raycons import errors
 from raycons.machines.contract import Command
 from raycons.machines.kv.commands import (
     Append,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     KeyValue,
@@ -18,12 +19,11 @@ from raycons.machines.kv.commands import (
     Range,
     RangeDone,
     Result,
-    Swap,
     SwapDone,
     Txn,
     TxnDone,
 )
-from raycons.machines.kv.settings import too_large
+from raycons.machines.kv.settings import too_large_failure
 from raycons.simulation.history import KEY_VALUE, History
 from raycons.simulation.invariants import Invariants
 from raycons.simulation.oracle import Oracle
@@ -51,8 +51,8 @@ def history() -> History:
 
 
 def test_right_answers_pass(history: History) -> None:
-    told(history, 2, Swap(b"k", b"one", b"two"), SwapDone(2, True))
-    told(history, 3, Swap(b"k", b"one", b"three"), SwapDone(2, False))
+    told(history, 2, CompareAndSwap(b"k", b"one", b"two"), SwapDone(2, True))
+    told(history, 3, CompareAndSwap(b"k", b"one", b"three"), SwapDone(2, False))
     done = TxnDone(3, True, (PutDone(3), DeleteDone(3, 1)))
     told(history, 4, Txn((), (Put(b"m", b"four"), Delete(b"k")), ()), done)
     history.succeeded(Range(b"k"), RangeDone(3, (), 0, False), floor=0)
@@ -63,7 +63,7 @@ def test_right_answers_pass(history: History) -> None:
 def test_an_append_is_held_to_what_the_key_held(history: History) -> None:
     told(history, 2, Append(b"k", b", two"), PutDone(2))
     full = Append(b"k", b"!")
-    told(history, 3, full, too_large(full, 8, 8))
+    told(history, 3, full, too_large_failure(full, 8, 8))
     pair = KeyValue(b"k", b"one, two", 1, 2, 2)
     history.succeeded(Range(b"k"), RangeDone(2, (pair,), 1, False), floor=0)
     twice = KeyValue(b"k", b"one, two, two", 1, 2, 2)

@@ -6,7 +6,7 @@ import msgspec
 from click.testing import CliRunner
 
 from raycons.cli.simulate import command
-from raycons.provocation import marks
+from raycons.provocation import buggify_points
 from raycons.simulation.members import VirtualMember
 from raycons.simulation.provocation import BENDS, POINTS, SLOT_POINTS, parts
 from raycons.simulation.rare import LISTED, never_reached
@@ -29,7 +29,7 @@ def a_member(run: Run) -> VirtualMember:
 def test_every_point_is_marked_once_and_has_a_bend() -> None:
     engine = a_member(bent_run(1, {})).engine
     assert engine is not None
-    found = [point for part in parts(engine) for point, _ in marks(type(part))]
+    found = [point for part in parts(engine) for point, _ in buggify_points(type(part))]
     assert sorted([*found, "late-sync"]) == sorted(POINTS)
     of_raft = [point for point in BENDS if point not in SLOT_POINTS]
     assert sorted(found) == sorted(of_raft)
@@ -40,7 +40,7 @@ def test_multipaxos_has_points_of_its_own() -> None:
     run = bent_run(1, bends, "multipaxos")
     engine = a_member(run).engine
     assert engine is not None
-    found = {point for part in parts(engine) for point, _ in marks(type(part))}
+    found = {point for part in parts(engine) for point, _ in buggify_points(type(part))}
     assert found == set(BENDS) - {"early-snapshot"}
     reached: set[str] = set()
     for seed in range(4):
@@ -54,9 +54,9 @@ def test_only_the_points_that_a_seed_drew_are_bent() -> None:
     plain, bent = a_member(bent_run(1, {})).engine, a_member(bent_run(1, POINTS)).engine
     assert plain is not None and bent is not None
     for part in parts(plain):
-        assert not {name for _, name in marks(type(part))} & set(vars(part))
+        assert not {name for _, name in buggify_points(type(part))} & set(vars(part))
     for part in parts(bent):
-        assert {name for _, name in marks(type(part))} <= set(vars(part))
+        assert {name for _, name in buggify_points(type(part))} <= set(vars(part))
 
 
 def test_every_point_is_reached_and_breaks_nothing() -> None:

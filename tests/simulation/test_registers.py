@@ -9,7 +9,7 @@ from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.paxos.caspaxos.messages import Accepted, CarryOn
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
-from raycons.machines.register import Record, Request, Session
+from raycons.machines.register import RegisterRecord, Request, Session
 from raycons.simulation.campaign import Campaign, simulate
 from raycons.simulation.caspaxos.chains import Chain, Proposal
 from raycons.simulation.caspaxos.invariants import Invariants
@@ -83,7 +83,7 @@ def proposal(
     operation = Delete(KEY) if value is None else Put(KEY, value)
     outcome = DeleteDone(number, 1) if value is None else PutDone(number)
     session = Session(number, 1, ())
-    record = msgspec.msgpack.encode(Record(value, number, number, 1, (session,)))
+    record = msgspec.msgpack.encode(RegisterRecord(value, number, number, 1, (session,)))
     request = Request(operation, number, number, 0, 1)
     return Proposal(base, record, [request], [outcome], epoch, erased)
 

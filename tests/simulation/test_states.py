@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raycons.machines.contract import Command, State, Table, Tell
+from raycons.machines.contract import Command, Notify, State, Table
 from raycons.simulation.states import States, WatchedState
 from raycons.simulation.world import Violation
 from tests.machines.dict_state import DictState
@@ -28,7 +28,7 @@ class Register:
     def load(self) -> None:
         """Nothing is kept in fields."""
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         self._state.put(Table.CURRENT, b"now", self._spoil(command.data))
         self._state.put_all(Table.HISTORY, {command.data: b""})
         self._state.delete(Table.CURRENT, b"never there")

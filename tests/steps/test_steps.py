@@ -9,8 +9,8 @@ import msgspec
 from raycons.client.shell import AsyncClient
 from raycons.locks.handles import AsyncLock
 from raycons.machines.contract import Command
-from raycons.machines.kv.coordination import End
-from raycons.steps.handle import AsyncOnce, lock_of
+from raycons.machines.kv.coordination import RevokeLease
+from raycons.steps.handle import AsyncOnce, step_lock
 
 from .cluster import ADDRESSES, Cluster
 
@@ -27,10 +27,10 @@ def test_a_finished_step_does_not_run_again_though_another_program_had_begun_it(
             runs.append(1)
             (lease,) = cluster.key_value._leases._leases
             cluster.index += 1
-            end = msgspec.msgpack.encode((End(lease),))
+            end = msgspec.msgpack.encode((RevokeLease(lease),))
             cluster.key_value.apply(Command(cluster.index, 1, cluster.index, 3, end))
             if taken:  # by a program that stores no result
-                async with AsyncLock(other.coordinator.presence, "a", lock_of("a")):
+                async with AsyncLock(other.coordinator.presence, "a", step_lock("a")):
                     pass
             return 7
 

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from raycons.store import directory
-from raycons.store.clones import is_occupied, place_of, renew_host_id
+from raycons.store.clones import has_stores, host_id_location, renew_host_id
 from raycons.store.host import host_id
 
 
@@ -15,7 +15,7 @@ def test_a_copy_is_distinguished_from_its_original_and_gets_its_own_id(tmp_path:
     shared = host_id(original)
     shutil.copytree(original, copy)
     assert host_id(copy) == shared
-    assert place_of(copy) != place_of(original) == place_of(original)
+    assert host_id_location(copy) != host_id_location(original) == host_id_location(original)
 
     own = renew_host_id(copy, shared)
     assert own == host_id(copy) != shared
@@ -25,7 +25,7 @@ def test_a_copy_is_distinguished_from_its_original_and_gets_its_own_id(tmp_path:
 
 
 def test_a_machine_that_holds_a_store_keeps_its_id(tmp_path: Path) -> None:
-    assert not is_occupied(tmp_path)
+    assert not has_stores(tmp_path)
     made = directory.create(tmp_path, cluster_name="prod", cluster_id="u", replica=1)
-    assert is_occupied(tmp_path)
+    assert has_stores(tmp_path)
     assert renew_host_id(tmp_path, made.host) == made.host

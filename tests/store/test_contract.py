@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from raycons.errors import StoreError
-from raycons.store.contract import DELETE, PUT, Batch, Operation, Space, Store, after
+from raycons.store.contract import DELETE, PUT, Batch, Operation, Space, Store, prefix_end
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 
@@ -102,9 +102,9 @@ def test_scan_runs_in_key_order_both_ways(store: Store) -> None:
 @pytest.mark.parametrize("prefix", [b"a", b"a\xff", b"\0", b"\xfe\xff\xff"])
 def test_a_prefix_is_the_range_up_to_what_sorts_after_it(store: Store, prefix: bytes) -> None:
     inside = [prefix, prefix + b"\0", prefix + b"\xff\xff"]
-    outside = [prefix[:-1], after(prefix), after(prefix) + b"x"]
+    outside = [prefix[:-1], prefix_end(prefix), prefix_end(prefix) + b"x"]
     put_all(store, Space.CURRENT, inside + outside)
-    assert keys_of(store.scan(Space.CURRENT, prefix, after(prefix))) == inside
+    assert keys_of(store.scan(Space.CURRENT, prefix, prefix_end(prefix))) == inside
 
 
 def test_a_scan_sees_no_later_write_of_what_it_has_passed(store: Store) -> None:

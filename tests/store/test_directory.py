@@ -23,12 +23,12 @@ from raycons.errors import (
 from raycons.store import directory
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import opened
+from raycons.store.openings import record_opening
 
 UUID = "6b3c0c3e-0000-4000-8000-000000000000"
 
 
-def create(root: Path, replica: int = 1, name: str = "prod") -> directory.Identity:
+def create(root: Path, replica: int = 1, name: str = "prod") -> directory.StoreIdentity:
     return directory.create(root, cluster_name=name, cluster_id=UUID, replica=replica)
 
 
@@ -68,7 +68,7 @@ def test_a_store_is_never_made_over_another(tmp_path: Path) -> None:
 
 
 def test_one_of_two_concurrent_creations_of_a_store_succeeds(tmp_path: Path) -> None:
-    def attempt(_: int) -> directory.Identity | None:
+    def attempt(_: int) -> directory.StoreIdentity | None:
         try:
             return create(tmp_path)
         except StoreError:
@@ -239,7 +239,7 @@ def test_each_opening_is_counted_on_disk(tmp_path: Path) -> None:
     for _ in range(3):
         held = directory.open(tmp_path, "prod", 1)
         store = held.open_store()
-        seen.append(opened(store))
+        seen.append(record_opening(store))
         store.close()
         held.close()
     assert [opening.incarnation for opening in seen] == [1, 2, 3]
@@ -258,7 +258,7 @@ def test_an_opening_is_synced_before_it_is_announced() -> None:
         def sync(self) -> None:
             calls.append("sync")
 
-    opened(Watched())
+    record_opening(Watched())
     assert calls == ["write", "sync"]
 
 

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from raycons.errors import BadArgument, StoreError
-from raycons.store.contract import Batch, OpenSync, Space
+from raycons.store.contract import Batch, FileSyncable, Space
 from raycons.store.faulty import FaultyStore
 from raycons.store.memory import MemoryStore
 
@@ -49,7 +49,7 @@ class ByKernel(Counting):
 def test_only_a_healthy_one_leaves_its_files_to_the_kernel() -> None:
     disk = ByKernel()
     store = FaultyStore(disk)
-    assert isinstance(store, OpenSync)
+    assert isinstance(store, FileSyncable)
     assert store.begin_sync() == [7]
     store.end_sync()
     assert disk.synced == 1

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raycons.errors import StoreError
-from raycons.store.filesystem import refuse_network_file_system
+from raycons.store.filesystem import check_local_file_system
 
 # As Linux 6.1 has them, with the modules of some others loaded.
 FILESYSTEMS = """\
@@ -54,7 +54,7 @@ def proc(tmp_path: Path) -> Path:
 )
 def test_local_file_systems_are_taken(proc: Path, source: str, kind: str) -> None:
     (proc / "mounts").write_text(f"/dev/sda1 / ext4 rw 0 0\n{source} /data {kind} rw 0 0\n")
-    refuse_network_file_system(Path("/data/raycons"), proc)
+    check_local_file_system(Path("/data/raycons"), proc)
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_local_file_systems_are_taken(proc: Path, source: str, kind: str) -> Non
 def test_file_systems_of_other_machines_are_refused(proc: Path, source: str, kind: str) -> None:
     (proc / "mounts").write_text(f"/dev/sda1 / ext4 rw 0 0\n{source} /data {kind} rw 0 0\n")
     with pytest.raises(StoreError, match=f"{kind} at /data.*RAYCONS_HOME"):
-        refuse_network_file_system(Path("/data/raycons"), proc)
+        check_local_file_system(Path("/data/raycons"), proc)
 
 
 def test_the_innermost_mount_counts_and_the_environment_vouches(
@@ -91,16 +91,16 @@ def test_the_innermost_mount_counts_and_the_environment_vouches(
         f"/dev/sdb1 {escaped}/local xfs rw 0 0\n"
         "broken line\n"
     )
-    refuse_network_file_system(tmp_path, proc)
-    refuse_network_file_system(shared / "local", proc)
-    refuse_network_file_system(tmp_path / "my share2", proc)
+    check_local_file_system(tmp_path, proc)
+    check_local_file_system(shared / "local", proc)
+    check_local_file_system(tmp_path / "my share2", proc)
     with pytest.raises(StoreError, match=r"nfs4 at .*my share"):
-        refuse_network_file_system(shared, proc)
+        check_local_file_system(shared, proc)
     with pytest.raises(StoreError, match="nfs4"):
-        refuse_network_file_system(shared / "not" / "yet" / "there", proc)
-    refuse_network_file_system(shared, tmp_path / "no-such-directory")
+        check_local_file_system(shared / "not" / "yet" / "there", proc)
+    check_local_file_system(shared, tmp_path / "no-such-directory")
     monkeypatch.setenv("RAYCONS_ALLOW_NETWORK_FILE_SYSTEM", "0")
     with pytest.raises(StoreError, match="RAYCONS_ALLOW_NETWORK_FILE_SYSTEM=1"):
-        refuse_network_file_system(shared, proc)
+        check_local_file_system(shared, proc)
     monkeypatch.setenv("RAYCONS_ALLOW_NETWORK_FILE_SYSTEM", "1")
-    refuse_network_file_system(shared, proc)
+    check_local_file_system(shared, proc)

@@ -100,7 +100,7 @@ class Family:
 
 def test_what_the_disk_had_no_room_to_free_is_freed_later(clock: SimpleNamespace) -> None:
     family: Any = Family()
-    deleted = garbage.Garbage(family, merge_bytes=0)
+    deleted = garbage.GarbageTracker(family, merge_bytes=0)
     for number in range(100, 200):
         deleted.add(b"%d" % number)
     assert deleted.is_worth_freeing(0)

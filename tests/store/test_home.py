@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.api.arguments import root_of
+from raycons.api.arguments import absolute_root
 from raycons.cli import localray
 from raycons.errors import BadArgument, ClusterError
 from raycons.store.host import default_root, host_id
@@ -25,8 +25,8 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 def test_a_tilde_is_the_users_home(monkeypatch: pytest.MonkeyPatch, home: Path) -> None:
     monkeypatch.setenv("RAYCONS_HOME", "~/data")
     assert default_root() == home / "data"
-    assert root_of("~/data") == str(home / "data")
-    assert root_of("data") == str(home / "work" / "data")
+    assert absolute_root("~/data") == str(home / "data")
+    assert absolute_root("data") == str(home / "work" / "data")
 
 
 def test_data_below_a_directory_named_tilde_is_found(
@@ -36,7 +36,7 @@ def test_data_below_a_directory_named_tilde_is_found(
     former = home / "work" / "~" / "data"
     host_id(former)
     assert default_root() == former
-    assert root_of("~/data") == str(former)
+    assert absolute_root("~/data") == str(former)
 
 
 def test_a_relative_home_is_refused_but_where_it_holds_data(

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from raycons.cluster.markers import Marker, read_marker, write_marker
+from raycons.cluster.markers import ClusterMarker, read_marker, write_marker
 from raycons.store import directory
-from raycons.store.room import one_at_a_time
+from raycons.store.room import run_exclusively
 from raycons.verify import Recorder
 
 UUID = "6b3c0c3e-0000-4000-8000-000000000000"
@@ -35,7 +35,7 @@ def root(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 def create(root: Path, name: str = "prod") -> None:
     directory.create(root, cluster_name=name, cluster_id=UUID, replica=1, settings=b"{}")
-    assert write_marker(Marker(name=name, uuid=UUID)) == ""
+    assert write_marker(ClusterMarker(name=name, uuid=UUID)) == ""
 
 
 def readable(root: Path) -> list[str]:
@@ -62,7 +62,7 @@ def another_user() -> Iterator[None]:
 def test_only_its_user_can_read_a_new_root(root: Path) -> None:
     create(root)
     directory.open(root, "prod", 1).close()
-    one_at_a_time(root, lambda: None)
+    run_exclusively(root, lambda: None)
     assert readable(root) == []
 
 
@@ -76,7 +76,7 @@ def test_the_next_start_closes_what_earlier_releases_left_readable(root: Path) -
 
 
 def test_a_host_without_a_store_closes_its_marker(root: Path) -> None:
-    marker = Marker(name="prod", uuid=UUID)
+    marker = ClusterMarker(name="prod", uuid=UUID)
     write_marker(marker)
     for path in (root / "prod", root):
         path.chmod(0o755)
@@ -106,7 +106,7 @@ def test_users_who_share_a_root_have_clusters_of_their_own(root: Path) -> None:
     create(root)
     root.chmod(0o1777)
     directory.open(root, "prod", 1).close()
-    one_at_a_time(root, lambda: None)
+    run_exclusively(root, lambda: None)
     ours = directory.host_id(root)
     with another_user():
         assert directory.host_id(root) == ours
@@ -115,7 +115,7 @@ def test_users_who_share_a_root_have_clusters_of_their_own(root: Path) -> None:
         assert "another user's cluster" in taken.problem
         create(root, "theirs")
         directory.open(root, "theirs", 1).close()
-        one_at_a_time(root, lambda: None)
+        run_exclusively(root, lambda: None)
         with pytest.raises(PermissionError):
             (root / "prod" / "cluster.json").read_bytes()
     assert set(readable(root)) == {"data", "data/host-id", "data/.reclaiming"}

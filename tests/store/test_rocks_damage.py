@@ -210,7 +210,7 @@ def test_a_crash_during_a_close_loses_nothing(tmp_path: Path, steps: int) -> Non
         "batch.put(Space.CURRENT, b'applied', b'0'); "
         "store.write(batch); store.sync(); store.close()"
     )
-    die_in_the_middle(tmp_path / "db", "rocks._quietly", steps, script)
+    die_in_the_middle(tmp_path / "db", "rocks._ignore_errors", steps, script)
     assert surviving(tmp_path / "db") == 1
 
 

@@ -109,8 +109,8 @@ def test_tables_that_cannot_be_written_get_nothing_more(tmp_path: Path) -> None:
         from pathlib import Path
         from raycons.errors import StoreError
         from raycons.store.contract import Batch, Space
-        from raycons.store.rocks import RocksStore, set_log_aside
-        set_log_aside(Path(sys.argv[1]))
+        from raycons.store.rocks import RocksStore, preallocate_log
+        preallocate_log(Path(sys.argv[1]))
         store = RocksStore(sys.argv[1])
         limit = 6 * 1024 * 1024  # more than a segment, less than a table
         resource.setrlimit(resource.RLIMIT_FSIZE, (limit, limit))

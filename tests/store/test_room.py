@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from raycons.store.room import MIB, Reserve, Room
+from raycons.store.room import MIB, SpaceLevel, SpaceReserve
 
 
 def test_the_reserve_is_let_go_when_room_is_short_and_taken_again(
@@ -20,21 +20,21 @@ def test_the_reserve_is_let_go_when_room_is_short_and_taken_again(
         return SimpleNamespace(f_frsize=MIB, f_blocks=20_000, f_bavail=free_mib)
 
     monkeypatch.setattr(os, "statvfs", statvfs)
-    reserve, file = Reserve(tmp_path), tmp_path / "reserve"
-    assert reserve.look() is Room.ENOUGH
+    reserve, file = SpaceReserve(tmp_path), tmp_path / "reserve"
+    assert reserve.look() is SpaceLevel.ENOUGH
     assert file.stat().st_blocks * 512 >= reserve.bytes == 32 * MIB
     free_mib = 400
-    assert reserve.look() is Room.SCARCE
+    assert reserve.look() is SpaceLevel.SCARCE
     assert file.exists()
     free_mib = 255
-    assert reserve.look() is Room.NONE
+    assert reserve.look() is SpaceLevel.NONE
     assert file.exists()  # for when another program takes the rest
     free_mib = 0
-    assert reserve.look() is Room.NONE
+    assert reserve.look() is SpaceLevel.NONE
     assert not file.exists()
     free_mib = 256 + 32  # as much as it takes, and no more
-    assert reserve.look() is Room.NONE
+    assert reserve.look() is SpaceLevel.NONE
     assert not file.exists()
     free_mib = 400
-    assert reserve.look() is Room.SCARCE
+    assert reserve.look() is SpaceLevel.SCARCE
     assert file.exists()

@@ -38,7 +38,7 @@ def test_small_batches_of_entries_come_to_the_tables_together(
     groups: list[int] = []
     carry_out = store._carry_out
 
-    def counting(batches: list[tuple[list[rocks.Operation], wal.Position]]) -> None:
+    def counting(batches: list[tuple[list[rocks.Operation], wal.WalPosition]]) -> None:
         groups.append(len(batches))
         carry_out(batches)
 

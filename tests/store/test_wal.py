@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from raycons.errors import StoreCorrupt
 from raycons.store import wal
 from raycons.store.contract import PUT, Operation, Space
-from raycons.store.wal import Position, WriteAheadLog
+from raycons.store.wal import WalPosition, WriteAheadLog
 
 SECTOR_BYTES = 512  # what a disk writes whole or not at all
 
@@ -36,7 +36,7 @@ class Machine:
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.directory = directory
         self.batches: list[list[Operation]] = []
-        self.tables = Position(0, 0, 0)  # as they are on disk
+        self.tables = WalPosition(0, 0, 0)  # as they are on disk
         self.synced = 0  # how many batches are there for certain
         self.on_disk: dict[str, bytes] = {}
         self.names: set[str] = set()  # of the files that a power failure leaves there for certain
@@ -59,7 +59,7 @@ class Machine:
         del self.batches[end:]
         self.synced = end
         self.salts += 1
-        self.tables = Position(self.salts, end, self.tables.segments)
+        self.tables = WalPosition(self.salts, end, self.tables.segments)
         self.log = WriteAheadLog(
             self.directory, self.tables, lambda: len(self.batches) - self.tables.sequence
         )
@@ -209,7 +209,7 @@ def test_segments_are_written_over_once_the_tables_hold_them(machine: Machine) -
 
 def test_a_record_of_an_earlier_opening_is_never_read_again(tmp_path: Path) -> None:
     """The place, the lengths and the numbers are the same: only the salt tells them apart."""
-    before, now = Position(1, 2, 0), Position(2, 2, 0)
+    before, now = WalPosition(1, 2, 0), WalPosition(2, 2, 0)
     for position, numbers in (before, [3, 4, 5]), (now, [3]):
         log = WriteAheadLog(tmp_path, position, lambda: 0)
         for number in numbers:
@@ -306,7 +306,7 @@ def test_a_sync_with_nothing_new_vouches_for_no_new_segment(
     tmp_path: Path, by_kernel: bool
 ) -> None:
     """Its name may not outlive a power failure; and a log that lost a segment is refused."""
-    log = WriteAheadLog(tmp_path / "wal", Position(0, 0, 0), lambda: 0)
+    log = WriteAheadLog(tmp_path / "wal", WalPosition(0, 0, 0), lambda: 0)
     if by_kernel:
         assert log.begin_sync() == []
         log.end_sync()
@@ -336,9 +336,9 @@ def test_set_aside_segments_hold_nothing_and_are_the_first_to_be_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory = tmp_path / "db" / "wal"
-    wal.set_aside(directory)
+    wal.preallocate(directory)
     sizes = {file.name: file.stat().st_size for file in directory.iterdir()}
-    assert len(sizes) == wal.SET_ASIDE
+    assert len(sizes) == wal.PREALLOCATED
     machine = Machine(directory, monkeypatch)
     machine.append(100)
     machine.sync()

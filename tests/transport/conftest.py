@@ -12,16 +12,16 @@ import uvloop
 
 from raycons.transport import dialer, lifeline
 from raycons.transport.contract import (
-    SPOKEN,
+    SUPPORTED_VERSIONS,
     Address,
     Greeting,
     Malformed,
     UnknownKind,
 )
-from raycons.transport.gate import Gate
+from raycons.transport.gate import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp import TcpClientTransport, TcpMemberTransport
-from raycons.transport.versions import Versions
+from raycons.transport.versions import VersionRange
 
 DEADLINE_S = 15.0
 UNKNOWN_KIND = 200
@@ -126,7 +126,7 @@ class Harbour:
 
     def greeting(self, id: int, incarnation: int = 1, **fields: Any) -> Greeting:
         values = {"cluster": "c", "nonce": 7 * id, "opening": 100 * id + incarnation, **fields}
-        values.setdefault("versions", SPOKEN)
+        values.setdefault("versions", SUPPORTED_VERSIONS)
         return Greeting(id=id, incarnation=incarnation, address=None, **values)
 
     def settings(self, **fields: Any) -> TransportSettings:
@@ -155,7 +155,7 @@ class Harbour:
         *,
         secret: bytes = SECRET,
         cluster: str = "c",
-        versions: Versions = SPOKEN,
+        versions: VersionRange = SUPPORTED_VERSIONS,
         **options: Any,
     ) -> tuple[TcpClientTransport, Recorder]:
         handler = Recorder()
@@ -229,8 +229,8 @@ def play(
 
 
 @pytest.fixture
-def gate() -> Gate:
-    return Gate()
+def gate() -> NetworkFilter:
+    return NetworkFilter()
 
 
 @pytest.fixture

@@ -45,7 +45,9 @@ def test_clients_are_refused_with_a_reason_before_the_store_lacks_files(
         refused, told = clients[-1]
         assert "no room for more: close handles" in refused.why_unreachable(1)
 
-        free = files.left() - files.spare() * 3 // 4 - 6  # which two connections of peers need
+        free = (
+            files.free_descriptors() - files.reserved_descriptors() * 3 // 4 - 6
+        )  # which two connections of peers need
         others = [os.open(os.devnull, os.O_RDONLY) for _ in range(free)]
         peer, told_peer = await harbour.member(2)  # members still find each other
         peer.update_addresses({1: member.address})
@@ -63,6 +65,6 @@ def test_clients_are_refused_with_a_reason_before_the_store_lacks_files(
 def test_a_process_may_open_what_its_user_may() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (before[1] // 2, before[1]))
-    files.raise_limit()
+    files.raise_file_limit()
     assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == min(before[1], files.ENOUGH)
     resource.setrlimit(resource.RLIMIT_NOFILE, before)

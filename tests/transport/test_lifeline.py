@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from raycons.transport.lifeline import Grip, Lifeline
+from raycons.transport.lifeline import LivenessSocket, LivenessWatch
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it is Linux's way of ending")
 
@@ -24,9 +24,9 @@ OPENING = os.getpid()  # of a member: any number that no other one has
 # threads are as many as a member's: the last one of all frees the memory before its files.
 LARGE = f"""
 import mmap, threading, time
-from raycons.transport.lifeline import Lifeline
+from raycons.transport.lifeline import LivenessSocket
 
-lifeline = Lifeline({OPENING})
+lifeline = LivenessSocket({OPENING})
 memory = mmap.mmap(-1, 400 << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
 memory.madvise(mmap.MADV_NOHUGEPAGE)
 for page in range(0, len(memory), mmap.PAGESIZE):
@@ -66,7 +66,7 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
         large = start_large()
         assert large.stdout is not None
         ended = asyncio.Event()
-        grip = Grip(OPENING, ended.set)
+        grip = LivenessWatch(OPENING, ended.set)
         await harbour.eventually(lambda: grip.holds)
         os.kill(large.pid, signal.SIGKILL)
         await ended.wait()
@@ -90,17 +90,17 @@ def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
 ) -> None:
     async def hold_and_let_go(harbour: Any) -> None:
         cut: list[str] = []
-        lifeline = Lifeline(OPENING)
-        held = Grip(OPENING, lambda: cut.append("held"))
-        released = Grip(OPENING, lambda: cut.append("released"))
-        Grip(OPENING, lambda: cut.append("released at once")).release()
+        lifeline = LivenessSocket(OPENING)
+        held = LivenessWatch(OPENING, lambda: cut.append("held"))
+        released = LivenessWatch(OPENING, lambda: cut.append("released"))
+        LivenessWatch(OPENING, lambda: cut.append("released at once")).release()
         await harbour.eventually(lambda: held.holds and released.holds)
         released.release()
         lifeline.close()
         lifeline.close()
         await harbour.eventually(lambda: cut)
         await harbour.eventually(lambda: "raycons-lifeline" not in _threads())
-        nothing = Grip(OPENING, lambda: cut.append("nothing"))
+        nothing = LivenessWatch(OPENING, lambda: cut.append("nothing"))
         await asyncio.sleep(0.01)
         assert cut == ["held"]
         assert not nothing.holds

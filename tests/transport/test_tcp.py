@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from raycons.errors import TransportError
-from raycons.transport.contract import SPOKEN, Address
-from raycons.transport.gate import Direction, Gate
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address
+from raycons.transport.gate import FilterDirection, NetworkFilter
 from raycons.transport.greeting import MAGIC, Handshake
 
 Play = Callable[[Callable[[Any], Any]], None]
@@ -322,7 +322,7 @@ def test_a_client_that_does_not_read_is_disconnected(play: Play) -> None:
 
 def prelude(greeting_bytes: int) -> bytes:
     """What a speaker of our version begins with: how long its greeting will be."""
-    return MAGIC + struct.pack("<HHH", *SPOKEN, greeting_bytes)
+    return MAGIC + struct.pack("<HHH", *SUPPORTED_VERSIONS, greeting_bytes)
 
 
 @pytest.mark.parametrize(
@@ -513,7 +513,7 @@ def test_members_with_an_ipv6_address_are_reached_there_and_over_ipv4(play: Play
 
 
 def test_a_shut_gate_drops_frames_both_ways_without_closing_anything(
-    play: Play, gate: Gate
+    play: Play, gate: NetworkFilter
 ) -> None:
     async def scenario(harbour: Any) -> None:
         two, told_two = await harbour.member(2)
@@ -535,7 +535,7 @@ def test_a_shut_gate_drops_frames_both_ways_without_closing_anything(
     play(scenario)
 
 
-def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Gate) -> None:
+def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: NetworkFilter) -> None:
     async def scenario(harbour: Any) -> None:
         two, told_two = await harbour.member(2)
         one, told_one = await harbour.member(1, gate=gate)
@@ -544,7 +544,7 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Gate
         client.update_addresses({1: one.address})
         await told_client.until_named("connected")
         await told_two.until_named("connected")
-        gate.stop_talking(direction=Direction.IN)
+        gate.stop_talking(direction=FilterDirection.IN)
         two.send(1, 0, (1, b"in"))
         one.send(2, 0, (1, b"out"))
         assert len(await told_two.until_named("received")) == 1
@@ -563,7 +563,7 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Gate
     play(scenario)
 
 
-def test_no_connection_is_made_through_a_shut_gate(play: Play, gate: Gate) -> None:
+def test_no_connection_is_made_through_a_shut_gate(play: Play, gate: NetworkFilter) -> None:
     async def scenario(harbour: Any) -> None:
         gate.stop_talking()
         one, told_one = await harbour.member(1, gate=gate)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raycons.errors import TransportError
-from raycons.transport.tls import Contexts, contexts_of_ray
+from raycons.transport.tls import TlsContexts, ray_tls_contexts
 
 Play = Callable[[Callable[[Any], Any]], None]
 
@@ -39,7 +39,7 @@ def certify(openssl: str, folder: Path) -> dict[str, str]:
 
 
 def test_members_and_clients_talk_inside_tls(play: Play, ray_tls: dict[str, str]) -> None:
-    contexts = contexts_of_ray(ray_tls)
+    contexts = ray_tls_contexts(ray_tls)
 
     async def scenario(harbour: Any) -> None:
         one, told_one, _, told_two = await harbour.pair(**both(contexts))
@@ -57,10 +57,10 @@ def test_members_and_clients_talk_inside_tls(play: Play, ray_tls: dict[str, str]
 def test_a_plain_caller_and_one_without_a_certificate_stay_out(
     play: Play, ray_tls: dict[str, str], tmp_path: Path
 ) -> None:
-    other = contexts_of_ray(certify(shutil.which("openssl") or "", tmp_path))
+    other = ray_tls_contexts(certify(shutil.which("openssl") or "", tmp_path))
 
     async def scenario(harbour: Any) -> None:
-        member, told = await harbour.member(1, **both(contexts_of_ray(ray_tls)))
+        member, told = await harbour.member(1, **both(ray_tls_contexts(ray_tls)))
         for context in (None, other.client):
             client, told_client = harbour.client(client_context=context)
             client.update_addresses({1: member.address})
@@ -71,20 +71,20 @@ def test_a_plain_caller_and_one_without_a_certificate_stay_out(
     play(scenario)
 
 
-def both(contexts: Contexts) -> dict[str, Any]:
+def both(contexts: TlsContexts) -> dict[str, Any]:
     return {"server_context": contexts.server, "client_context": contexts.client}
 
 
 def test_without_rays_switch_there_is_no_tls() -> None:
-    assert contexts_of_ray({}) == (None, None)
-    assert contexts_of_ray({"RAY_USE_TLS": "0", "RAY_TLS_SERVER_CERT": "x"}) == (None, None)
+    assert ray_tls_contexts({}) == (None, None)
+    assert ray_tls_contexts({"RAY_USE_TLS": "0", "RAY_TLS_SERVER_CERT": "x"}) == (None, None)
 
 
 def test_a_broken_setting_is_an_error_and_never_a_plain_connection(tmp_path: Path) -> None:
     with pytest.raises(TransportError, match="RAY_TLS_SERVER_CERT is not set"):
-        contexts_of_ray({"RAY_USE_TLS": "1"})
+        ray_tls_contexts({"RAY_USE_TLS": "1"})
     missing = str(tmp_path / "none.pem")
     with pytest.raises(TransportError, match=r"none\.pem"):
-        contexts_of_ray(
+        ray_tls_contexts(
             {"RAY_USE_TLS": "1", "RAY_TLS_SERVER_CERT": missing, "RAY_TLS_SERVER_KEY": missing}
         )

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from raycons.transport.turn import MANY, TOGETHER_S, Turn
+from raycons.transport.turn import BATCH_WINDOW_S, MANY, TurnBatcher
 
 
 class Loop:
@@ -36,7 +36,7 @@ class Rig:
         self.turns = 0
         self.flushes = 0
         loop: Any = self.loop
-        self.turn = Turn(loop, self._turn_over)
+        self.turn = TurnBatcher(loop, self._turn_over)
 
     def _turn_over(self) -> None:
         self.turns += 1
@@ -67,7 +67,7 @@ def test_a_turn_ends_with_its_read() -> None:
         rig.read()
         assert (rig.turns, rig.flushes) == (turns, 2 * turns)
         assert rig.loop.soon == []  # not one more trip around the loop, not even to write
-        rig.loop.now += TOGETHER_S / (MANY - 1)
+        rig.loop.now += BATCH_WINDOW_S / (MANY - 1)
 
 
 def test_turns_in_a_crowd_wait_for_the_reads_of_all_sockets() -> None:
@@ -114,7 +114,7 @@ def test_a_turn_that_is_to_end_anyway_takes_the_read_with_it() -> None:
 def test_real_loops_have_the_clock_that_is_read() -> None:
     async def run() -> None:
         ended: list[bool] = []
-        turn = Turn(asyncio.get_running_loop(), lambda: ended.append(True))
+        turn = TurnBatcher(asyncio.get_running_loop(), lambda: ended.append(True))
         turn.arrived()
         turn.read_over()
         assert ended

@@ -11,11 +11,11 @@ import pytest
 
 from raycons.transport.actor import ActorClientTransport, ActorMemberTransport
 from raycons.transport.contract import Address
-from raycons.transport.inlet import Inlet
-from raycons.transport.versions import Versions
+from raycons.transport.inlet import FrameReceiver
+from raycons.transport.versions import VersionRange
 
 Play = Callable[[Callable[[Any], Awaitable[None]]], None]
-OLD, NEW, NEWEST = Versions(3, 4), Versions(4, 6), Versions(5, 6)
+OLD, NEW, NEWEST = VersionRange(3, 4), VersionRange(4, 6), VersionRange(5, 6)
 ANYWHERE = Address("", 0)
 
 
@@ -23,13 +23,13 @@ ANYWHERE = Address("", 0)
 def heard(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The version of every frame that came in anywhere."""
     versions: list[int] = []
-    take = Inlet._frame
+    take = FrameReceiver._frame
 
-    def frame(inlet: Inlet, version: int, *rest: Any) -> None:
+    def frame(inlet: FrameReceiver, version: int, *rest: Any) -> None:
         versions.append(version)
         take(inlet, version, *rest)
 
-    monkeypatch.setattr(Inlet, "_frame", frame)
+    monkeypatch.setattr(FrameReceiver, "_frame", frame)
     return versions
 
 
@@ -112,7 +112,7 @@ class Actors:
         self.harbour, self.recorder = harbour, recorder
         self.handles: dict[int, Handle] = {}
 
-    def member(self, id: int, versions: Versions) -> tuple[ActorMemberTransport, Any]:
+    def member(self, id: int, versions: VersionRange) -> tuple[ActorMemberTransport, Any]:
         told = self.recorder()
         transport = ActorMemberTransport(
             self.harbour.greeting(id, versions=versions),
@@ -125,7 +125,7 @@ class Actors:
         self.harbour.add(transport.close)
         return transport, told
 
-    def client(self, versions: Versions) -> tuple[ActorClientTransport, Any]:
+    def client(self, versions: VersionRange) -> tuple[ActorClientTransport, Any]:
         told = self.recorder()
         transport = ActorClientTransport(
             self.harbour.greeting(0, 0, versions=versions),

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raycons.transport.wire import HEADER_BYTES, FrameParser, Oversize, encode_frame
+from raycons.transport.wire import HEADER_BYTES, FrameParser, FrameTooLarge, encode_frame
 
 VERSION = 7  # of the protocol: the parser hands on whatever it is
 MAX_BODY = 300
@@ -61,11 +61,11 @@ def test_garbage_is_refused_or_parsed_but_never_gathered_beyond_the_bound(
         for piece in pieces:
             parser.feed(piece)
             assert len(parser._partial) <= HEADER_BYTES + MAX_BODY
-    except Oversize:
+    except FrameTooLarge:
         pass
     expected = reference(b"".join(pieces))
     if expected is None:
-        with pytest.raises(Oversize):
+        with pytest.raises(FrameTooLarge):
             parse(pieces)
     else:
         assert parse(pieces) == expected
@@ -89,13 +89,13 @@ def reference(stream: bytes) -> list[tuple[int, int, int, bytes]] | None:
 @pytest.mark.parametrize("first_read", [HEADER_BYTES, 3])
 def test_an_oversize_frame_is_refused_from_its_header_alone(first_read: int) -> None:
     header = encode_frame(VERSION, 1, 1, 1, b"x" * (MAX_BODY + 1))[:HEADER_BYTES]
-    with pytest.raises(Oversize, match="301 bytes; the limit is 300"):
+    with pytest.raises(FrameTooLarge, match="301 bytes; the limit is 300"):
         parse([header[:first_read], header[first_read:]])
 
 
 def test_frames_before_an_oversize_one_are_handed_over() -> None:
     found: list[bytes] = []
     parser = FrameParser(lambda *frame: found.append(frame[-1]), 2)
-    with pytest.raises(Oversize):
+    with pytest.raises(FrameTooLarge):
         parser.feed(encode_frame(VERSION, 1, 1, 1, b"ok") + encode_frame(VERSION, 1, 1, 1, b"bad"))
     assert found == [b"ok"]

@@ -64,7 +64,7 @@ def library_parts(value: Any) -> Parts | None:
     return None
 
 
-def reduced(value: Any) -> list[Any]:
+def pickle_reduce(value: Any) -> list[Any]:
     """How pickle takes an object apart; see `object.__reduce__`."""
     reduce = copyreg.dispatch_table.get(type(value))
     parts = reduce(value) if reduce else value.__reduce_ex__(4)

@@ -30,23 +30,35 @@ from pathlib import Path, PurePath
 from types import BuiltinFunctionType, FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any, NamedTuple
 
-from raycons.batches.code.contents import array_bytes, is_array, is_instance, library_parts, reduced
-from raycons.batches.code.instructions import Analysis, analysis
-from raycons.batches.code.module_source import (
-    Definition,
-    definitions,
-    is_own_class,
-    is_own_module,
-    text_of_import,
+from raycons.batches.code.contents import (
+    array_bytes,
+    is_array,
+    is_instance,
+    library_parts,
+    pickle_reduce,
 )
-from raycons.batches.code.side_effects import METHODS, Written, cells_of, content_of, functions_of
+from raycons.batches.code.instructions import CodeAnalysis, analyze_code
+from raycons.batches.code.module_source import (
+    VariableDefinition,
+    definitions,
+    is_user_class,
+    is_user_module,
+    source_of_import,
+)
+from raycons.batches.code.side_effects import (
+    METHODS,
+    SideEffects,
+    cell_value,
+    closure_cells,
+    functions_of,
+)
 from raycons.serialization.origins import MAIN, main_file, module_of
 
 DIGEST_BYTES = 16
 
 _SCALARS = frozenset({int, float, complex, str, bytes, bytearray, bool, type(None)})
 _CODE = (FunctionType, BuiltinFunctionType, type, ModuleType)
-_PLACES = frozenset({"__file__", "__name__"})
+_LOCATION_VARIABLES = frozenset({"__file__", "__name__"})
 _VOLATILE = {
     "os": ("_Environ",),
     "random": ("Random",),
@@ -65,7 +77,7 @@ class _Unordered(NamedTuple):
     members: Iterable[Any]
 
 
-class _Variable(NamedTuple):
+class _GlobalVariable(NamedTuple):
     """A global variable of a module that workers import."""
 
     module: str
@@ -100,11 +112,13 @@ def _entry_instructions(code: Any) -> list[Any]:
         kind = code if isinstance(code, type) else type(code)
         members = [vars(kind).get(name) for name in ("__init__", "__call__")]
     functions = [inspect.unwrap(each) for each in members if isinstance(each, FunctionType)]
-    return [analysis(each.__code__).instructions for each in functions if inspect.isfunction(each)]
+    return [
+        analyze_code(each.__code__).instructions for each in functions if inspect.isfunction(each)
+    ]
 
 
 def _digest(code: Any, hasher: type[_Hasher]) -> str:
-    written = Written()
+    written = SideEffects()
     digest = hasher(written).digest(code)
     if written:  # a function may write what was hashed before it
         digest = hasher(written).digest(code)
@@ -114,12 +128,12 @@ def _digest(code: Any, hasher: type[_Hasher]) -> str:
 class _Hasher:
     """Hashes each value from the digests of its parts."""
 
-    def __init__(self, written: Written) -> None:
+    def __init__(self, written: SideEffects) -> None:
         self._written = written
-        self._definitions: dict[str, dict[str, Definition]] = {}  # by module
+        self._definitions: dict[str, dict[str, VariableDefinition]] = {}  # by module
         self._folder = _relative_folder()
         # A function may hold a million objects of one class.
-        self._is_own: Callable[[type], bool] = cache(is_own_class)
+        self._is_own: Callable[[type], bool] = cache(is_user_class)
         self._cached_properties: Callable[[type], set[str]] = cache(_cached_properties)
         self._ordinary: set[type] = set()  # whose instances count as pickle takes them apart
 
@@ -128,7 +142,7 @@ class _Hasher:
         stack: list[tuple[object, Generator[Any, bytes, bytes]]] = []  # recursion has a limit
         value = root
         while True:
-            identity: object = value if type(value) is _Variable else id(value)
+            identity: object = value if type(value) is _GlobalVariable else id(value)
             digest: Any = None
             if identity in known:
                 digest = known[identity][1]
@@ -179,7 +193,7 @@ class _Hasher:
 
     def _parts(self, value: Any) -> Iterable[Any]:
         kind = type(value)
-        if kind is _Variable:
+        if kind is _GlobalVariable:
             return self._definition_parts(*value)
         if self._written.has(value):
             return ["written"]
@@ -252,7 +266,7 @@ class _Hasher:
         return self._reduced(value)
 
     def _reduced(self, value: Any) -> Iterable[Any]:
-        kind, parts = type(value), reduced(value)
+        kind, parts = type(value), pickle_reduce(value)
         if isinstance(parts[0], str):  # pickled by its name, as a function with a cache is
             return [kind, parts[0], getattr(value, "__wrapped__", None)]
         make, arguments, state, elements, items, *_ = *parts, None, None, None
@@ -276,19 +290,19 @@ class _Hasher:
     def _function(self, function: FunctionType) -> Iterable[Any]:
         code, module = function.__code__, function.__globals__.get("__name__", MAIN)
         is_nested = "<" in code.co_qualname  # no module has it: it is pickled with its variables
-        is_own = module not in sys.modules or module == MAIN or is_own_module(sys.modules[module])
+        is_own = module not in sys.modules or module == MAIN or is_user_module(sys.modules[module])
         if not is_own:
             named = [module.partition(".")[0], code.co_qualname]
             if not is_nested:
                 return named
             if hasattr(function, "__wrapped__"):  # the rest is the state of a decorator
                 return [*named, function.__wrapped__]
-            return [*named, *map(content_of, cells_of(function).values())]
+            return [*named, *map(cell_value, closure_cells(function).values())]
         self._written.add_function(function)
-        found = analysis(code)
+        found = analyze_code(code)
         variables = {
-            name: content_of(cell)
-            for name, cell in cells_of(function).items()
+            name: cell_value(cell)
+            for name, cell in closure_cells(function).items()
             if not self._written.has(cell)
         }
         is_imported = (
@@ -296,7 +310,7 @@ class _Hasher:
             and module != MAIN
             and function.__globals__ is getattr(sys.modules.get(module), "__dict__", None)
         )
-        for name in (found.globals & function.__globals__.keys()) - _PLACES:
+        for name in (found.globals & function.__globals__.keys()) - _LOCATION_VARIABLES:
             is_written = self._written.has(function.__globals__, name)
             if is_imported and (not is_written or self._definition(module, name)):
                 variables[name] = self._global(module, name, found.attributes)
@@ -311,11 +325,11 @@ class _Hasher:
             {name: value for name, value in attributes.items() if not name.startswith("__")},
         ]
 
-    def _code(self, found: Analysis, package: str | None) -> Any:
-        texts = (text_of_import(name, package) for name in sorted(found.imports))
+    def _code(self, found: CodeAnalysis, package: str | None) -> Any:
+        texts = (source_of_import(name, package) for name in sorted(found.imports))
         return found.instructions, *filter(None, texts)
 
-    def _read(self, name: str, value: Any, found: Analysis) -> Any:
+    def _read(self, name: str, value: Any, found: CodeAnalysis) -> Any:
         """What the code reads of a variable: of `args` only `args.model`, and not `args.limit`."""
         kind = type(value)
         paths = [path for path in found.reads if path[0] == name]
@@ -338,7 +352,7 @@ class _Hasher:
 
     def _used(self, value: Any, attributes: frozenset[str]) -> Any:
         """The value; for a module of the program, its variables with these names."""
-        if not is_own_module(value):
+        if not is_user_module(value):
             return value
         names = sorted(attributes & vars(value).keys())
         return {name: _variable(value.__name__, name, attributes) for name in names}
@@ -352,9 +366,9 @@ class _Hasher:
         match self._definition(module, name):
             case None:
                 return value
-            case Definition([], _) if isinstance(value, _CODE):
+            case VariableDefinition([], _) if isinstance(value, _CODE):
                 return value
-            case Definition([literal], uses) if not uses:
+            case VariableDefinition([literal], uses) if not uses:
                 return value if self._is_registry(value) else literal
         return _variable(module, name, attributes)
 
@@ -367,7 +381,7 @@ class _Hasher:
     def _definition_parts(
         self, module: str, name: str, attributes: frozenset[str]
     ) -> Iterable[Any]:
-        if name in _PLACES or not is_own_module(sys.modules.get(module)):
+        if name in _LOCATION_VARIABLES or not is_user_module(sys.modules.get(module)):
             return [name]
         value, found = vars(sys.modules[module]).get(name), self._definition(module, name)
         if found is None:
@@ -378,7 +392,7 @@ class _Hasher:
         uses = [_variable(*each, frozenset(found.attributes)) for each in sorted(found.uses)]
         return [code, found.statements, uses]
 
-    def _definition(self, module: str, name: str) -> Definition | None:
+    def _definition(self, module: str, name: str) -> VariableDefinition | None:
         if module not in self._definitions:
             self._definitions[module] = definitions(sys.modules[module])
         return self._definitions[module].get(name)
@@ -404,12 +418,12 @@ class _Hasher:
 class _DataHasher(_Hasher):
     """Leaves out what Python and its library represent in their own ways."""
 
-    def _code(self, found: Analysis, package: str | None) -> Any:
+    def _code(self, found: CodeAnalysis, package: str | None) -> Any:
         return None
 
     def _global(self, module: str, name: str, attributes: frozenset[str]) -> Any:
         value = super()._global(module, name, attributes)
-        return None if type(value) is _Variable else value
+        return None if type(value) is _GlobalVariable else value
 
     def _definition_parts(
         self, module: str, name: str, attributes: frozenset[str]
@@ -424,10 +438,10 @@ class _DataHasher(_Hasher):
         return [self._attributes(value, getattr(value, "__dict__", {}))] if has_data else []
 
 
-def _variable(module: str, name: str, attributes: frozenset[str]) -> _Variable:
+def _variable(module: str, name: str, attributes: frozenset[str]) -> _GlobalVariable:
     """With only the attributes that matter, so that all its readers share one digest."""
     value = getattr(sys.modules.get(module), "__dict__", {}).get(name)
-    return _Variable(module, name, attributes if is_own_module(value) else frozenset())
+    return _GlobalVariable(module, name, attributes if is_user_module(value) else frozenset())
 
 
 def _is_defined_by_user(name: str, member: Any) -> bool:

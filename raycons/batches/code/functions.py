@@ -28,21 +28,21 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.batches.code.references import is_reference
+from raycons.batches.code.references import is_ray_reference
 from raycons.serialization import classes
 from raycons.serialization.bytecode import PYTHON, check_python
 from raycons.serialization.origins import MAIN
-from raycons.serialization.pickles import by_value, loads
+from raycons.serialization.pickles import dumps_by_value, loads
 
-PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `Description.program`
+PROGRAM_VARIABLE = "RAYCONS_PROGRAM"  # of workers; see `BatchSpec.program`
 
 _THIS_RUN = secrets.token_bytes(16)  # the next one may find other modules in the same folders
 _ARCHIVE = re.compile(rb"/python3(\d+)\.zip$")
 _loading = False
-_kept: list[type] = []  # `classes.learn` keeps none alive
+_kept: list[type] = []  # `classes.register_class` keeps none alive
 
 
-class Module(msgspec.Struct, frozen=True, array_like=True):
+class StoredModule(msgspec.Struct, frozen=True, array_like=True):
     """A module that belongs to a program."""
 
     file: bytes  # b"": a folder without `__init__.py`
@@ -57,57 +57,57 @@ class StoredFunction(NamedTuple):
     program: str  # equal for functions that can share a process
 
 
-class _Parts(msgspec.Struct, frozen=True, array_like=True):
+class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
     folders: list[bytes]  # for modules that the function imports when it runs
-    modules: dict[str, Module]
+    modules: dict[str, StoredModule]
     pickled: bytes  # the function, and its classes that no module has, by name
     python: str = ""  # the version, whose bytecode is in `pickled`
     references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
-    retry_on: bytes = b""  # pickled; see `stored_function`
+    retry_on: bytes = b""  # pickled; see `serialize_function`
 
 
-def makes_function(code: Any) -> bool:
+def is_callable_class(code: Any) -> bool:
     """Whether this is a class, perhaps with its arguments, whose instances can be called.
 
     >>> from operator import itemgetter
-    >>> makes_function(partial(itemgetter, 0)), makes_function(int), makes_function(abs)
+    >>> is_callable_class(partial(itemgetter, 0)), is_callable_class(int), is_callable_class(abs)
     (True, False, False)
     """
     kind = code.func if isinstance(code, partial) else code
     return isinstance(kind, type) and any("__call__" in vars(each) for each in kind.__mro__)
 
 
-def stored_function(code: Any, retry_on: tuple[type[BaseException], ...] = ()) -> StoredFunction:
+def serialize_function(code: Any, retry_on: tuple[type[BaseException], ...] = ()) -> StoredFunction:
     """A function or class of this program; raises what pickling raises.
 
     `retry_on` are the only errors after which a unit gets another attempt; (): all.
     """
     copied, references = _classes_and_references((code, retry_on))
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
-    folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_own(path + os.sep)]
-    modules, pickled = dict(sorted(_own_modules())), by_value((code, copied))
-    lasting = _Parts(folders, modules, pickled if copied else b"")
+    folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
+    modules, pickled = dict(sorted(_user_modules())), dumps_by_value((code, copied))
+    lasting = _FunctionParts(folders, modules, pickled if copied else b"")
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
-    extras = (by_value(each) if each else b"" for each in (references, retry_on))
-    parts = _Parts(folders, modules, pickled, PYTHON, *extras)
+    extras = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
+    parts = _FunctionParts(folders, modules, pickled, PYTHON, *extras)
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
 def load_references(stored: bytes) -> list[Any]:
     """The ObjectRefs and actor handles that a function holds; raises PythonMismatch."""
-    pickled = _parts(stored).references
+    pickled = _decode_parts(stored).references
     return loads(pickled) if pickled else []
 
 
 def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
     """The errors that get another attempt, after `load_function`."""
-    pickled = _parts(stored).retry_on
+    pickled = _decode_parts(stored).retry_on
     return loads(pickled) if pickled else (BaseException,)
 
 
-def _parts(stored: bytes) -> _Parts:
+def _decode_parts(stored: bytes) -> _FunctionParts:
     """Raises PythonMismatch for a function of another Python, which would crash this one."""
-    parts = msgspec.msgpack.decode(zlib.decompress(stored), type=_Parts)
+    parts = msgspec.msgpack.decode(zlib.decompress(stored), type=_FunctionParts)
     # Earlier releases stored no version, but among the folders an archive that is named after it.
     archives = filter(None, map(_ARCHIVE.search, parts.folders))
     check_python(parts.python or next((f"3.{each[1].decode()}" for each in archives), PYTHON))
@@ -117,7 +117,7 @@ def _parts(stored: bytes) -> _Parts:
 def load_function(stored: bytes) -> Any:
     """The function, or the class; raises PythonMismatch, and what its modules raise."""
     global _loading
-    parts = _parts(stored)
+    parts = _decode_parts(stored)
     # First: Ray has put there those of the program that started the coordinator.
     sys.path[:] = dict.fromkeys([*map(os.fsdecode, parts.folders), *sys.path])
     _finder.modules = parts.modules
@@ -130,7 +130,7 @@ def load_function(stored: bytes) -> Any:
         _loading = False
     for name, kind in copied.items():
         kind.__qualname__ = name  # which pickling by value loses
-        classes.learn(kind)
+        classes.register_class(kind)
         _kept.append(kind)
     classes.adopt_classes(function.func if isinstance(function, partial) else function)
     return function
@@ -153,7 +153,7 @@ def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
         def reducer_override(self, part: Any) -> Any:
             if isinstance(part, type) and classes.needs_definition(part):
                 found[part.__qualname__] = part
-            elif is_reference(part):
+            elif is_ray_reference(part):
                 references.append(part)
             return super().reducer_override(part)
 
@@ -161,7 +161,7 @@ def _classes_and_references(code: Any) -> tuple[dict[str, type], list[Any]]:
     return found, references
 
 
-def is_own(path: str) -> bool:
+def is_user_file(path: str) -> bool:
     """Whether a file belongs to the program, and to no installed package."""
     return not path.startswith(_STANDARD) and not any(each in path for each in _INSTALLED)
 
@@ -170,7 +170,7 @@ _STANDARD = tuple(sysconfig.get_path(name) for name in ("stdlib", "platstdlib"))
 _INSTALLED = ("/site-packages/", "/dist-packages/")
 
 
-def _own_modules() -> Iterator[tuple[str, Module]]:
+def _user_modules() -> Iterator[tuple[str, StoredModule]]:
     """The imported modules of this program that are written in Python."""
     for name, module in [*sys.modules.items()]:
         if name == MAIN or name.partition(".")[0] in ("raycons", "ray"):
@@ -180,31 +180,31 @@ def _own_modules() -> Iterator[tuple[str, Module]]:
             folders = spec.submodule_search_locations
             places = [spec.origin] if spec.origin else [*(folders or ())]
             is_python = spec.origin is None or spec.origin.endswith(".py")
-            if spec.name == name and is_python and places and all(map(is_own, places)):
-                text = _text_of(spec) if spec.origin else b""
+            if spec.name == name and is_python and places and all(map(is_user_file, places)):
+                text = _module_source(spec) if spec.origin else b""
                 paths = None if folders is None else [*map(os.fsencode, folders)]
-                yield name, Module(os.fsencode(spec.origin or ""), text, paths)
+                yield name, StoredModule(os.fsencode(spec.origin or ""), text, paths)
 
 
-def _text_of(spec: Any) -> bytes:
+def _module_source(spec: Any) -> bytes:
     """The text of a module, also in a worker, which may lack its file."""
-    if isinstance(spec.loader, _Loader):
+    if isinstance(spec.loader, _StoredModuleLoader):
         return spec.loader.get_data(spec.origin)
     return Path(spec.origin).read_bytes()
 
 
-class _Finder:
+class _StoredModuleFinder:
     """Imports the stored modules, before any files of the same names."""
 
     def __init__(self) -> None:
-        self.modules: dict[str, Module] = {}
+        self.modules: dict[str, StoredModule] = {}
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
         module = self.modules.get(name)
         if module is None:
             return None
         file = os.fsdecode(module.file)
-        loader = _Loader(name, file, module.text)
+        loader = _StoredModuleLoader(name, file, module.text)
         spec = (
             spec_from_file_location(name, file, loader=loader) if file else ModuleSpec(name, None)
         )
@@ -213,7 +213,7 @@ class _Finder:
         return spec
 
 
-class _Loader(SourceFileLoader):
+class _StoredModuleLoader(SourceFileLoader):
     def __init__(self, name: str, file: str, text: bytes) -> None:
         super().__init__(name, file)
         self._text = text
@@ -225,4 +225,4 @@ class _Loader(SourceFileLoader):
         return compile(self._text, self.path, "exec", dont_inherit=True)  # no cached bytecode
 
 
-_finder = _Finder()
+_finder = _StoredModuleFinder()

@@ -20,7 +20,7 @@ _CONSTANT_LOADS = ("LOAD_CONST", "LOAD_SMALL_INT")
 Path = tuple[str, ...]  # a variable, and its attributes: ("self", "cache")
 
 
-class Write(NamedTuple):
+class Mutation(NamedTuple):
     """A statement that assigns to a variable or an attribute, or changes its content."""
 
     path: Path
@@ -29,7 +29,7 @@ class Write(NamedTuple):
     key: object = None  # of the only item that changes; None: any may
 
 
-class Analysis(NamedTuple):
+class CodeAnalysis(NamedTuple):
     """A function's code, with that of the functions and classes inside it."""
 
     instructions: tuple[Any, ...]
@@ -37,30 +37,30 @@ class Analysis(NamedTuple):
     attributes: frozenset[str]  # of any object
     imports: frozenset[str]  # names of what may be modules; relative ones begin with a dot
     reads: frozenset[Path]  # each with all the attributes that follow the variable
-    writes: tuple[Write, ...]
+    writes: tuple[Mutation, ...]
 
 
 @lru_cache(maxsize=1024)
-def analysis(code: CodeType) -> Analysis:
+def analyze_code(code: CodeType) -> CodeAnalysis:
     """Analyze the code of a function.
 
-    >>> found = analysis((lambda page: seen.add(page.strip())).__code__)
+    >>> found = analyze_code((lambda page: seen.add(page.strip())).__code__)
     >>> sorted(found.globals), sorted(found.attributes), [each.path for each in found.writes]
     (['seen'], ['add', 'strip'], [('seen',)])
     """
     steps = [each for each in dis.get_instructions(code) if each.opname != "EXTENDED_ARG"]
-    inner = [analysis(each) for each in code.co_consts if isinstance(each, CodeType)]
+    inner = [analyze_code(each) for each in code.co_consts if isinstance(each, CodeType)]
 
     def names(*opnames: str) -> frozenset[str]:
         return frozenset(each.argval for each in steps if each.opname in opnames)
 
-    return Analysis(
+    return CodeAnalysis(
         _instructions(code, steps),
         names("LOAD_GLOBAL", "LOAD_NAME", "STORE_GLOBAL").union(*(each.globals for each in inner)),
         names(*_ATTRIBUTE_LOADS).union(*(each.attributes for each in inner)),
         frozenset(_imports(steps)).union(*(each.imports for each in inner)),
         frozenset(_reads(code, steps)).union(*(each.reads for each in inner)),
-        (*_writes(steps), *(write for each in inner for write in each.writes)),
+        (*_mutations(steps), *(write for each in inner for write in each.writes)),
     )
 
 
@@ -81,7 +81,7 @@ def _instructions(code: CodeType, steps: Sequence[dis.Instruction]) -> tuple[Any
         elif step.opcode in dis.hasjrel:
             argument = min(numbers.get(step.argval + skip, count) for skip in (0, 2, 4))
         if isinstance(argument, CodeType):
-            argument = analysis(argument).instructions
+            argument = analyze_code(argument).instructions
         found.append((step.opname, argument))
     return tuple(found)
 
@@ -116,7 +116,7 @@ def _path(steps: Sequence[dis.Instruction], at: int) -> tuple[Path, int]:
     return path, end
 
 
-def _writes(steps: Sequence[dis.Instruction]) -> Iterator[Write]:
+def _mutations(steps: Sequence[dis.Instruction]) -> Iterator[Mutation]:
     reads: list[tuple[Path, int | None]] = []  # with their lines
     assignments: list[tuple[Path, int | None]] = []
     for at, step in enumerate(steps):
@@ -128,16 +128,18 @@ def _writes(steps: Sequence[dis.Instruction]) -> Iterator[Write]:
         path, end = _path(steps, at)
         reads += [(path[:length], line) for length in range(1, len(path) + 1)]
         if len(path) > 1 and path[-1] in _MUTATORS:
-            yield Write(path[:-1], is_assignment=False)
+            yield Mutation(path[:-1], is_assignment=False)
         elif steps[end].opname == "STORE_ATTR":
             assignments.append(((*path, steps[end].argval), line))
         elif _is_copy(steps[end], 1) and steps[end + 1].opname == "LOAD_ATTR":  # self.calls += 1
-            yield Write((*path, steps[end + 1].argval), is_assignment=True, is_update=True)
+            yield Mutation((*path, steps[end + 1].argval), is_assignment=True, is_update=True)
         elif length := _key_length(steps, end):
             is_constant = length == 1 and steps[end].opname in _CONSTANT_LOADS
-            yield Write(path, is_assignment=False, key=steps[end].argval if is_constant else None)
+            yield Mutation(
+                path, is_assignment=False, key=steps[end].argval if is_constant else None
+            )
     for path, line in assignments:
-        yield Write(path, is_assignment=True, is_update=(path, line) in reads)
+        yield Mutation(path, is_assignment=True, is_update=(path, line) in reads)
 
 
 def _key_length(steps: Sequence[dis.Instruction], first: int) -> int:

@@ -20,12 +20,12 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from raycons.batches.code.functions import is_own
+from raycons.batches.code.functions import is_user_file
 from raycons.serialization.classes import needs_definition
 from raycons.serialization.origins import MAIN, module_of
 
 
-class Definition(NamedTuple):
+class VariableDefinition(NamedTuple):
     """How a module computes a variable."""
 
     statements: list[Any]  # their text, or their value if it is a literal
@@ -33,29 +33,29 @@ class Definition(NamedTuple):
     attributes: set[str]  # that the statements name
 
 
-def is_own_module(module: object) -> bool:
+def is_user_module(module: object) -> bool:
     """Whether this is a module of the program, and of no installed package."""
     if not isinstance(module, ModuleType):
         return False
     variables = object.__getattribute__(module, "__dict__")  # without loading a lazy module
     name, file = variables.get("__name__", ""), variables.get("__file__")
     places = [file] if file else [*variables.get("__path__", ())]
-    return name == MAIN or (bool(places) and all(_is_own_place(name, each) for each in places))
+    return name == MAIN or (bool(places) and all(_is_user_path(name, each) for each in places))
 
 
-def is_own_class(kind: type) -> bool:
+def is_user_class(kind: type) -> bool:
     """Whether the program defines this class, and no installed package."""
     module = module_of(kind)
     if module not in sys.modules:
         return needs_definition(kind)
-    return module == MAIN or is_own_module(sys.modules[module])
+    return module == MAIN or is_user_module(sys.modules[module])
 
 
 @lru_cache(maxsize=4096)
-def _is_own_place(module: str, path: str) -> bool:
+def _is_user_path(module: str, path: str) -> bool:
     """Whether this file or folder of a module belongs to the program."""
     package = module.partition(".")[0]
-    if package in ("raycons", "ray") or not is_own(path):
+    if package in ("raycons", "ray") or not is_user_file(path):
         return False
     folder, found, _ = path.rpartition(os.sep + package)
     return not (found and package in _installed_in(folder))
@@ -72,14 +72,16 @@ def _installed_in(folder: str) -> frozenset[str]:
     return frozenset(names)
 
 
-def definitions(module: ModuleType) -> dict[str, Definition]:
+def definitions(module: ModuleType) -> dict[str, VariableDefinition]:
     """The definitions of a module's variables, apart from `def` and `class`."""
     return _definitions(module.__name__, module.__package__, _text(module.__spec__))
 
 
 @lru_cache(maxsize=256)
-def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Definition]:
-    found: defaultdict[str, Definition] = defaultdict(lambda: Definition([], set(), set()))
+def _definitions(module: str, package: str | None, text: bytes) -> dict[str, VariableDefinition]:
+    found: defaultdict[str, VariableDefinition] = defaultdict(
+        lambda: VariableDefinition([], set(), set())
+    )
     for statement in _statements(_parsed(text)):
         nodes = [*ast.walk(statement)]
         for node in nodes:
@@ -99,7 +101,7 @@ def _definitions(module: str, package: str | None, text: bytes) -> dict[str, Def
     return dict(found)
 
 
-def text_of_import(name: str, package: str | None) -> str:
+def source_of_import(name: str, package: str | None) -> str:
     """The code of the own module that `import name` would load in `package`; "" for any other."""
     with suppress(ImportError):
         name = resolve_name(name, package)
@@ -108,7 +110,7 @@ def text_of_import(name: str, package: str | None) -> str:
         return ""
     for part in parts:
         spec = PathFinder.find_spec(part, folders) if part else None
-        if spec is None or not _is_own_place(name, spec.origin or ""):
+        if spec is None or not _is_user_path(name, spec.origin or ""):
             return ""
         folders = [*(spec.submodule_search_locations or ())]
     return _normalized(_text(spec))

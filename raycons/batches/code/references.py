@@ -15,13 +15,13 @@ from typing import Any
 OWNER_S = 10.0  # an owner that is silent for longer may have gone with its host
 
 
-def is_reference(value: Any) -> bool:
+def is_ray_reference(value: Any) -> bool:
     """Whether this is an ObjectRef or a handle of a Ray actor."""
     ray: Any = sys.modules.get("ray")
     return ray is not None and isinstance(value, ray.ObjectRef | ray.actor.ActorHandle)
 
 
-def lost_reference(references: Sequence[Any], *, wait_s: float = 0.0) -> str:
+def describe_lost_reference(references: Sequence[Any], *, wait_s: float = 0.0) -> str:
     """What is lost of these references, in words; "": nothing.
 
     This process hears of an actor's end from its calls. With `wait_s` it makes one of its own,

@@ -15,15 +15,15 @@ from numbers import Number
 from types import CellType, FunctionType
 from typing import Any
 
-from raycons.batches.code.instructions import Path, Write, analysis
-from raycons.batches.code.module_source import is_own_class
+from raycons.batches.code.instructions import Mutation, Path, analyze_code
+from raycons.batches.code.module_source import is_user_class
 
 METHODS = (FunctionType, staticmethod, classmethod, property, cached_property, partialmethod)
 
 _ALL = object()  # stands for every key of a container
 
 
-class Written:
+class SideEffects:
     """The variables, attributes and items that the code writes."""
 
     def __init__(self) -> None:
@@ -44,16 +44,16 @@ class Written:
 
     def add_function(self, function: FunctionType) -> None:
         """Note what a function writes outside itself."""
-        found, cells = analysis(function.__code__), cells_of(function)
+        found, cells = analyze_code(function.__code__), closure_cells(function)
         for write in found.writes:
             name = write.path[0]
             if name in cells:
-                self._add(write, cells[name], _ALL, content_of(cells[name]))
+                self._add(write, cells[name], _ALL, cell_value(cells[name]))
             elif name in found.globals:
                 self._add(write, function.__globals__, name, function.__globals__.get(name))
         for path in found.reads:
             if path[0] in cells:
-                self._add_call(content_of(cells[path[0]]), path[1:])
+                self._add_call(cell_value(cells[path[0]]), path[1:])
             elif path[0] in found.globals:
                 self._add_call(function.__globals__.get(path[0]), path[1:])
 
@@ -68,7 +68,7 @@ class Written:
             first = _class_of(owner) if isinstance(member, classmethod) else owner
             for function in functions_of(member):
                 code = getattr(inspect.unwrap(function), "__code__", function.__code__)
-                found = analysis(code)
+                found = analyze_code(code)
                 names += sorted(found.attributes - {*names})
                 for write in found.writes:
                     if len(write.path) > 1 and write.path[:1] == code.co_varnames[:1]:
@@ -81,11 +81,11 @@ class Written:
         """Note what `value.a.b` writes, if it leads to a method of the program."""
         for name in attributes:
             member = inspect.getattr_static(value, name, None)
-            if issubclass(type(member), METHODS) and is_own_class(_class_of(value)):
+            if issubclass(type(member), METHODS) and is_user_class(_class_of(value)):
                 self.add_method(value, name)
             value = member
 
-    def _add(self, write: Write, holder: Any, key: object, value: Any) -> None:
+    def _add(self, write: Mutation, holder: Any, key: object, value: Any) -> None:
         for attribute in write.path[1:]:
             holder, key, value = value, attribute, inspect.getattr_static(value, attribute, None)
         if write.is_assignment:
@@ -109,12 +109,12 @@ def functions_of(member: Any) -> list[FunctionType]:
     return [each for each in (member, *inner) if isinstance(each, FunctionType)]
 
 
-def cells_of(function: FunctionType) -> dict[str, CellType]:
+def closure_cells(function: FunctionType) -> dict[str, CellType]:
     """The closure of a function, by name."""
     return dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
 
 
-def content_of(cell: CellType) -> Any:
+def cell_value(cell: CellType) -> Any:
     """The value of a variable in a closure; None if it has none yet."""
     with suppress(ValueError):
         return cell.cell_contents

@@ -12,19 +12,19 @@ from collections.abc import Iterator
 PAGE = 1000  # units; part of the format of stored batches
 
 
-def span(first: int, end: int) -> int:
+def range_bitmap(first: int, end: int) -> int:
     """The units from `first` to before `end`.
 
-    >>> bin(span(2, 5))
+    >>> bin(range_bitmap(2, 5))
     '0b11100'
     """
     return (1 << end) - (1 << first)
 
 
-def spans(units: int) -> Iterator[tuple[int, int]]:
+def bitmap_ranges(units: int) -> Iterator[tuple[int, int]]:
     """The longest spans that make up a set, each with its first unit and the one after its last.
 
-    >>> list(spans(0b11100010))
+    >>> list(bitmap_ranges(0b11100010))
     [(1, 2), (5, 8)]
     """
     end = 0
@@ -37,16 +37,16 @@ def spans(units: int) -> Iterator[tuple[int, int]]:
         end += gap + length
 
 
-def lowest(units: int, count: int) -> int:
+def lowest_bits(units: int, count: int) -> int:
     """The first `count` units of a set, or all if it has fewer.
 
-    >>> bin(lowest(0b11100010, 2))
+    >>> bin(lowest_bits(0b11100010, 2))
     '0b100010'
     """
     found = 0
-    for first, end in spans(units):
+    for first, end in bitmap_ranges(units):
         if end - first >= count:
-            return found | span(first, first + count)
-        found |= span(first, end)
+            return found | range_bitmap(first, first + count)
+        found |= range_bitmap(first, end)
         count -= end - first
     return found

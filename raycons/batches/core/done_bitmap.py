@@ -12,7 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 
-class Coverage(NamedTuple):
+class DoneBitmap(NamedTuple):
     """The units of a page with an answer; see `unitsets`."""
 
     recorded: int = 0
@@ -21,17 +21,17 @@ class Coverage(NamedTuple):
     def encode(self) -> bytes:
         """The stored form.
 
-        >>> Coverage.decode(Coverage(0b111, 0b10).encode())
-        Coverage(recorded=7, failed=2)
+        >>> DoneBitmap.decode(DoneBitmap(0b111, 0b10).encode())
+        DoneBitmap(recorded=7, failed=2)
         """
-        return msgspec.msgpack.encode([_bytes_of(units) for units in self])
+        return msgspec.msgpack.encode([_bitmap_bytes(units) for units in self])
 
     @classmethod
-    def decode(cls, data: bytes) -> Coverage:
+    def decode(cls, data: bytes) -> DoneBitmap:
         """The coverage with this stored form. Fields that a later release adds are ignored."""
         recorded, failed, *_ = msgspec.msgpack.decode(data, type=list[bytes])
         return cls(int.from_bytes(recorded, "little"), int.from_bytes(failed, "little"))
 
 
-def _bytes_of(units: int) -> bytes:
+def _bitmap_bytes(units: int) -> bytes:
     return units.to_bytes((units.bit_length() + 7) // 8, "little")

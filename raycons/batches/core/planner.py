@@ -26,17 +26,17 @@ from typing import NamedTuple
 
 from sortedcontainers import SortedDict
 
-from raycons.batches.core.bitmaps import lowest, spans
+from raycons.batches.core.bitmaps import bitmap_ranges, lowest_bits
 
 RUN_S = 1.0  # the planned duration of a run
-SHORTEST_RUN_S = 0.05  # near the end, and at least twice what a run takes besides its units
+MIN_RUN_S = 0.05  # near the end, and at least twice what a run takes besides its units
 RUNS_PER_SLOT = 2  # one runs, and one waits beside it, so that the slot is never idle
 # Workers that store answers of one page at the same time delay each other, because only one of them
 # succeeds and the others repeat it. After so many runs the planner begins another page.
 RUNS_PER_PAGE = 32
 # A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
 # may have other reasons, such as a host that was taken away.
-LEAST_DEATHS = 3
+MIN_DEATHS = 3
 # For a unit that has to run alone, no others begin for so long. If some still run then, the batch
 # goes on, and the unit waits for its end.
 DRAIN_S = 30.0
@@ -54,7 +54,7 @@ class Run(NamedTuple):
     given_up: str = ""  # record the only unit as failed: it kills its workers, the last like this
 
 
-class Report(NamedTuple):
+class RunReport(NamedTuple):
     """What the worker of a run says at its end."""
 
     recorded: int  # the units of the page with an answer, of this run and of others
@@ -64,7 +64,7 @@ class Report(NamedTuple):
     overhead_s: float = 0.0  # to read their inputs, and to store their answers
 
 
-class Deaths(NamedTuple):
+class WorkerDeaths(NamedTuple):
     """What the deaths of workers have shown about the units of a page."""
 
     careful: int  # units whose worker has died
@@ -73,7 +73,7 @@ class Deaths(NamedTuple):
     given_up: dict[int, str]  # the reason of the last death, by place
 
 
-class Planner:
+class RunPlanner:
     """Hands out the units of one batch."""
 
     def __init__(
@@ -104,7 +104,9 @@ class Planner:
         self._runs_of: Counter[int] = Counter()  # by page
         self._careful: dict[int, int] = {}  # units whose worker has died, by page
         self._alone: dict[int, int] = {}  # units that run only while no other one does, by page
-        self._ready_alone: dict[int, int] = {}  # those of them that can run; not in `_ready`
+        self._ready_alone: dict[
+            int, int
+        ] = {}  # those of them that can run; not in `_wait_for_socket`
         self._drains_until = 0.0
         self._is_exclusive = False  # whether one of them runs
         self._tries: dict[int, dict[int, int]] = {}  # by page, and by place in the page
@@ -132,7 +134,7 @@ class Planner:
         for page, units in free.items():
             self._make_ready(page, units)
 
-    def deaths(self, page: int) -> Deaths:
+    def deaths(self, page: int) -> WorkerDeaths:
         """What the next planner should know about the deaths in a page."""
         given_up = {
             unit.bit_length() - 1: reason for each, unit, reason in self._given_up if each == page
@@ -141,9 +143,9 @@ class Planner:
             if run.given_up and run.page == page:
                 given_up[run.units.bit_length() - 1] = run.given_up
         careful, alone = self._careful.get(page, 0), self._alone.get(page, 0)
-        return Deaths(careful, alone, dict(self._tries.get(page, {})), given_up)
+        return WorkerDeaths(careful, alone, dict(self._tries.get(page, {})), given_up)
 
-    def restore(self, deaths: Mapping[int, Deaths], missing: Mapping[int, int]) -> None:
+    def restore(self, deaths: Mapping[int, WorkerDeaths], missing: Mapping[int, int]) -> None:
         """Take over the deaths that an earlier planner has seen, by page, before `replan`."""
         for page, each in deaths.items():
             left = missing.get(page, 0)
@@ -184,7 +186,7 @@ class Planner:
                     return self._cut(page, ready)
         return None
 
-    def finished(self, run: Run, report: Report, now: float) -> None:
+    def finished(self, run: Run, report: RunReport, now: float) -> None:
         """The worker of `run` has ended it."""
         if not self._ended(run):
             return
@@ -214,10 +216,10 @@ class Planner:
         if not self._ended(run):
             return
         left = run.units & ~recorded
-        suspect = lowest(left, 1) if run.careful else 0
+        suspect = lowest_bits(left, 1) if run.careful else 0
         self._careful[run.page] = self._careful.get(run.page, 0) | left
         self._make_ready(run.page, left & ~suspect)
-        allowed = self.max_deaths or max(self._attempts, LEAST_DEATHS)
+        allowed = self.max_deaths or max(self._attempts, MIN_DEATHS)
         tries = self._count_try(run.page, suspect)
         remaining = allowed - tries
         if remaining <= 0 and is_certain:
@@ -229,7 +231,7 @@ class Planner:
         self._delay(run.page, suspect, now)
 
     def _begin_alone(self, page: int) -> Run:
-        unit = lowest(self._ready_alone[page], 1)
+        unit = lowest_bits(self._ready_alone[page], 1)
         self._ready_alone[page] ^= unit
         if not self._ready_alone[page]:
             del self._ready_alone[page]
@@ -242,14 +244,14 @@ class Planner:
         # which they have no time, and then the pace is known.
         count = self._ready_count / (RUNS_PER_SLOT * self.slots)
         if self._unit_s is not None:
-            least_s = min(max(SHORTEST_RUN_S, 2 * self._overhead_s), RUN_S)
+            least_s = min(max(MIN_RUN_S, 2 * self._overhead_s), RUN_S)
             count = min(max(count, least_s / self._unit_s), RUN_S / self._unit_s)
         if self.has_single_units:
             count = 1
         # Where the first death counts, it must show which unit ran.
         careful = ready if self.max_deaths == 1 else self._careful.get(page, 0)
-        is_careful = lowest(ready, 1) & careful != 0
-        units = lowest(ready & careful if is_careful else ready & ~careful, max(1, int(count)))
+        is_careful = lowest_bits(ready, 1) & careful != 0
+        units = lowest_bits(ready & careful if is_careful else ready & ~careful, max(1, int(count)))
         self._ready_count -= units.bit_count()
         self._ready[page] = ready & ~units
         if not self._ready[page]:
@@ -283,7 +285,7 @@ class Planner:
 
     def _delay(self, page: int, units: int, now: float) -> None:
         by_delay: defaultdict[float, int] = defaultdict(int)  # sets of units
-        for first, end in spans(units):
+        for first, end in bitmap_ranges(units):
             for place in range(first, end):
                 by_delay[self._delay_after(self._tries[page][place])] |= 1 << place
         for delay_s, delayed in by_delay.items():
@@ -295,7 +297,7 @@ class Planner:
     def _count_try(self, page: int, units: int) -> int:
         """Count one more try for each of these units; returns the most that one of them has had."""
         tries = self._tries.setdefault(page, {}) if units else {}
-        places = [place for first, end in spans(units) for place in range(first, end)]
+        places = [place for first, end in bitmap_ranges(units) for place in range(first, end)]
         for place in places:
             tries[place] = tries.get(place, 0) + 1
         return max((tries[place] for place in places), default=0)

@@ -17,14 +17,14 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from raycons.errors import BadArgument
-from raycons.serialization.pickles import Definitions, dumps, dumps_here
+from raycons.serialization.pickles import Definitions, dumps, dumps_local
 
 DIGEST_BYTES = 16
 
 _ROWS = "pandas.core.frame"  # the module of the classes that `itertuples` makes
 
 
-class Input(NamedTuple):
+class DigestedInput(NamedTuple):
     """An input, and how to recognize it."""
 
     key: bytes  # a digest; b"": inputs are known by their places
@@ -32,7 +32,7 @@ class Input(NamedTuple):
     pickled: bytes
 
 
-class Marks:
+class InputDigests:
     """Digests of the units of a batch, from the first one on."""
 
     def __init__(self, *, is_keyed: bool) -> None:
@@ -44,7 +44,7 @@ class Marks:
 
     def add(self, digests: bytes) -> None:
         """Add the next units; see `digests_of`."""
-        for content, key in split(digests, is_keyed=self._is_keyed):
+        for content, key in split_digests(digests, is_keyed=self._is_keyed):
             self._contents += content
             if key and self._units.setdefault(key, self.total) != self.total:
                 self._others.setdefault(key, []).append(self.total)
@@ -62,19 +62,19 @@ class Marks:
         return self._contents.startswith(content, unit * DIGEST_BYTES)
 
 
-def digests_of(inputs: Sequence[Input]) -> bytes:
+def digests_of(inputs: Sequence[DigestedInput]) -> bytes:
     """The stored digests of some units."""
     return b"".join([each.content + each.key for each in inputs])
 
 
-def split(digests: bytes, *, is_keyed: bool) -> Iterator[tuple[bytes, bytes]]:
+def split_digests(digests: bytes, *, is_keyed: bool) -> Iterator[tuple[bytes, bytes]]:
     """The digests of the content and of the key of each unit."""
     step = 2 * DIGEST_BYTES if is_keyed else DIGEST_BYTES
     for at in range(0, len(digests), step):
         yield digests[at : at + DIGEST_BYTES], digests[at + DIGEST_BYTES : at + step]
 
 
-class Recognition:
+class InputHasher:
     """Makes the digests of a list of inputs."""
 
     def __init__(self, key: Callable[[Any], object] | None) -> None:
@@ -83,7 +83,7 @@ class Recognition:
         self._places: dict[bytes, int] = {}  # by key
         self._definitions: Definitions = {}
 
-    def input(self, value: Any) -> Input:
+    def input(self, value: Any) -> DigestedInput:
         """The next input; raises BadArgument if it cannot be stored, or has the key of another."""
         self._define_row(type(value))
         try:
@@ -92,10 +92,10 @@ class Recognition:
             shown = reprlib.repr(value)
             raise BadArgument(f"input {self._count}, {shown}, cannot be stored: {error}") from error
         # The definitions of the main program's classes have other bytes in each process.
-        content = dumps_here(value) if b"_main__" in pickled else pickled
+        content = dumps_local(value) if b"_main__" in pickled else pickled
         key = self._digest_of_key(value)
         self._count += 1
-        return Input(key, _digest(content), pickled)
+        return DigestedInput(key, _digest(content), pickled)
 
     def _define_row(self, kind: type) -> None:
         """Store the class of `DataFrame.itertuples` as the call that makes it.
@@ -109,7 +109,7 @@ class Recognition:
         if self._key is None:
             return b""
         key = self._key(value)
-        digest = _digest(repr(_plain(key)).encode("utf-8", "surrogateescape"))
+        digest = _digest(repr(_normalize_key(key)).encode("utf-8", "surrogateescape"))
         before = self._places.setdefault(digest, self._count)
         if before != self._count:
             shown = reprlib.repr(key)
@@ -128,17 +128,17 @@ class _RowClass:
         return make, (self._kind.__name__, self._kind._fields)
 
 
-def _plain(key: object) -> object:
+def _normalize_key(key: object) -> object:
     """A key in built-in types; raises BadArgument for one that may look different next time.
 
-    >>> _plain((PurePath("a/b"), UUID(int=7), datetime.date(2026, 1, 31), 4))
+    >>> _normalize_key((PurePath("a/b"), UUID(int=7), datetime.date(2026, 1, 31), 4))
     ('a/b', '00000000-0000-0000-0000-000000000007', '2026-01-31', 4)
     """
     match key:
         case _ if key is None or type(key) in (str, int, bytes, float, bool):
             return key
         case tuple():
-            return tuple(map(_plain, key))
+            return tuple(map(_normalize_key, key))
         case Enum():
             return key.name
         case str() | PurePath() | UUID() | datetime.date() | Decimal():

@@ -14,7 +14,7 @@ from itertools import zip_longest
 from types import FunctionType
 from typing import Any, NamedTuple
 
-from raycons.batches.code.contents import array_bytes, is_array, library_parts, reduced
+from raycons.batches.code.contents import array_bytes, is_array, library_parts, pickle_reduce
 from raycons.batches.code.fingerprint import fingerprint
 from raycons.legible import brief, printable, shortened
 from raycons.serialization.origins import module_of
@@ -53,19 +53,19 @@ class _Pair(NamedTuple):
 _Children = Iterable[tuple[str | None, Any, Any]]
 
 
-def same(left: object, right: object) -> bool:
+def is_same(left: object, right: object) -> bool:
     """Whether the values have the same content.
 
-    >>> same([1, {"a", "b"}], [1, {"b", "a"}]), same([1], [True]), same([0.0], [-0.0])
+    >>> is_same([1, {"a", "b"}], [1, {"b", "a"}]), is_same([1], [True]), is_same([0.0], [-0.0])
     (True, False, False)
     """
     return _first_unequal(left, right) is None
 
 
-def difference(left: object, right: object) -> Difference | None:
+def first_difference(left: object, right: object) -> Difference | None:
     """Where the values differ first; None: they are the same.
 
-    >>> difference({"pages": [1, 2]}, {"pages": [1, 3]})
+    >>> first_difference({"pages": [1, 2]}, {"pages": [1, 3]})
     Difference(path="['pages'][1]", left='2', right='3')
     """
     pair = _first_unequal(left, right)
@@ -80,7 +80,7 @@ def difference(left: object, right: object) -> Difference | None:
     whole = chain[visible - 1]
     if whole is not pair and brief(whole.one) != brief(whole.other):
         chain, pair = chain[:visible], whole
-    inner, one, other = _shown(pair.one, pair.other)
+    inner, one, other = _excerpts(pair.one, pair.other)
     path = "".join(each.label or "" for each in chain) + inner
     return Difference(shortened(printable(path), MAX_PATH), printable(one), printable(other))
 
@@ -112,7 +112,7 @@ def _same_class(one: type, other: type) -> bool:
     Their methods do not count, as those of a module's classes do not.
     """
     names = [(module_of(each), each.__name__) for each in (one, other)]
-    return names[0] == names[1] and same(_constants(one), _constants(other))
+    return names[0] == names[1] and is_same(_constants(one), _constants(other))
 
 
 def _constants(kind: type) -> dict[str, Any]:
@@ -143,7 +143,7 @@ def _children(one: Any, other: Any) -> _Children | None:
     if kind in (set, frozenset):
         return _members(one, other)
     if is_array(one) and is_array(other):
-        return _cells(one, other)
+        return _array_difference(one, other)
     left, right = library_parts(one), library_parts(other)
     if left is None or right is None:
         return _attributes(one, other)
@@ -160,7 +160,7 @@ def _elements(one: Iterable[Any], other: Iterable[Any]) -> _Children:
 
 
 def _items(one: dict[Any, Any], other: dict[Any, Any]) -> _Children:
-    for key, other_key in _matched(one, other):
+    for key, other_key in _match_members(one, other):
         label = f"[{brief(other_key if key is _MISSING else key)}]"
         if type(key) in _PLAIN and key != other_key:
             yield label, one[key], _MISSING
@@ -170,10 +170,10 @@ def _items(one: dict[Any, Any], other: dict[Any, Any]) -> _Children:
 
 
 def _members(one: Iterable[Any], other: Iterable[Any]) -> _Children:
-    return [("{...}", a, b) for a, b in _matched(one, other)]
+    return [("{...}", a, b) for a, b in _match_members(one, other)]
 
 
-def _matched(one: Iterable[Any], other: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
+def _match_members(one: Iterable[Any], other: Iterable[Any]) -> Iterator[tuple[Any, Any]]:
     """The members of two sets side by side, in any order."""
     unmatched = {each: each for each in other}
     alone = []
@@ -187,7 +187,7 @@ def _matched(one: Iterable[Any], other: Iterable[Any]) -> Iterator[tuple[Any, An
     yield from zip_longest(left, right, fillvalue=_MISSING)
 
 
-def _cells(one: Any, other: Any) -> _Children | None:
+def _array_difference(one: Any, other: Any) -> _Children | None:
     """The first difference of two arrays."""
     if one.dtype != other.dtype:
         return [(".dtype", str(one.dtype), str(other.dtype))]
@@ -201,11 +201,11 @@ def _cells(one: Any, other: Any) -> _Children | None:
     for length in reversed(one.shape):
         rest, index = divmod(rest, length)
         indexes.insert(0, index)
-    left, right = [_Cell(str(each.flat[first])) for each in (one, other)]
+    left, right = [_ArrayElement(str(each.flat[first])) for each in (one, other)]
     return [(str(indexes) if indexes else "", left, right)] if left != right else None
 
 
-class _Cell(str):
+class _ArrayElement(str):
     """An element of an array, as numpy prints it."""
 
     __slots__ = ()
@@ -213,7 +213,7 @@ class _Cell(str):
 
 
 def _attributes(one: Any, other: Any) -> _Children | None:
-    left, right = reduced(one), reduced(other)
+    left, right = pickle_reduce(one), pickle_reduce(other)
     children: list[tuple[str | None, Any, Any]] = []
     if isinstance(one, tuple):
         names = getattr(one, "_fields", ())
@@ -240,7 +240,7 @@ def _without_caches(
     return left, right
 
 
-def _shown(one: Any, other: Any) -> tuple[str, str, str]:
+def _excerpts(one: Any, other: Any) -> tuple[str, str, str]:
     """A slice that selects what is shown, and two texts that differ."""
     kind, other_kind = type(one), type(other)
     if kind is other_kind and kind in (str, bytes, bytearray):

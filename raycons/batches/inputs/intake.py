@@ -8,38 +8,44 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.inputs.digests import DIGEST_BYTES, Input, Marks, digests_of, split
-from raycons.batches.inputs.equality import difference, same
+from raycons.batches.inputs.digests import (
+    DIGEST_BYTES,
+    DigestedInput,
+    InputDigests,
+    digests_of,
+    split_digests,
+)
+from raycons.batches.inputs.equality import first_difference, is_same
 from raycons.batches.storage.records import BatchRecords
 from raycons.legible import brief
-from raycons.serialization.bytecode import marked
+from raycons.serialization.bytecode import with_python_version
 from raycons.serialization.pickles import loads
 
-HELD_BYTES = 4 << 20  # of inputs that wait in memory for the next write
+MAX_BUFFERED_BYTES = 4 << 20  # of inputs that wait in memory for the next write
 
-_THIS_PYTHON = marked(b"")
+_THIS_PYTHON = with_python_version(b"")
 
 
-class _New(NamedTuple):
+class _NewInput(NamedTuple):
     """An input without a unit."""
 
     place: int  # in the list
-    input: Input
+    input: DigestedInput
     packed: bytes
 
 
-async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterator[Input]:
+async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterator[DigestedInput]:
     """The inputs of all units of a batch."""
     unit = 0
     async for digests in records.marks(0):
         _, inputs = await records.inputs_with(unit)
-        marks = split(digests, is_keyed=is_keyed)
+        marks = split_digests(digests, is_keyed=is_keyed)
         for (content, key), packed in zip(marks, inputs, strict=True):
-            yield Input(key, content, await records.unpacked(packed))
+            yield DigestedInput(key, content, await records.unpacked(packed))
         unit += len(inputs)
 
 
-class Intake:
+class InputMatcher:
     """Takes a list of inputs.
 
     An input is known by its key, or else by its place, and by its content. So its unit has never
@@ -63,8 +69,8 @@ class Intake:
         self.units = array("Q")  # of the inputs so far
         self._records = records
         self._refuse = refuse
-        self._marks = Marks(is_keyed=is_keyed)
-        self._new: list[_New] = []
+        self._marks = InputDigests(is_keyed=is_keyed)
+        self._new: list[_NewInput] = []
         self._new_bytes = 0  # in their record
         self._held_bytes = 0  # in memory, with those that are stored apart
         self._read: tuple[int, list[bytes]] = 0, []  # the last inputs that were compared
@@ -74,7 +80,7 @@ class Intake:
         async for digests in self._records.marks(self._marks.total):
             self._marks.add(digests)
 
-    async def take(self, inputs: Iterable[Input]) -> None:
+    async def take(self, inputs: Iterable[DigestedInput]) -> None:
         """Take the next inputs."""
         for each in inputs:
             place = len(self.units)
@@ -109,16 +115,16 @@ class Intake:
         place = len(self.units)
         if place == self._marks.total:
             return ""
-        was = _shown(await self._pickled(place))
+        was = _display(await self._pickled(place))
         return f"it has {self._marks.total} inputs, and {was} is missing now"
 
-    async def _add(self, new: Input, place: int) -> None:
+    async def _add(self, new: DigestedInput, place: int) -> None:
         packed = await self._records.packed(new.pickled)
         size_bytes = len(packed) + 2 * DIGEST_BYTES
         is_full = self._new_bytes + size_bytes > self._records.record_bytes
-        if is_full or len(self._new) == PAGE or self._held_bytes > HELD_BYTES:
+        if is_full or len(self._new) == PAGE or self._held_bytes > MAX_BUFFERED_BYTES:
             await self.end()
-        self._new.append(_New(place, new, packed))
+        self._new.append(_NewInput(place, new, packed))
         self._new_bytes += size_bytes
         self._held_bytes += len(new.pickled)
 
@@ -139,7 +145,7 @@ class Intake:
                 self.units[each.place] = unit
         self._new = left
 
-    async def _find(self, wanted: Input, place: int) -> int | None:
+    async def _find(self, wanted: DigestedInput, place: int) -> int | None:
         """The unit with this input."""
         candidates = self._marks.candidates(wanted.key, place)
         for unit in candidates:
@@ -157,29 +163,31 @@ class Intake:
             self._read = first, inputs = await self._records.inputs_with(unit)
         return await self._records.unpacked(inputs[unit - first])
 
-    async def _difference(self, new: Input, place: int) -> str:
+    async def _difference(self, new: DigestedInput, place: int) -> str:
         if place >= self._marks.total:
-            return f"it has {self._marks.total} inputs, and {_shown(new.pickled)} comes after them"
-        return f"its input {place} {_changed(await self._pickled(place), new.pickled)}"
+            return (
+                f"it has {self._marks.total} inputs, and {_display(new.pickled)} comes after them"
+            )
+        return f"its input {place} {_describe_change(await self._pickled(place), new.pickled)}"
 
 
 def _is_same(old: bytes, new: bytes) -> bool:
     try:
-        return same(loads(old), loads(new))
+        return is_same(loads(old), loads(new))
     except Exception:  # noqa: BLE001  its class has changed, for example
         return False
 
 
-def _changed(old: bytes, new: bytes) -> str:
+def _describe_change(old: bytes, new: bytes) -> str:
     """How an input has changed, at the first place where it has."""
     with suppress(Exception):  # as above
-        if found := difference(loads(old), loads(new)):
+        if found := first_difference(loads(old), loads(new)):
             place = f"differs at {found.path}, which " if found.path else ""
             return f"{place}was {found.left} and is {found.right}"
-    return f"was {_shown(old)} and is {_shown(new)}"
+    return f"was {_display(old)} and is {_display(new)}"
 
 
-def _shown(pickled: bytes) -> str:
+def _display(pickled: bytes) -> str:
     try:
         return brief(loads(pickled))
     except Exception as error:  # noqa: BLE001  as above

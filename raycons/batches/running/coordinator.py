@@ -17,11 +17,11 @@ import msgspec
 
 from raycons.autostart import run_actor, start_program
 from raycons.batches.running.ray_options import OOM_RETRIES_VARIABLE
-from raycons.batches.running.scheduler import Conductor
-from raycons.batches.running.tasks import RayHands
-from raycons.batches.storage.catalogue import Batches
+from raycons.batches.running.scheduler import BatchScheduler
+from raycons.batches.running.tasks import RayExecutor
+from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import MADE
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.cluster.runtime.shipping import lacks_raycons
 from raycons.errors import Compacted, RayconsError
@@ -36,12 +36,12 @@ START_S = 10.0  # how long a program waits for the coordinator, which also start
 ENSURE_S = 3.0  # how long a call waits for Ray that can do without a coordinator
 
 
-class Conducting:
+class CoordinatorLoop:
     """What the coordinator's actor runs on its event loop."""
 
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
-        self._conductors: dict[str, tuple[Conductor, asyncio.Task[None]]] = {}
+        self._conductors: dict[str, tuple[BatchScheduler, asyncio.Task[None]]] = {}
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
@@ -50,7 +50,7 @@ class Conducting:
         while True:
             try:
                 async with await connect_cluster(self._cluster, None, timeout_s=60.0) as cluster:
-                    sweeping = asyncio.create_task(_sweep(cluster.client))
+                    sweeping = asyncio.create_task(_delete_abandoned_inputs(cluster.client))
                     try:
                         await self._follow(cluster.client)
                     finally:
@@ -86,12 +86,12 @@ class Conducting:
         if value is None:
             self._end(id)
             return
-        description = msgspec.msgpack.decode(value, type=Description)
+        description = msgspec.msgpack.decode(value, type=BatchSpec)
         if id in self._conductors:
             self._conductors[id][0].update(description)
             return
-        hands = RayHands(self._cluster, id)
-        conductor = Conductor(client, id, description, hands)
+        hands = RayExecutor(self._cluster, id)
+        conductor = BatchScheduler(client, id, description, hands)
         self._conductors[id] = conductor, asyncio.create_task(conductor.conduct())
 
     def _end(self, id: str) -> None:
@@ -99,11 +99,11 @@ class Conducting:
             self._conductors.pop(id)[1].cancel()
 
 
-async def _sweep(client: AsyncClient) -> None:
+async def _delete_abandoned_inputs(client: AsyncClient) -> None:
     """Delete the inputs of programs that ended while they stored them."""
     while True:
         try:
-            await Batches(client).keep_swept()
+            await BatchCatalog(client).keep_swept()
         except RayconsError as error:
             log.warning("event=sweep-postponed error=%s", error)
         await asyncio.sleep(SWEEP_RETRY_S)
@@ -113,13 +113,13 @@ class Coordinator:
     """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
 
     def __init__(self, cluster: str) -> None:
-        from raycons.batches.running.coordinator import Conducting
+        from raycons.batches.running.coordinator import CoordinatorLoop
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.member.runtime.raylet import end_with_raylet
+        from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(f"{cluster}-batches")
-        end_with_raylet()
-        self._conducting = Conducting(cluster)
+        exit_with_raylet()
+        self._conducting = CoordinatorLoop(cluster)
 
     async def pid(self) -> int:
         """The actor's process."""
@@ -127,7 +127,7 @@ class Coordinator:
 
 
 @cache
-def marked_coordinator() -> type:
+def coordinator_class() -> type:
     """The class for Ray, with a method that the coordinators of earlier releases lack.
 
     Ray pickles a local class as a whole. `Coordinator` cannot have the method: earlier releases
@@ -160,7 +160,7 @@ def run_coordinator(cluster: str) -> None:
 
     Raises an error if its host lacks raycons.
     """
-    start = partial(run_actor, PROGRAM, marked_coordinator(), cluster, {OOM_RETRIES_VARIABLE: "0"})
+    start = partial(run_actor, PROGRAM, coordinator_class(), cluster, {OOM_RETRIES_VARIABLE: "0"})
     actor = start()
     if not hasattr(actor, "stores_deaths"):  # it would ignore options that this release stores
         import ray

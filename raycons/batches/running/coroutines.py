@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from typing import Any
 
 
-class SharedLoop:
+class SharedEventLoop:
     """An event loop without a thread of its own; one of the threads that wait for it runs it.
 
     So a worker with a single thread runs its units there, where Ray knows their task.

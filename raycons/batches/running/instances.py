@@ -19,7 +19,7 @@ IDLE_S = 10.0  # an instance without work ends after this time, or after that of
 RETRY_S = 30.0  # after a failed start, if other instances work
 
 
-class Actors(Protocol):
+class ActorFactory(Protocol):
     """Makes and ends the actors."""
 
     def make(self) -> Any:
@@ -32,10 +32,10 @@ class Actors(Protocol):
         """End its process, which frees its resources."""
 
 
-class Instances:
+class ActorPool:
     """At most `most` actors with an instance, each with at most `concurrency` runs."""
 
-    def __init__(self, actors: Actors, most: int, concurrency: int = 1) -> None:
+    def __init__(self, actors: ActorFactory, most: int, concurrency: int = 1) -> None:
         self._actors = actors
         self._most = most
         self._concurrency = concurrency

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 
 
-class WorkerStarts:
+class PendingWorkers:
     """Which of the tasks and actors under way Ray has started.
 
-    >>> starts = WorkerStarts()
+    >>> starts = PendingWorkers()
     >>> starts.submitted("first", now=1.0), starts.submitted("second", now=2.0)
     (None, None)
     >>> starts.waiting_s(now=5.0)

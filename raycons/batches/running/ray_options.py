@@ -13,12 +13,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from raycons.batches.code.functions import PROGRAM_VARIABLE
-from raycons.batches.storage.spec import Description
-from raycons.cluster.runtime.shipping import environment
+from raycons.batches.storage.spec import BatchSpec
+from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.forks import without_ray
 
 # The parts of a job's runtime environment that Ray can make again at any time.
-_LASTING = ("pip", "uv", "conda", "image_uri", "container", "env_vars")
+_PERSISTENT_FIELDS = ("pip", "uv", "conda", "image_uri", "container", "env_vars")
 # Those that need files which the job has uploaded. Ray deletes them some time after the job.
 _UPLOADED = ("working_dir", "py_modules", "py_executable")
 _INSTALLERS = frozenset({"pip", "uv", "conda"})  # an environment has only one of them
@@ -29,7 +29,7 @@ OOM_RETRIES_VARIABLE = "RAY_task_oom_retries"
 
 
 def job_environment() -> bytes:
-    """The runtime environment of this program's Ray job, for `Description.environment`."""
+    """The runtime environment of this program's Ray job, for `BatchSpec.environment`."""
     import ray
 
     if without_ray() or not ray.is_initialized():
@@ -37,11 +37,11 @@ def job_environment() -> bytes:
     present = dict(ray.get_runtime_context().runtime_env)
     variables = present.get("env_vars") or {}
     present["env_vars"] = {k: v for k, v in variables.items() if not k.startswith(_OF_ONE_JOB)}
-    kept = {part: present[part] for part in (*_LASTING, *_UPLOADED) if present.get(part)}
+    kept = {part: present[part] for part in (*_PERSISTENT_FIELDS, *_UPLOADED) if present.get(part)}
     return json.dumps(kept, sort_keys=True).encode() if kept else b""
 
 
-def drop_inherited() -> None:
+def drop_inherited_variables() -> None:
     """In a worker: forget the variables of the program that happened to start the coordinator."""
     for name in json.loads(os.environ.pop(_INHERITED_VARIABLE, "[]")):
         os.environ.pop(name, None)
@@ -55,24 +55,24 @@ class RayOptions:
         self._inherited = {*json.loads(inherited or b"{}").get("env_vars", ())}
         self._without_files: bytes | None = None  # the job's environment whose files are gone
 
-    def of(self, description: Description) -> dict[str, Any]:
+    def of(self, description: BatchSpec) -> dict[str, Any]:
         """The options for the next task or actor."""
         options: dict[str, Any] = pickle.loads(description.options) if description.options else {}
         job = json.loads(description.environment or b"{}")
         if self._without_files == description.environment:
-            job = {part: job[part] for part in _LASTING if part in job}
-        wanted = within(job, options.get("runtime_env") or {})
+            job = {part: job[part] for part in _PERSISTENT_FIELDS if part in job}
+        wanted = nest_runtime_env(job, options.get("runtime_env") or {})
         variables = {OOM_RETRIES_VARIABLE: "-1"} | (wanted.get("env_vars") or {})  # Ray's default
         ours = {
             PROGRAM_VARIABLE: description.program,
             _INHERITED_VARIABLE: json.dumps(sorted(self._inherited - variables.keys())),
         }
-        options["runtime_env"] = together(
-            environment() or {}, wanted | {"env_vars": variables | ours}
+        options["runtime_env"] = merge_runtime_envs(
+            worker_runtime_env() or {}, wanted | {"env_vars": variables | ours}
         )
         return options
 
-    def version(self, description: Description) -> object:
+    def version(self, description: BatchSpec) -> object:
         """A value that changes when workers need other options than they have."""
         return (
             description.program,
@@ -81,15 +81,16 @@ class RayOptions:
             self._without_files,
         )
 
-    def give_up_files(self, description: Description) -> None:
+    def give_up_files(self, description: BatchSpec) -> None:
         """Ray could not make the environment. The function was stored with its modules."""
         self._without_files = description.environment
 
 
-def within(job: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+def nest_runtime_env(job: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
     """The runtime environment of a task in that of its job, by Ray's rules.
 
-    >>> within({"pip": ["a"], "env_vars": {"A": "1"}}, {"uv": ["b"], "env_vars": {"B": "2"}})
+    >>> job = {"pip": ["a"], "env_vars": {"A": "1"}}
+    >>> nest_runtime_env(job, {"uv": ["b"], "env_vars": {"B": "2"}})
     {'env_vars': {'A': '1', 'B': '2'}, 'uv': ['b']}
     """
     replaced = _INSTALLERS if _INSTALLERS & own.keys() else ()
@@ -99,10 +100,10 @@ def within(job: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
     return merged
 
 
-def together(one: Mapping[str, Any], other: Mapping[str, Any]) -> dict[str, Any]:
+def merge_runtime_envs(one: Mapping[str, Any], other: Mapping[str, Any]) -> dict[str, Any]:
     """Both runtime environments in one.
 
-    >>> together({"py_modules": ["a"], "pip": ["b"]}, {"pip": ["c"], "env_vars": {}})
+    >>> merge_runtime_envs({"py_modules": ["a"], "pip": ["b"]}, {"pip": ["c"], "env_vars": {}})
     {'py_modules': ['a'], 'pip': ['b', 'c'], 'env_vars': {}}
     """
     lists = {name: one[name] for name in one if isinstance(other.get(name), list)}
@@ -115,35 +116,37 @@ def slots_for(options: Mapping[str, Any], present: Mapping[str, float]) -> int:
     >>> slots_for({"num_cpus": 2, "resources": {"disk": 1}}, {"CPU": 16, "disk": 3, "GPU": 1})
     3
     """
-    needs = _needs(options)
+    needs = _required_resources(options)
     room = [present.get(name, 0) / need for name, need in needs.items()]
     if needs.keys() <= {"memory"}:  # a little of it would allow thousands
         room.append(present.get("CPU", 1))
     return max(1, int(min(room)))
 
 
-def shortage(options: Mapping[str, Any], present: Mapping[str, float]) -> str:
+def missing_resources(options: Mapping[str, Any], present: Mapping[str, float]) -> str:
     """What these resources lack for even one task with these options; "": nothing.
 
-    >>> shortage({"num_gpus": 1}, {"CPU": 16})
+    >>> missing_resources({"num_gpus": 1}, {"CPU": 16})
     'a worker needs 1 GPU, and the Ray cluster has 0'
-    >>> shortage({"memory": 3 << 30}, {"CPU": 16, "memory": 2e9})
+    >>> missing_resources({"memory": 3 << 30}, {"CPU": 16, "memory": 2e9})
     'a worker needs 3.2 GB of memory, and the Ray cluster has 2.0 GB'
     """
-    for name, need in _needs(options).items():
+    for name, need in _required_resources(options).items():
         if (has := present.get(name, 0)) < need:
             amount = f"{has / 1e9:,.1f} GB" if name == "memory" else f"{has:g}"
-            return f"a worker needs {_in_words(name, need)}, and the Ray cluster has {amount}"
+            return (
+                f"a worker needs {_format_resource(name, need)}, and the Ray cluster has {amount}"
+            )
     return ""
 
 
-def not_started(options: Mapping[str, Any]) -> str:
+def pending_reason(options: Mapping[str, Any]) -> str:
     """The trouble of a batch whose workers wait for Ray, with all that they wait for.
 
-    >>> not_started({"accelerator_type": "H100"})
+    >>> pending_reason({"accelerator_type": "H100"})
     "Ray has not started a worker, which needs 1 CPU, accelerator_type='H100'"
     """
-    needs = [_in_words(name, need) for name, need in _needs(options).items()]
+    needs = [_format_resource(name, need) for name, need in _required_resources(options).items()]
     places = "accelerator_type", "label_selector", "fallback_strategy"
     needs += [f"{name}={options[name]!r}" for name in places if options.get(name)]
     strategy = options.get("scheduling_strategy")
@@ -157,11 +160,11 @@ def not_started(options: Mapping[str, Any]) -> str:
     return "Ray has not started a worker" + (f", which needs {', '.join(needs)}" if needs else "")
 
 
-def _in_words(resource: str, amount: float) -> str:
+def _format_resource(resource: str, amount: float) -> str:
     return f"{amount / 1e9:,.1f} GB of memory" if resource == "memory" else f"{amount:g} {resource}"
 
 
-def _needs(options: Mapping[str, Any]) -> dict[str, float]:
+def _required_resources(options: Mapping[str, Any]) -> dict[str, float]:
     needs = {
         "CPU": options.get("num_cpus", 1),
         "GPU": options.get("num_gpus", 0),

@@ -10,13 +10,13 @@ import inspect
 import reprlib
 from typing import Any, NamedTuple
 
-from raycons.batches.code.functions import makes_function
+from raycons.batches.code.functions import is_callable_class
 from raycons.batches.core.planner import NEVER
 from raycons.errors import BadArgument
 
 RAY_RETRIES = 3  # Ray's default for `max_retries`
 
-_OF_WORKERS = frozenset(
+_WORKER_OPTIONS = frozenset(
     {
         "_labels",
         "_metadata",
@@ -42,8 +42,8 @@ _OF_WORKERS = frozenset(
         "scheduling_strategy",
     }
 )
-_OF_UNITS = ("max_retries", "max_task_retries", "max_restarts", "retry_exceptions")
-_OF_METHODS = ("max_task_retries", "retry_exceptions", "num_returns", "concurrency_group")
+_UNIT_OPTIONS = ("max_retries", "max_task_retries", "max_restarts", "retry_exceptions")
+_METHOD_OPTIONS = ("max_task_retries", "retry_exceptions", "num_returns", "concurrency_group")
 
 
 class RemoteCode(NamedTuple):
@@ -53,7 +53,7 @@ class RemoteCode(NamedTuple):
     options: dict[str, Any]  # of the workers
     attempts: int = 1  # of a unit that raises
     retry_on: tuple[type[BaseException], ...] = ()  # only these get more attempts; (): all
-    max_deaths: int = 0  # see `Description`
+    max_deaths: int = 0  # see `BatchSpec`
 
     def with_attempts(self, attempts: int) -> RemoteCode:
         """With the argument of `map`, which takes precedence unless it is the default."""
@@ -67,11 +67,11 @@ def unwrap_remote(function: Any) -> RemoteCode:
     """Take apart a function, a class, a Ray task or a Ray actor class; raises BadArgument."""
     code, given = _code_and_options(function)
     given = {name: value for name, value in given.items() if value is not None}
-    is_class = makes_function(code)
+    is_class = is_callable_class(code)
     for name, value in given.items():
-        if reason := _refusal(name, value, given, is_class=is_class):
+        if reason := _unsupported_reason(name, value, given, is_class=is_class):
             raise BadArgument(f"a batch cannot have Ray's option {name}={value!r}: {reason}")
-    options = {name: value for name, value in given.items() if name in _OF_WORKERS}
+    options = {name: value for name, value in given.items() if name in _WORKER_OPTIONS}
     if is_class:
         options.pop("max_calls", None)  # of a class that was wrapped as a task
     retries = given.get("max_retries", given.get("max_task_retries"))
@@ -86,7 +86,7 @@ def unwrap_remote(function: Any) -> RemoteCode:
     return RemoteCode(code, options, attempts, () if retry_on is True else (*retry_on,), max_deaths)
 
 
-def _refusal(name: str, value: Any, given: dict[str, Any], *, is_class: bool) -> str:
+def _unsupported_reason(name: str, value: Any, given: dict[str, Any], *, is_class: bool) -> str:
     """Why an option cannot have its effect; "": it has it."""
     match name:
         case "name" | "get_if_exists" if is_class and value:
@@ -97,7 +97,7 @@ def _refusal(name: str, value: Any, given: dict[str, Any], *, is_class: bool) ->
             return "" if isinstance(value, int) and value > 0 else "each unit has one result"
         case "max_pending_calls" if 0 <= value < given.get("max_concurrency", 1):
             return "it is less than max_concurrency"
-    is_known = name in _OF_WORKERS or name in _OF_UNITS
+    is_known = name in _WORKER_OPTIONS or name in _UNIT_OPTIONS
     return "" if is_known or not value else "leave it out"
 
 
@@ -117,13 +117,13 @@ def _code_and_options(function: Any) -> tuple[Any, dict[str, Any]]:
         code, options = function, {}
     if hasattr(code, "__ray_actor_class__"):
         code = code.__ray_actor_class__
-        if not makes_function(code):
+        if not is_callable_class(code):
             raise BadArgument(f"{code.__name__} needs a method __call__, which takes one input")
-        marks = {name: getattr(code.__call__, f"__ray_{name}__", None) for name in _OF_METHODS}
+        marks = {name: getattr(code.__call__, f"__ray_{name}__", None) for name in _METHOD_OPTIONS}
         options = options | {name: value for name, value in marks.items() if value is not None}
     if not callable(code):
         raise BadArgument(f"a batch needs a function or a class, not {reprlib.repr(function)}")
-    call = code.__call__ if makes_function(code) and isinstance(code, type) else code
+    call = code.__call__ if is_callable_class(code) and isinstance(code, type) else code
     if inspect.isgeneratorfunction(call) or inspect.isasyncgenfunction(call):
         raise BadArgument("the function of a batch cannot yield: return a list")
     return code, options

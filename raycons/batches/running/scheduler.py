@@ -1,7 +1,7 @@
 """Runs one batch to its end: hands out its units, and learns what became of them.
 
-A conductor keeps nothing that lasts, so another one can replace it at any time. Its `Hands` do the
-work, in Ray tasks or actors.
+A conductor keeps nothing that lasts, so another one can replace it at any time. Its `Executor` do
+the work, in Ray tasks or actors.
 """
 
 from __future__ import annotations
@@ -13,24 +13,24 @@ from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
-from raycons.batches.core.planner import RUNS_PER_SLOT, Planner, Report, Run
-from raycons.batches.failures import release_failures
-from raycons.batches.progress import Speedometer
-from raycons.batches.provenance import finish_change
-from raycons.batches.storage.deaths import store_deaths, stored_deaths
-from raycons.batches.storage.records import BatchRecords, Pace
-from raycons.batches.storage.spec import Description
-from raycons.client.retrying import served
+from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunPlanner, RunReport
+from raycons.batches.failures import clear_failures
+from raycons.batches.progress import RateMeter
+from raycons.batches.provenance import finish_code_change
+from raycons.batches.storage.deaths import load_deaths, store_deaths
+from raycons.batches.storage.records import BatchRecords, Throughput
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, RayconsError
 from raycons.legible import printable
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 2.0  # the longest time between two looks at the number of slots
-FIRST_PAUSE_S = 0.5  # after a run that could not begin; doubles
-LAST_PAUSE_S = 30.0
-NOTHING_RAN = Report(recorded=0, raised=0, executed=0, took_s=0.0)
+POLL_S = 2.0  # the longest time between two looks at the number of slots
+MIN_BACKOFF_S = 0.5  # after a run that could not begin; doubles
+MAX_BACKOFF_S = 30.0
+NOTHING_RAN = RunReport(recorded=0, raised=0, executed=0, took_s=0.0)
 
 
 class WorkerDied(Exception):
@@ -39,51 +39,51 @@ class WorkerDied(Exception):
     is_shared = False  # whether another run may be the cause
 
 
-class SharedDeath(WorkerDied):
+class UnattributedDeath(WorkerDied):
     """The host lacked memory, or the process had several runs."""
 
     is_shared = True
 
 
-class Hands(Protocol):
+class Executor(Protocol):
     """The processes that carry out runs."""
 
     shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
     has_single_units: bool  # whether `slots` found that each run must have one unit
 
-    async def slots(self, description: Description) -> int:
+    async def slots(self, description: BatchSpec) -> int:
         """How many runs are carried out at the same time."""
 
-    async def carry_out(self, run: Run, description: Description) -> Report:
+    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
         """Carry out a run; raises WorkerDied, BatchDeleted, or what kept it from beginning."""
 
     def stop(self) -> None:
         """End all runs at once, and free the resources of their processes."""
 
 
-class Conductor:
+class BatchScheduler:
     """Conducts one batch."""
 
     def __init__(
-        self, client: AsyncClient, id: str, description: Description, hands: Hands
+        self, client: AsyncClient, id: str, description: BatchSpec, hands: Executor
     ) -> None:
         self.trouble = ""  # why no unit can run now
         self._records = BatchRecords(client, id)
         self._description = description
         self._hands = hands
-        self._planner = Planner({}, slots=1)
-        self._restored: Planner | None = None  # the planner that knows the stored deaths
+        self._planner = RunPlanner({}, slots=1)
+        self._restored: RunPlanner | None = None  # the planner that knows the stored deaths
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
         self._storing_deaths = asyncio.Lock()
-        self._pause_s = FIRST_PAUSE_S
+        self._pause_s = MIN_BACKOFF_S
         self._paused_until = 0.0
         self._is_deleted = False
-        self._speedometer = Speedometer(time.monotonic())
+        self._speedometer = RateMeter(time.monotonic())
         self._told_at = time.monotonic()
         self._telling: asyncio.Task[None] | None = None
 
-    def update(self, description: Description) -> None:
+    def update(self, description: BatchSpec) -> None:
         """The batch has this description now."""
         before, self._description = self._description, description
         # The reason for other options or another function may be runs that never end.
@@ -92,9 +92,9 @@ class Conductor:
             self._hands.stop()
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
-            self._planner = Planner({}, slots=1)
+            self._planner = RunPlanner({}, slots=1)
         if description.code != before.code:  # which may be what the runs have waited for
-            self._paused_until, self._pause_s = 0.0, FIRST_PAUSE_S
+            self._paused_until, self._pause_s = 0.0, MIN_BACKOFF_S
         self._wake.set()
 
     async def conduct(self) -> None:
@@ -120,33 +120,37 @@ class Conductor:
                 task.cancel()
             self._hands.stop()
 
-    async def _work(self, description: Description) -> None:
+    async def _work(self, description: BatchSpec) -> None:
         """Run until all units have an answer, or the description changes."""
         records, planner = self._records, self._planner
-        await served(partial(finish_change, records))  # its program may have died in it
+        await retry_until_served(
+            partial(finish_code_change, records)
+        )  # its program may have died in it
         if description.retried:
-            await served(partial(release_failures, records, description.retried))
-        selection = await served(partial(records.selection, description))
+            await retry_until_served(partial(clear_failures, records, description.retried))
+        selection = await retry_until_served(partial(records.selection, description))
         self.trouble = ""
         planner.max_deaths = description.max_deaths
         if planner.is_done:
-            self._speedometer = Speedometer(time.monotonic())
+            self._speedometer = RateMeter(time.monotonic())
         # Ray would start the runs that wait, unless they wait for an instance.
         is_limited = description.parallel and not description.is_class
         planner.runs_per_slot = 1 if is_limited else RUNS_PER_SLOT
         # Look again at the end: an older run may have reported a failure that was released since.
         while self._is_current(description):
-            pages = await served(records.pages)
+            pages = await retry_until_served(records.pages)
             missing = selection.without({page: each.recorded for page, each in pages.items()})
             if self._restored is not planner:
-                planner.restore(await served(partial(stored_deaths, records, description)), missing)
+                planner.restore(
+                    await retry_until_served(partial(load_deaths, records, description)), missing
+                )
                 self._restored = planner
             planner.replan(missing, attempts=description.attempts, delays_s=description.delays_s)
             if planner.is_done:
                 return
             await self._follow(planner, description)
 
-    async def _follow(self, planner: Planner, description: Description) -> None:
+    async def _follow(self, planner: RunPlanner, description: BatchSpec) -> None:
         """Hand out runs until the plan has none left, or the description changes."""
         while not planner.is_done:
             planner.slots = await self._hands.slots(description)
@@ -159,24 +163,24 @@ class Conductor:
                 self._running.add(task)
                 task.add_done_callback(self._ended)
             waits = [at - now for at in (self._paused_until, planner.wake_at or 0.0) if at > now]
-            await self._next_event(min([LOOK_S, *waits]))
+            await self._next_event(min([POLL_S, *waits]))
             self._tell_pace()
 
     def _may_hand_out(self, now: float) -> bool:
         """Not before a death is stored: the next one may take this process with it."""
         return now >= self._paused_until and not self._storing_deaths.locked()
 
-    def _is_current(self, description: Description) -> bool:
+    def _is_current(self, description: BatchSpec) -> bool:
         return self._description is description and not self._is_deleted
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         self._wake.set()
 
-    async def _carry_out(self, planner: Planner, run: Run, description: Description) -> None:
+    async def _carry_out(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
         try:
             report = await self._hands.carry_out(run, description)
-            self.trouble, self._pause_s = "", FIRST_PAUSE_S
+            self.trouble, self._pause_s = "", MIN_BACKOFF_S
             self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
             planner.finished(run, report, time.monotonic())
         except WorkerDied as death:
@@ -190,11 +194,11 @@ class Conductor:
             planner.finished(run, NOTHING_RAN, time.monotonic())
 
     async def _count_death(
-        self, planner: Planner, run: Run, description: Description, death: WorkerDied
+        self, planner: RunPlanner, run: Run, description: BatchSpec, death: WorkerDied
     ) -> None:
         log.warning("event=worker-died batch=%s reason=%s", printable(description.name), death)
         records = self._records
-        recorded = (await served(partial(records.page, run.page))).coverage.recorded
+        recorded = (await retry_until_served(partial(records.page, run.page))).coverage.recorded
         async with self._storing_deaths:
             planner.died(run, recorded, str(death), time.monotonic(), is_shared=death.is_shared)
             with suppress(
@@ -205,7 +209,7 @@ class Conductor:
     async def _wait_for_better(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""
         self._pause(error)
-        await self._put_pace(Pace(0.0, self.trouble))
+        await self._put_pace(Throughput(0.0, self.trouble))
         await self._next_event(max(self._paused_until - time.monotonic(), 0.0))
 
     def _pause(self, error: Exception) -> None:
@@ -217,18 +221,18 @@ class Conductor:
             )
             self.trouble = reason
             self._paused_until = now + self._pause_s
-            self._pause_s = min(2 * self._pause_s, LAST_PAUSE_S)
+            self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
 
     def _tell_pace(self) -> None:
         """Store the pace from time to time, for those who ask for the progress."""
         now = time.monotonic()
-        if now - self._told_at < LOOK_S or (self._telling and not self._telling.done()):
+        if now - self._told_at < POLL_S or (self._telling and not self._telling.done()):
             return
         self._told_at = now
-        pace = Pace(self._speedometer.units_per_s(now), self.trouble or self._hands.shortage)
+        pace = Throughput(self._speedometer.units_per_s(now), self.trouble or self._hands.shortage)
         self._telling = asyncio.create_task(self._put_pace(pace))
 
-    async def _put_pace(self, pace: Pace) -> None:
+    async def _put_pace(self, pace: Throughput) -> None:
         with suppress(RayconsError):  # the next one may succeed
             await self._records.put_pace(pace)
 

@@ -16,33 +16,33 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from raycons.batches.core.planner import Report, Run
-from raycons.batches.running.instances import Instances
-from raycons.batches.running.pending_workers import WorkerStarts
+from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.running.instances import ActorPool
+from raycons.batches.running.pending_workers import PendingWorkers
 from raycons.batches.running.ray_options import (
     RayOptions,
-    drop_inherited,
+    drop_inherited_variables,
     job_environment,
-    not_started,
-    shortage,
+    missing_resources,
+    pending_reason,
     slots_for,
 )
-from raycons.batches.running.scheduler import SharedDeath, WorkerDied
-from raycons.batches.running.worker import CannotRun, Worker
-from raycons.batches.storage.spec import Description
-from raycons.cluster.hosts import bring_raycons
-from raycons.cluster.runtime.connecting import unwrap
-from raycons.cluster.runtime.shipping import environment, lacks_raycons
+from raycons.batches.running.scheduler import UnattributedDeath, WorkerDied
+from raycons.batches.running.worker import BatchWorker, CannotRun
+from raycons.batches.storage.spec import BatchSpec
+from raycons.cluster.hosts import install_raycons
+from raycons.cluster.runtime.connecting import unwrap_ray_error
+from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.errors import ClusterLost, RayconsError
-from raycons.limiters.loans import give_back_stocks
+from raycons.limiters.loans import return_unused_permits
 
 if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
 
 T = TypeVar("T")
 
-LOOK_S = 5.0  # between two looks at the resources of the Ray cluster
-FIRST_LOOK_S = 2.0  # how long to wait for the first one
+POLL_S = 5.0  # between two looks at the resources of the Ray cluster
+FIRST_POLL_S = 2.0  # how long to wait for the first one
 START_S = 8.0  # after which it is trouble that Ray has started no worker
 UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
 
@@ -51,23 +51,25 @@ _lock = threading.Lock()
 _clusters: dict[str, Cluster] = {}  # that tasks in this process are connected to
 
 
-def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> Report:
+def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> RunReport:
     """Carry out a run in this process, which keeps its connection and the function."""
     try:
         return _with_worker(cluster, id, attempts, code, lambda worker: worker.carry_out(run))
     finally:
-        give_back_stocks()  # of limiters: after any run, this process may be killed
+        return_unused_permits()  # of limiters: after any run, this process may be killed
 
 
 def load(cluster: str, id: str, attempts: int, code: int) -> None:
     """Load the function in this process."""
-    _with_worker(cluster, id, attempts, code, Worker.load)
+    _with_worker(cluster, id, attempts, code, BatchWorker.load)
 
 
-def _with_worker(cluster: str, id: str, attempts: int, code: int, call: Callable[[Worker], T]) -> T:
+def _with_worker(
+    cluster: str, id: str, attempts: int, code: int, call: Callable[[BatchWorker], T]
+) -> T:
     from raycons.api.blocking import connect
 
-    drop_inherited()
+    drop_inherited_variables()
     while True:
         with _lock:
             known = _clusters.get(cluster)
@@ -84,9 +86,9 @@ def _with_worker(cluster: str, id: str, attempts: int, code: int, call: Callable
 
 
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn
-def _worker(cluster: Cluster, id: str, attempts: int, code: int) -> Worker:
+def _worker(cluster: Cluster, id: str, attempts: int, code: int) -> BatchWorker:
     """The worker for this version of the batch's function."""
-    return Worker(cluster._client, id, attempts=attempts)
+    return BatchWorker(cluster._client, id, attempts=attempts)
 
 
 class Instance:
@@ -96,12 +98,12 @@ class Instance:
         """See `load`."""
         load(*arguments)
 
-    def carry_out(self, *arguments: Any) -> Report:
+    def carry_out(self, *arguments: Any) -> RunReport:
         """See `carry_out`."""
         return carry_out(*arguments)
 
 
-class RayHands:
+class RayExecutor:
     """Carries out the runs of one batch."""
 
     def __init__(self, cluster: str, id: str) -> None:
@@ -109,40 +111,40 @@ class RayHands:
         self.has_single_units = False
         self._cluster = cluster
         self._id = id
-        self._starts = WorkerStarts()
+        self._starts = PendingWorkers()
         self._options = RayOptions(job_environment())
         self._tasks: set[Any] = set()  # references to those under way
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
         self._look: Future[tuple[Mapping[str, float], set[str]]] | None = None
         self._looked_at = 0.0
         self._loaded: int | None = None  # the version of the function that a worker has loaded
-        self._instances: Instances | None = None
-        self._retired: list[Instances] = []  # whose runs go on
+        self._instances: ActorPool | None = None
+        self._retired: list[ActorPool] = []  # whose runs go on
         self._made_for: object = None  # what the instances depend on
 
-    async def slots(self, description: Description) -> int:
+    async def slots(self, description: BatchSpec) -> int:
         """See Hands."""
         now = time.monotonic()
-        if self._look is None and now - self._looked_at > LOOK_S:
+        if self._look is None and now - self._looked_at > POLL_S:
             self._looked_at = now
             self._look = asyncio.get_running_loop().run_in_executor(None, _resources_and_nodes)
         # Without Ray's head there is no answer, and the work goes on with what was known.
         if self._look is not None:
-            await asyncio.wait([self._look], timeout=0.0 if self._present else FIRST_LOOK_S)
+            await asyncio.wait([self._look], timeout=0.0 if self._present else FIRST_POLL_S)
             if self._look.done():
                 look, self._look = self._look, None
                 with suppress(Exception):
                     self._present, dead = look.result()
                     self._starts.nodes_died(dead, now)
         options = self._options.of(description)
-        self.shortage = shortage(options, self._present) if self._present else ""
+        self.shortage = missing_resources(options, self._present) if self._present else ""
         if not self.shortage and self._starts.waiting_s(now) > START_S:
-            self.shortage = not_started(options)
+            self.shortage = pending_reason(options)
         self.has_single_units = bool(options.get("max_calls"))
         workers = description.parallel or slots_for(options, self._present)
         return workers * _concurrency(options)
 
-    async def carry_out(self, run: Run, description: Description) -> Report:
+    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
         """See Hands."""
         from ray.exceptions import RuntimeEnvSetupError
 
@@ -152,12 +154,12 @@ class RayHands:
             self._options.give_up_files(description)
             raise
 
-    async def _carry_out(self, run: Run, description: Description) -> Report:
+    async def _carry_out(self, run: Run, description: BatchSpec) -> RunReport:
         arguments = self._arguments(description)
         if description.is_class:
             return await self._carry_out_in_instance((*arguments, run), description)
         try:
-            report: Report = await self._in_task(carry_out, (*arguments, run), description)
+            report: RunReport = await self._in_task(carry_out, (*arguments, run), description)
         except WorkerDied:
             if self._loaded != description.code:  # perhaps no unit has begun
                 await self._load(arguments, description)
@@ -165,7 +167,7 @@ class RayHands:
         self._loaded = description.code
         return report
 
-    async def _load(self, arguments: tuple[Any, ...], description: Description) -> None:
+    async def _load(self, arguments: tuple[Any, ...], description: BatchSpec) -> None:
         """Prove that the function can be loaded; raises CannotRun if that kills the worker."""
         try:
             await self._in_task(load, arguments, description)
@@ -174,7 +176,7 @@ class RayHands:
         self._loaded = description.code
 
     async def _in_task(
-        self, function: Callable[..., Any], arguments: tuple[Any, ...], description: Description
+        self, function: Callable[..., Any], arguments: tuple[Any, ...], description: BatchSpec
     ) -> Any:
         options = self._options.of(description)
         remote = _remote_task(function, options.pop("max_calls", 0))
@@ -182,8 +184,8 @@ class RayHands:
         self._tasks.add(task)
         self._starts.submitted(task, time.monotonic())
         try:
-            self._starts.started(task, node=await _answer(await anext(task)))
-            is_retry, result = await _answer(await anext(task))
+            self._starts.started(task, node=await _await_result(await anext(task)))
+            is_retry, result = await _await_result(await anext(task))
         finally:
             self._tasks.discard(task)
             self._starts.ended(task, time.monotonic())
@@ -192,18 +194,18 @@ class RayHands:
         return result
 
     async def _carry_out_in_instance(
-        self, arguments: tuple[Any, ...], description: Description
-    ) -> Report:
+        self, arguments: tuple[Any, ...], description: BatchSpec
+    ) -> RunReport:
         from ray.exceptions import RayError
 
         instances = self._instances_for(description)
         actor = await instances.take()
         try:
-            report: Report = await _answer(actor.carry_out.remote(*arguments))
+            report: RunReport = await _await_result(actor.carry_out.remote(*arguments))
         except WorkerDied as death:
             instances.drop(actor)
             if description.parallel * _concurrency(self._options.of(description)) > 1:
-                raise SharedDeath(*death.args) from death
+                raise UnattributedDeath(*death.args) from death
             raise
         except RayError:
             instances.drop(actor)
@@ -212,7 +214,7 @@ class RayHands:
             instances.give_back(actor)
         return report
 
-    def _instances_for(self, description: Description) -> Instances:
+    def _instances_for(self, description: BatchSpec) -> ActorPool:
         options = self._options.of(description)
         needs = (
             self._arguments(description),
@@ -224,12 +226,12 @@ class RayHands:
                 self._instances.retire()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
-            actors = _Actors(options, self._arguments(description), self._starts)
-            self._instances = Instances(actors, description.parallel, _concurrency(options))
+            actors = _RayActorFactory(options, self._arguments(description), self._starts)
+            self._instances = ActorPool(actors, description.parallel, _concurrency(options))
             self._made_for = needs
         return self._instances
 
-    def _arguments(self, description: Description) -> tuple[Any, ...]:
+    def _arguments(self, description: BatchSpec) -> tuple[Any, ...]:
         return self._cluster, self._id, description.attempts, description.code
 
     def stop(self) -> None:
@@ -243,11 +245,11 @@ class RayHands:
         self._instances, self._retired = None, []
 
 
-class _Actors:
-    """The Ray actors of `Instances`."""
+class _RayActorFactory:
+    """The Ray actors of `ActorPool`."""
 
     def __init__(
-        self, options: dict[str, Any], arguments: tuple[Any, ...], starts: WorkerStarts
+        self, options: dict[str, Any], arguments: tuple[Any, ...], starts: PendingWorkers
     ) -> None:
         self._options = options
         self._arguments = arguments
@@ -260,9 +262,9 @@ class _Actors:
 
     async def load(self, actor: Any) -> None:
         try:
-            await _answer(actor.__ray_ready__.remote())
+            await _await_result(actor.__ray_ready__.remote())
             self._starts.started(actor)
-            await _answer(actor.load.remote(*self._arguments))
+            await _await_result(actor.load.remote(*self._arguments))
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
 
@@ -315,7 +317,7 @@ def _remote_task(function: Callable[..., Any], max_calls: int) -> Any:
     return ray.remote(max_calls=max_calls)(task)
 
 
-async def _answer(ref: Any) -> Any:
+async def _await_result(ref: Any) -> Any:
     """What a task or an actor returns; raises WorkerDied, or what it raises."""
     from ray import exceptions
 
@@ -323,7 +325,7 @@ async def _answer(ref: Any) -> Any:
         return await ref
     except exceptions.RayError as error:
         if lacks_raycons(error):
-            await _bring_raycons()
+            await _ship_raycons()
             raise CannotRun("some workers lacked raycons, and get it now") from None
         if isinstance(error, exceptions.ActorUnavailableError):  # Ray restarts it, and says no more
             raise WorkerDied(UNEXPLAINED) from error
@@ -337,12 +339,12 @@ async def _answer(ref: Any) -> Any:
         if isinstance(error, deaths):
             reason = str(error).strip().partition("\n")[0] or type(error).__name__
             is_shared = isinstance(error, exceptions.OutOfMemoryError)
-            raise (SharedDeath if is_shared else WorkerDied)(reason) from error
-        raise unwrap(error) from None
+            raise (UnattributedDeath if is_shared else WorkerDied)(reason) from error
+        raise unwrap_ray_error(error) from None
 
 
-async def _bring_raycons() -> None:
-    """Have `environment` contain raycons, for the next tasks and actors."""
+async def _ship_raycons() -> None:
+    """Have `worker_runtime_env` contain raycons, for the next tasks and actors."""
     async with _bringing:
-        if environment() is None:
-            await bring_raycons()
+        if worker_runtime_env() is None:
+            await install_raycons()

@@ -16,12 +16,12 @@ from contextlib import suppress
 import msgspec
 
 from raycons.batches.storage.records import DATA, DRAFTS, MADE, ROOT, BatchRecords
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 from raycons.client.names import quoted
 from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, Compacted
 from raycons.kv.deferred import commit_uncounted
-from raycons.kv.fencing import Leased
+from raycons.kv.fencing import LeaseLike
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Step
 from raycons.machines.kv.commands import Txn
@@ -30,28 +30,28 @@ NAMES = ROOT + b"names/"
 _AFTER_DATA = ROOT + b"data0"  # "0" comes after "/"
 
 
-class Batches:
+class BatchCatalog:
     """Finds, makes and deletes the batches of one cluster."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
 
-    async def find(self, name: str) -> tuple[str, Description] | None:
+    async def find(self, name: str) -> tuple[str, BatchSpec] | None:
         """The identity and the description of the batch with this name."""
         id = await self._kv.get(_name_key(name))
         found = None if id is None else await self._kv.get(MADE + id)
         if id is None or found is None:
             return None
-        return id.decode(), _description(found)
+        return id.decode(), _decode_spec(found)
 
-    async def draft(self, lease: Leased) -> BatchRecords:
+    async def draft(self, lease: LeaseLike) -> BatchRecords:
         """Begin to store a batch, which is dropped if the lease ends before `make`."""
         id = secrets.token_urlsafe(9)
         await self._kv.put(DRAFTS + id.encode(), b"", lease=lease)
         return BatchRecords(self._client, id, is_draft=True)
 
-    async def make(self, draft: BatchRecords, description: Description) -> bool:
+    async def make(self, draft: BatchRecords, description: BatchSpec) -> bool:
         """Make a batch of what was stored; returns False if another one has the name."""
         kv, id, name = self._kv, draft.id.encode(), _name_key(description.name)
         txn = kv.txn().when(kv.key(name).version == 0, kv.key(DRAFTS + id).version > 0)
@@ -63,19 +63,19 @@ class Batches:
             )
         return done.succeeded
 
-    async def all(self) -> dict[str, Description]:
+    async def all(self) -> dict[str, BatchSpec]:
         """The descriptions of all batches, by identity."""
         found = await self._kv.range(prefix=MADE)
-        return {entry.key.removeprefix(MADE).decode(): _description(entry.value) for entry in found}
+        return {entry.key.removeprefix(MADE).decode(): _decode_spec(entry.value) for entry in found}
 
-    async def replace(self, id: str, revision: int, description: Description) -> bool:
+    async def replace(self, id: str, revision: int, description: BatchSpec) -> bool:
         """Store a description; returns False if `revision` has not stored the present one."""
         kv, key = self._kv, MADE + id.encode()
         txn = kv.txn().when(kv.key(key).mod_revision == revision)
         txn.then(kv.op.put(key, msgspec.msgpack.encode(description)))
         return (await txn.commit()).succeeded
 
-    async def change(self, id: str, change: Callable[[Description], Description]) -> Description:
+    async def change(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
         """Replace the description of a batch by `change(description)`; raises BatchDeleted."""
         while True:
             revision, before = await BatchRecords(self._client, id).description()
@@ -129,5 +129,5 @@ def _name_key(name: str) -> bytes:
     return NAMES + quoted(name).encode()
 
 
-def _description(data: bytes | None) -> Description:
-    return msgspec.msgpack.decode(data or b"", type=Description)
+def _decode_spec(data: bytes | None) -> BatchSpec:
+    return msgspec.msgpack.decode(data or b"", type=BatchSpec)

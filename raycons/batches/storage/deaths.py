@@ -10,12 +10,12 @@ from hashlib import blake2b
 
 import msgspec
 
-from raycons.batches.core.planner import Deaths
+from raycons.batches.core.planner import WorkerDeaths
 from raycons.batches.storage.records import BatchRecords
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 
 
-class _Stored(msgspec.Struct, frozen=True, array_like=True):
+class _StoredDeaths(msgspec.Struct, frozen=True, array_like=True):
     version: bytes
     careful: bytes
     alone: bytes
@@ -24,30 +24,30 @@ class _Stored(msgspec.Struct, frozen=True, array_like=True):
 
 
 async def store_deaths(
-    records: BatchRecords, description: Description, page: int, deaths: Deaths
+    records: BatchRecords, description: BatchSpec, page: int, deaths: WorkerDeaths
 ) -> None:
     """Store the deaths in one page."""
-    careful, alone = (_bytes_of(units) for units in (deaths.careful, deaths.alone))
-    stored = _Stored(_version(description), careful, alone, deaths.tries, deaths.given_up)
+    careful, alone = (_bitmap_bytes(units) for units in (deaths.careful, deaths.alone))
+    stored = _StoredDeaths(_version(description), careful, alone, deaths.tries, deaths.given_up)
     await records.put_deaths(page, msgspec.msgpack.encode(stored))
 
 
-async def stored_deaths(records: BatchRecords, description: Description) -> dict[int, Deaths]:
+async def load_deaths(records: BatchRecords, description: BatchSpec) -> dict[int, WorkerDeaths]:
     """The deaths under this version of the batch, by page."""
     found = {}
     for page, data in (await records.deaths()).items():
-        stored = msgspec.msgpack.decode(data, type=_Stored)
+        stored = msgspec.msgpack.decode(data, type=_StoredDeaths)
         if stored.version == _version(description):
             careful, alone = (int.from_bytes(each) for each in (stored.careful, stored.alone))
-            found[page] = Deaths(careful, alone, stored.tries, stored.given_up)
+            found[page] = WorkerDeaths(careful, alone, stored.tries, stored.given_up)
     return found
 
 
-def _version(description: Description) -> bytes:
+def _version(description: BatchSpec) -> bytes:
     code = description.source, description.fingerprint
     parts = *code, description.options, description.retried, description.redone
     return blake2b(msgspec.msgpack.encode(parts), digest_size=8).digest()
 
 
-def _bytes_of(units: int) -> bytes:
+def _bitmap_bytes(units: int) -> bytes:
     return units.to_bytes((units.bit_length() + 7) // 8)

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 import msgspec
 
-from raycons.batches.core.execution import Answer, Record
+from raycons.batches.core.execution import ResultRecord, UnitResult
 from raycons.kv.entries import Entry
 from raycons.serialization.pickles import has_definitions
 
 
-def unit_of(key: bytes) -> int:
+def unit_of_key(key: bytes) -> int:
     """The number of the unit or page at the end of a key."""
     return int(key.rpartition(b"/")[2])
 
@@ -33,17 +33,17 @@ def decode_inputs(entry: Entry[bytes]) -> list[bytes]:
     return msgspec.msgpack.decode(_decompressed(entry.value or b""), type=list[bytes])
 
 
-def encode_record(record: Record) -> bytes:
+def encode_record(record: ResultRecord) -> bytes:
     """The stored form of a record's answers."""
     return encode_list([(answer.data, answer.failed) for answer in record.answers])
 
 
-def decode_record(entry: Entry[bytes]) -> Record:
+def decode_record(entry: Entry[bytes]) -> ResultRecord:
     """The record in an entry."""
-    return Record(unit_of(entry.key), decode_answers(entry.value or b""))
+    return ResultRecord(unit_of_key(entry.key), decode_results(entry.value or b""))
 
 
-def decode_answers(data: bytes) -> list[Answer]:
+def decode_results(data: bytes) -> list[UnitResult]:
     """The inverse of `encode_record`."""
     answers = msgspec.msgpack.decode(_decompressed(data), type=list[tuple[bytes, bool]])
-    return [Answer(*each) for each in answers]
+    return [UnitResult(*each) for each in answers]

@@ -24,7 +24,7 @@ def encode_failure(error: BaseException) -> bytes:
     KeyError('page')
     """
     text = "".join(traceback.format_exception(error))
-    return pickle.dumps((_pickled(error), _in_words(error), text))
+    return pickle.dumps((_pickle_error(error), _type_and_message(error), text))
 
 
 def decode_failure(data: bytes) -> Exception:
@@ -33,28 +33,28 @@ def decode_failure(data: bytes) -> Exception:
     It is a UnitFailed with the same message if this process cannot read the unit's own.
     """
     pickled, words, text = pickle.loads(data)
-    error = _read(pickled) or UnitFailed(words)
+    error = _unpickle_error(pickled) or UnitFailed(words)
     error.__cause__ = _RemoteTraceback(text)
     return error
 
 
-def described(error: BaseException) -> tuple[str, str]:
+def describe_failure(error: BaseException) -> tuple[str, str]:
     """What `decode_failure` has returned, in one line, and its traceback in the worker."""
     cause = error.__cause__
-    return _in_words(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
+    return _type_and_message(error), cause.args[0] if isinstance(cause, _RemoteTraceback) else ""
 
 
-def _pickled(error: BaseException) -> bytes:
+def _pickle_error(error: BaseException) -> bytes:
     """The exception in bytes that can be read again; b"" if there are none."""
     try:
         data = dumps(error)
     except Exception:  # noqa: BLE001  the user's classes may raise anything
         return b""
     # It fails if the exception's class has other arguments than the exception.
-    return data if _read(data) else b""
+    return data if _unpickle_error(data) else b""
 
 
-def _read(pickled: bytes) -> Exception | None:
+def _unpickle_error(pickled: bytes) -> Exception | None:
     try:
         error = loads(pickled)
     except Exception:  # noqa: BLE001  a module is missing, or the user's classes raise anything
@@ -66,10 +66,10 @@ def _read(pickled: bytes) -> Exception | None:
     return error if is_error else None
 
 
-def _in_words(error: BaseException) -> str:
+def _type_and_message(error: BaseException) -> str:
     """The name of the exception's class, and its message.
 
-    >>> _in_words(SystemExit(2)), _in_words(KeyboardInterrupt())
+    >>> _type_and_message(SystemExit(2)), _type_and_message(KeyboardInterrupt())
     ('SystemExit: 2', 'KeyboardInterrupt')
     """
     name = type(error).__name__
@@ -84,7 +84,7 @@ def unreadable_result(number: int, batch: str, error: Exception) -> UnitFailed:
     """What stands for a result on which `decode_result` has raised this error."""
     failure = UnitFailed(
         f"unit {number} of batch {batch!r} has a result that this program cannot unpickle: "
-        f"{_in_words(error)}"
+        f"{_type_and_message(error)}"
     )
     failure.__cause__ = error
     return failure

@@ -24,18 +24,18 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.done_bitmap import Coverage
-from raycons.batches.core.execution import RECORD_BYTES, Record, Store
+from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.execution import RECORD_BYTES, ResultRecord, StoreResults
 from raycons.batches.storage.encoding import (
     decode_inputs,
     decode_record,
     encode_list,
     encode_record,
-    unit_of,
+    unit_of_key,
 )
-from raycons.batches.storage.result_feed import News
-from raycons.batches.storage.selection import Selection
-from raycons.batches.storage.spec import Description, replaced
+from raycons.batches.storage.result_feed import ResultFeed
+from raycons.batches.storage.selection import UnitSelection
+from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
 from raycons.client.shell import AsyncClient
 from raycons.errors import BatchDeleted, Compacted, NoRoom
 from raycons.kv.entries import Entries, Entry
@@ -47,27 +47,27 @@ MADE = ROOT + b"made/"
 DRAFTS = ROOT + b"drafts/"
 DATA = ROOT + b"data/"
 
-RECORDS_AT_ONCE = 8  # that a reader fetches, each with some hundred KB
+RECORDS_PER_BATCH = 8  # that a reader fetches, each with some hundred KB
 SEPARATE_BYTES = 1000  # a longer selection or function is stored outside the description
-MARKS_AT_ONCE = 50  # with up to 32 KB each
+DIGESTS_PER_READ = 50  # with up to 32 KB each
 CHECK_S = 5.0  # the time without an answer after which a reader checks that the batch exists
 
 
-class Pace(msgspec.Struct, frozen=True):
+class Throughput(msgspec.Struct, frozen=True):
     """How fast a batch runs."""
 
     units_per_s: float = 0.0
     trouble: str = ""  # why no unit can run
 
 
-FULL_DISKS = Pace(trouble="the disks of the cluster are full: enlarge them, or delete data")
+FULL_DISKS = Throughput(trouble="the disks of the cluster are full: enlarge them, or delete data")
 
 
 class PageState(NamedTuple):
     """The coverage of a page, and the revision of the store that wrote it; 0: none has."""
 
     revision: int
-    coverage: Coverage
+    coverage: DoneBitmap
 
 
 class BatchRecords:
@@ -87,7 +87,7 @@ class BatchRecords:
 
     def inline(self, value: bytes) -> bytes | None:
         """What stands for a value in other records: itself; None: it is too long for them."""
-        return with_inlined(value) if len(value) <= self.record_bytes else None
+        return inline_value(value) if len(value) <= self.record_bytes else None
 
     async def put_long(self, value: bytes) -> bytes:
         """Store a value in parts; returns what stands for it in other records."""
@@ -109,11 +109,11 @@ class BatchRecords:
 
     async def packed_separately(self, value: bytes) -> bytes:
         """What stands for a value in the description, which has to stay short."""
-        return with_inlined(value) if len(value) <= SEPARATE_BYTES else await self.put_long(value)
+        return inline_value(value) if len(value) <= SEPARATE_BYTES else await self.put_long(value)
 
     async def drop_long(self, packed: bytes) -> None:
         """Delete a value that nothing stands for any more."""
-        if packed and inlined(packed) is None:
+        if packed and inlined_value(packed) is None:
             token, _ = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
             await self._write(
                 [self._kv.op.delete_range(prefix=self._data + f"long/{token}/".encode())]
@@ -121,7 +121,7 @@ class BatchRecords:
 
     async def unpacked(self, packed: bytes) -> bytes:
         """The value that `packed` stands for."""
-        value = inlined(packed)
+        value = inlined_value(packed)
         return await self.long(packed) if value is None else value
 
     def _part(self, token: str, number: int) -> bytes:
@@ -130,7 +130,7 @@ class BatchRecords:
     # --- the function and the inputs --------------------------------------------------------------
 
     async def function(self) -> tuple[str, bytes]:
-        """The present `Description.program`, and its function."""
+        """The present `BatchSpec.program`, and its function."""
         description, function = await self._described(lambda each: each.function)
         return description.program, function
 
@@ -156,7 +156,7 @@ class BatchRecords:
         kv, left = self._kv, dict(inputs)
         while left:
             entry = await self._inputs_entry(min(left))
-            stored = dict(enumerate(decode_inputs(entry), unit_of(entry.key)))
+            stored = dict(enumerate(decode_inputs(entry), unit_of_key(entry.key)))
             value = encode_list([left.get(unit, old) for unit, old in stored.items()])
             txn = kv.txn().when(kv.key(entry.key).mod_revision == entry.mod_revision)
             if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
@@ -165,13 +165,13 @@ class BatchRecords:
     async def marks(self, first: int) -> AsyncIterator[bytes]:
         """The digests of the units from `first` on, which is the first of an `add_inputs`."""
         start, end = self._at("marks", first), self._data + b"marks0"
-        async for entry in self._kv.scan(start=start, end=end, page=MARKS_AT_ONCE):
+        async for entry in self._kv.scan(start=start, end=end, page=DIGESTS_PER_READ):
             yield entry.value or b""
 
     async def inputs_with(self, unit: int) -> tuple[int, list[bytes]]:
         """The inputs that were stored together with that of `unit`, and the first one's unit."""
         entry = await self._inputs_entry(unit)
-        return unit_of(entry.key), decode_inputs(entry)
+        return unit_of_key(entry.key), decode_inputs(entry)
 
     async def _inputs_entry(self, unit: int) -> Entry[bytes]:
         found = await self._kv.range(
@@ -193,9 +193,9 @@ class BatchRecords:
             async for entry in self._kv.scan(
                 start=self._at("in", first + len(found)),
                 end=self._at("in", end),
-                page=RECORDS_AT_ONCE,
+                page=RECORDS_PER_BATCH,
             ):
-                if unit_of(entry.key) != first + len(found):
+                if unit_of_key(entry.key) != first + len(found):
                     break  # the batch was deleted meanwhile, and the history keeps none of its data
                 found += decode_inputs(entry)
         if len(found) < end - first:
@@ -204,36 +204,36 @@ class BatchRecords:
 
     # --- the description --------------------------------------------------------------------------
 
-    async def description(self) -> tuple[int, Description]:
+    async def description(self) -> tuple[int, BatchSpec]:
         """The description, and the revision that has stored it. Raises BatchDeleted."""
         entry = await self._kv.get_entry(self._owner)
         if entry is None:
             raise self._deleted()
-        return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=Description)
+        return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=BatchSpec)
 
-    async def whole_description(self) -> Description:
+    async def whole_description(self) -> BatchSpec:
         """The description with its selection inside, where no later start can delete that."""
         description, selection = await self._described(lambda each: each.selection or b"=")
         if not description.is_keyed:
             return description
-        return msgspec.structs.replace(description, selection=with_inlined(selection))
+        return msgspec.structs.replace(description, selection=inline_value(selection))
 
-    async def _described(self, part: Callable[[Description], bytes]) -> tuple[Description, bytes]:
+    async def _described(self, part: Callable[[BatchSpec], bytes]) -> tuple[BatchSpec, bytes]:
         """The description, and the value that a part of it stands for. Raises BatchDeleted."""
         while True:
             _, description = await self.description()
             with suppress(BatchDeleted):  # another program has just replaced it
                 return description, await self.unpacked(part(description))
 
-    async def selection(self, description: Description) -> Selection:
+    async def selection(self, description: BatchSpec) -> UnitSelection:
         """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
         if not description.is_keyed:
-            return Selection([(0, description.total)])
+            return UnitSelection([(0, description.total)])
         try:
-            return Selection.decode(await self.unpacked(description.selection))
+            return UnitSelection.decode(await self.unpacked(description.selection))
         except BatchDeleted:
             _, present = await self.description()
-            raise replaced(present) from None
+            raise inputs_replaced_error(present) from None
 
     # --- the versions of the function -------------------------------------------------------------
 
@@ -251,7 +251,7 @@ class BatchRecords:
         await self._write([self._kv.op.put(self._data + b"code", code)])
 
     async def put_code(
-        self, code: bytes | None, revision: int, description: Description | None, described_at: int
+        self, code: bytes | None, revision: int, description: BatchSpec | None, described_at: int
     ) -> bool:
         """Replace that record, the description, or both; None leaves one as it is.
 
@@ -273,16 +273,16 @@ class BatchRecords:
         """Which units of a page have an answer."""
         return _state(await self._kv.get_entry(self._page(page)))
 
-    async def pages(self) -> dict[int, Coverage]:
+    async def pages(self) -> dict[int, DoneBitmap]:
         """The coverage of all pages with an answer."""
         found = await self._kv.range(prefix=self._data + b"pages/")
-        return {unit_of(entry.key): _state(entry).coverage for entry in found}
+        return {unit_of_key(entry.key): _state(entry).coverage for entry in found}
 
     async def store(
         self,
         page: int,
         before: PageState,
-        change: Store,
+        change: StoreResults,
         conditions: Iterable[Condition] = (),
         steps: Iterable[Step] = (),
     ) -> tuple[bool, PageState]:
@@ -309,17 +309,17 @@ class BatchRecords:
         assert isinstance(entry, Entry | None)
         return False, _state(entry)
 
-    async def answers_from(self, first: int) -> list[Record]:
+    async def answers_from(self, first: int) -> list[ResultRecord]:
         """Some records that follow one another from the one that begins with unit `first`."""
-        records: list[Record] = []
+        records: list[ResultRecord] = []
         for entry in await self._stored(first, self._data + b"out0"):
-            if unit_of(entry.key) != first:
+            if unit_of_key(entry.key) != first:
                 break  # the next one is not there yet
             records.append(decode_record(entry))
             first += len(records[-1].answers)
         return records
 
-    async def record_with(self, unit: int) -> Record | None:
+    async def record_with(self, unit: int) -> ResultRecord | None:
         """The record that has the answer of a unit."""
         found = await self._kv.range(
             start=self._at("out", unit // PAGE * PAGE),
@@ -328,10 +328,10 @@ class BatchRecords:
             descending=True,
             counted=False,
         )
-        record = decode_record(found[0]) if found else Record(0, [])
+        record = decode_record(found[0]) if found else ResultRecord(0, [])
         return record if unit < record.first + len(record.answers) else None
 
-    async def answers_of(self, page: int) -> AsyncIterator[tuple[int, Record]]:
+    async def answers_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
         """All records of a page, with the revisions that stored them."""
         first = page * PAGE
         while True:
@@ -340,19 +340,19 @@ class BatchRecords:
                 record = decode_record(entry)
                 yield entry.mod_revision, record
                 first = record.first + len(record.answers)
-            if len(found) < RECORDS_AT_ONCE:
+            if len(found) < RECORDS_PER_BATCH:
                 return
 
     async def _stored(self, first: int, end: bytes) -> Entries[bytes]:
         """The next few records, from unit `first` to before the key `end`."""
         start = self._at("out", first)
-        return await self._kv.range(start=start, end=end, limit=RECORDS_AT_ONCE, counted=False)
+        return await self._kv.range(start=start, end=end, limit=RECORDS_PER_BATCH, counted=False)
 
     async def replace(
         self,
         page: int,
         before: PageState,
-        change: Store,
+        change: StoreResults,
         first: int,
         revision: int,
         *conditions: Condition,
@@ -372,7 +372,9 @@ class BatchRecords:
         """Delete all answers of a page; as `store`."""
         start, end = self._at("out", page * PAGE), self._at("out", (page + 1) * PAGE)
         steps = [self._kv.op.delete_range(start=start, end=end)]
-        return (await self.store(page, before, Store(Coverage(), []), [condition], steps))[0]
+        return (await self.store(page, before, StoreResults(DoneBitmap(), []), [condition], steps))[
+            0
+        ]
 
     async def put_deaths(self, page: int, deaths: bytes) -> None:
         """Store the deaths of workers in a page."""
@@ -381,19 +383,19 @@ class BatchRecords:
     async def deaths(self) -> dict[int, bytes]:
         """The stored deaths, by page."""
         found = await self._kv.range(prefix=self._data + b"deaths/")
-        return {unit_of(entry.key): entry.value or b"" for entry in found}
+        return {unit_of_key(entry.key): entry.value or b"" for entry in found}
 
-    async def put_pace(self, pace: Pace) -> None:
+    async def put_pace(self, pace: Throughput) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""
         try:
             await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
         except NoRoom:
             await self._kv.delete(self._data + b"pace")
 
-    async def pace(self) -> Pace:
+    async def pace(self) -> Throughput:
         """The last stored pace."""
         found = await self._kv.get(self._data + b"pace")
-        return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Pace)
+        return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
 
     async def revision(self) -> int:
         """The store's revision."""
@@ -413,9 +415,9 @@ class BatchRecords:
                 return True
         return False
 
-    def news(self) -> News:
+    def news(self) -> ResultFeed:
         """All records, in the order in which they were stored."""
-        return News(self._kv, self._data + b"out/", RECORDS_AT_ONCE, CHECK_S)
+        return ResultFeed(self._kv, self._data + b"out/", RECORDS_PER_BATCH, CHECK_S)
 
     # --- keys -------------------------------------------------------------------------------------
 
@@ -441,17 +443,17 @@ class BatchRecords:
         return BatchDeleted(f"the batch with the identity {self.id} was deleted")
 
 
-def with_inlined(value: bytes) -> bytes:
+def inline_value(value: bytes) -> bytes:
     """What stands for a value and contains it."""
     return b"=" + value
 
 
-def inlined(packed: bytes) -> bytes | None:
+def inlined_value(packed: bytes) -> bytes | None:
     """The value, if `packed` has it inside; None: it is stored in parts."""
     return packed[1:] if packed[:1] == b"=" else None
 
 
 def _state(entry: Entry[bytes] | None) -> PageState:
     if entry is None:
-        return PageState(0, Coverage())
-    return PageState(entry.mod_revision, Coverage.decode(entry.value or b""))
+        return PageState(0, DoneBitmap())
+    return PageState(entry.mod_revision, DoneBitmap.decode(entry.value or b""))

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import deque
 
-from raycons.batches.core.execution import Record
-from raycons.batches.storage.encoding import decode_answers, decode_record, unit_of
+from raycons.batches.core.execution import ResultRecord
+from raycons.batches.storage.encoding import decode_record, decode_results, unit_of_key
 from raycons.errors import Compacted
 from raycons.kv.entries import Entry
 from raycons.kv.handle import AsyncKv
 from raycons.kv.watch import AsyncWatch
 
 
-class News:
+class ResultFeed:
     """Follows the records of a batch. Each is returned at least once."""
 
     def __init__(self, kv: AsyncKv[bytes], prefix: bytes, page: int, timeout_s: float) -> None:
@@ -26,7 +26,7 @@ class News:
         self._revision = 0  # of the first look
         self._watch: AsyncWatch[bytes] | None = None
 
-    async def next(self) -> Record | None:
+    async def next(self) -> ResultRecord | None:
         """The next record; None: some seconds have passed without one."""
         while True:
             if self._unread:
@@ -46,7 +46,7 @@ class News:
                 self._after, self._revision, self._watch = self._prefix, 0, None
                 continue
             if change.value is not None:
-                return Record(unit_of(change.key), decode_answers(change.value))
+                return ResultRecord(unit_of_key(change.key), decode_results(change.value))
 
     async def _read_present(self, after: bytes) -> None:
         found = await self._kv.range(

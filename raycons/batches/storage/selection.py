@@ -14,10 +14,10 @@ from functools import cached_property
 
 import msgspec
 
-from raycons.batches.core.bitmaps import PAGE, span
+from raycons.batches.core.bitmaps import PAGE, range_bitmap
 
 
-class Selection:
+class UnitSelection:
     """Some units of a batch, each once."""
 
     def __init__(self, chains: Iterable[tuple[int, int]]) -> None:
@@ -28,7 +28,7 @@ class Selection:
         for first, length in self._chains:
             for page in range(first // PAGE, (first + length - 1) // PAGE + 1):
                 start = max(first - page * PAGE, 0)
-                self.pages[page] |= span(start, min(first + length - page * PAGE, PAGE))
+                self.pages[page] |= range_bitmap(start, min(first + length - page * PAGE, PAGE))
 
     @cached_property
     def units(self) -> array[int]:
@@ -39,10 +39,10 @@ class Selection:
         return units
 
     @classmethod
-    def decode(cls, data: bytes) -> Selection:
+    def decode(cls, data: bytes) -> UnitSelection:
         """The selection with this stored form.
 
-        >>> Selection.decode(encode([7, 8, 9, 2])).units.tolist()
+        >>> UnitSelection.decode(encode([7, 8, 9, 2])).units.tolist()
         [7, 8, 9, 2]
         """
         return cls(msgspec.msgpack.decode(data, type=list[tuple[int, int]]))
@@ -55,10 +55,10 @@ class Selection:
 
 def encode(units: Iterable[int]) -> bytes:
     """The stored form of a selection."""
-    return msgspec.msgpack.encode([*_chains(units)])
+    return msgspec.msgpack.encode([*_consecutive_ranges(units)])
 
 
-def _chains(units: Iterable[int]) -> Iterator[tuple[int, int]]:
+def _consecutive_ranges(units: Iterable[int]) -> Iterator[tuple[int, int]]:
     first = length = 0
     for unit in units:
         if unit != first + length:

@@ -7,7 +7,7 @@ import msgspec
 from raycons.errors import BadArgument, BatchCancelled, BatchDeleted
 
 
-class Description(msgspec.Struct, frozen=True):
+class BatchSpec(msgspec.Struct, frozen=True):
     """A batch, apart from its data."""
 
     name: str
@@ -33,7 +33,7 @@ class Description(msgspec.Struct, frozen=True):
     paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
     later_delays_s: tuple[float, ...] = ()  # after further attempts; the last delay repeats
 
-    def has_other_code(self, before: Description) -> bool:
+    def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that description."""
         if self.fingerprint and before.fingerprint and self.fingerprint != before.fingerprint:
             return True
@@ -55,13 +55,13 @@ Deleted = BatchDeleted
 Cancelled = BatchCancelled
 
 
-class Replaced(BadArgument):
+class InputsReplaced(BadArgument):
     """The batch has other inputs now, without some that have no answer."""
 
 
-def replaced(description: Description) -> Replaced:
+def inputs_replaced_error(description: BatchSpec) -> InputsReplaced:
     """The error for those who wait for an input that the batch has no longer."""
-    return Replaced(
+    return InputsReplaced(
         f"batch {description.name!r} was started again without some of these inputs: "
         f"cluster.batch({description.name!r}) has the present ones"
     )

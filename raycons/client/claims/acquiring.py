@@ -10,48 +10,52 @@ from functools import partial
 from typing import Any
 
 from raycons import errors
-from raycons.client.claims.presence import Holder, Presence, ignore
+from raycons.client.claims.presence import ClaimHandle, ClaimSession, ignore
 from raycons.client.requests import outcome
 
 OnLost = Callable[[str], object]  # called with the reason
 
-ANSWER_S = 10.0  # the timeout of the cluster's answer, if the caller does not wait for the grant
+REPLY_TIMEOUT_S = (
+    10.0  # the timeout of the cluster's answer, if the caller does not wait for the grant
+)
 
 
-async def acquire(presence: Presence, holder: Holder, name: str, timeout: float | None) -> bool:
+async def acquire(
+    presence: ClaimSession, holder: ClaimHandle, name: str, timeout: float | None
+) -> bool:
     """Make a claim on `name`; returns whether it was granted within `timeout` seconds.
 
     Otherwise, and if this is cancelled, the claim is withdrawn. A granted claim can be lost before
-    this returns: see `Presence.is_held`.
+    this returns: see `ClaimSession.is_held`.
     """
     granted: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
     holder.granted = partial(_resolve, granted)
     presence.claim(holder)
     try:
-        async with asyncio.timeout(timeout if holder.waits else timeout or ANSWER_S):
+        async with asyncio.timeout(timeout if holder.waits else timeout or REPLY_TIMEOUT_S):
             result = await granted
     except TimeoutError:
         presence.release(holder, ignore)
         if holder.waits or timeout:
             return False
         raise errors.Unavailable.timed_out(
-            f"the cluster did not answer within {ANSWER_S:g} s whether {name!r} is free;"
+            f"the cluster did not answer within {REPLY_TIMEOUT_S:g} s whether {name!r} is free;"
             " it was not acquired: a majority of the members may be down"
         ) from None
     except asyncio.CancelledError:
         presence.release(holder, ignore)
         raise
     if not isinstance(result, int):
-        raise outcome.raised(result)
+        raise outcome.to_exception(result)
     return result > 0
 
 
-async def resume(presence: Presence, lost: Holder) -> bool:
+async def resume(presence: ClaimSession, lost: ClaimHandle) -> bool:
     """Claim again what was lost with its lease; False if another program has had it since."""
     resumed: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
     presence.resume(lost, partial(_resolve, resumed))
     try:
-        async with asyncio.timeout(ANSWER_S):
+        async with asyncio.timeout(REPLY_TIMEOUT_S):
             return await resumed
     except (TimeoutError, asyncio.CancelledError) as error:
         presence.release(lost, ignore)
@@ -60,7 +64,7 @@ async def resume(presence: Presence, lost: Holder) -> bool:
         return False
 
 
-async def release(presence: Presence, holder: Holder) -> bool | errors.OutcomeUnknown:
+async def release(presence: ClaimSession, holder: ClaimHandle) -> bool | errors.OutcomeUnknown:
     """Release a claim; returns False if another program has had the same before.
 
     If the lease ended before the release arrived, the claim is resumed, and released again. If

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from raycons.client.claims.leases import Leases, Then
-from raycons.client.claims.presence import Presence
+from raycons.client.claims.leases import Callback, LeaseKeeper
+from raycons.client.claims.presence import ClaimSession
 from raycons.client.timers import call_later
 from raycons.endings import before_ray_ends, others_run
 from raycons.errors import ClusterLost, RayconsError
@@ -34,7 +34,7 @@ GRACE_S = 0.25
 END_LEASES_S = 0.5  # how long a client that closes tries to end its leases
 
 
-class Owner(msgspec.Struct, frozen=True):
+class LeaseOwner(msgspec.Struct, frozen=True):
     """The program that holds a lease, as other programs see it."""
 
     host: str
@@ -42,23 +42,23 @@ class Owner(msgspec.Struct, frozen=True):
     program: str
 
     @classmethod
-    def here(cls) -> Owner:
+    def here(cls) -> LeaseOwner:
         """This process."""
         program = os.path.basename(sys.argv[0] if sys.argv and sys.argv[0] else sys.executable)
         return cls(socket.gethostname()[:64], os.getpid(), printable(program)[:64])
 
 
-class Coordinator:
+class LeaseManager:
     """The leases and claims of one client."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
         self._loop = asyncio.get_running_loop()
         self._under_way: set[Future[Any]] = set()  # operations only, without questions
-        self.leases = Leases(self, msgspec.msgpack.encode(Owner.here()))
-        self.presence = Presence(self, self.leases, cluster=client.cluster)
+        self.leases = LeaseKeeper(self, msgspec.msgpack.encode(LeaseOwner.here()))
+        self.presence = ClaimSession(self, self.leases, cluster=client.cluster)
         _coordinators.add(self)
-        before_ray_ends(_give_back)
+        before_ray_ends(_release_at_exit)
 
     async def close(self, lost: ClusterLost | None = None) -> None:
         """End all leases, and wait up to `END_LEASES_S` until the cluster has ended them, too.
@@ -90,7 +90,7 @@ class Coordinator:
         """See Ports."""
         call_later(self._loop, seconds, call)
 
-    def submit(self, operation: Coordination, timeout_s: float, then: Then) -> None:
+    def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
         """See Ports."""
         try:
             done = self._client.begin(operation, timeout_s).done
@@ -101,7 +101,7 @@ class Coordinator:
         done.add_done_callback(self._under_way.discard)
         done.add_done_callback(lambda done: then(_outcome(done)))
 
-    def ask(self, question: Question, then: Then) -> None:
+    def ask(self, question: Question, then: Callback) -> None:
         """See Ports."""
         try:
             done = self._client.begin_question(question).done
@@ -120,11 +120,11 @@ class Coordinator:
         return GRACE_S
 
 
-_coordinators: weakref.WeakSet[Coordinator] = weakref.WeakSet()
+_coordinators: weakref.WeakSet[LeaseManager] = weakref.WeakSet()
 os.register_at_fork(after_in_child=_coordinators.clear)  # the parent still holds everything
 
 
-def _give_back() -> None:
+def _release_at_exit() -> None:
     """Release what this program holds when it ends, before it leaves Ray.
 
     Otherwise others would wait while Ray ends, and over actor calls until the leases run out. But a

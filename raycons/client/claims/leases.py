@@ -21,17 +21,24 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from raycons import errors
-from raycons.machines.kv.coordination import Alive, End, Grant, Granted, Renew, Renewed
+from raycons.machines.kv.coordination import (
+    GrantLease,
+    LeaseGranted,
+    LeasesRenewed,
+    RenewLeases,
+    RevokeLease,
+    WaitForLeaseEnd,
+)
 from raycons.machines.kv.formats import Coordination, Question
 
-Then = Callable[[Any], None]  # called with the result, or with the exception
+Callback = Callable[[Any], None]  # called with the result, or with the exception
 
 RENEWALS = 3  # for each time to live, so that two may fail
 RETRY_S = 0.05  # between attempts that failed at once
-TOGETHER = 1000  # the most leases that one operation renews
+RENEWAL_BATCH = 1000  # the most leases that one operation renews
 
 
-class Ports(Protocol):
+class LeaseEnvironment(Protocol):
     """The environment of the leases: a clock, timers, and the client."""
 
     def now(self) -> float:
@@ -40,10 +47,10 @@ class Ports(Protocol):
     def after(self, seconds: float, call: Callable[[], None]) -> None:
         """Call `call` later, never synchronously."""
 
-    def submit(self, operation: Coordination, timeout_s: float, then: Then) -> None:
+    def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
         """Carry out an operation."""
 
-    def ask(self, question: Question, then: Then) -> None:
+    def ask(self, question: Question, then: Callback) -> None:
         """Ask a question that the leader answers when there is news."""
 
     def holds(self, leases: tuple[int, ...]) -> None:
@@ -53,7 +60,7 @@ class Ports(Protocol):
         """How long the leader waits for this client after its connection has ended."""
 
 
-class Lease:
+class ClientLease:
     """A lease that was granted to this client."""
 
     __slots__ = (
@@ -100,19 +107,19 @@ class Lease:
         return True
 
 
-class Leases:
+class LeaseKeeper:
     """Grants, renews and ends leases for one client."""
 
-    def __init__(self, ports: Ports, owner: bytes = b"") -> None:
+    def __init__(self, ports: LeaseEnvironment, owner: bytes = b"") -> None:
         """`owner` describes this program in listings of leases."""
         self._ports = ports
         self._owner = owner
-        self._leases: dict[int, Lease] = {}
+        self._leases: dict[int, ClientLease] = {}
         self._rings_at = math.inf
         self._reports = False  # whether it will report to the members what it holds
         self._closed = False
 
-    def grant(self, ttl_s: float, granted: Then, lost: Callable[[str], None]) -> None:
+    def grant(self, ttl_s: float, granted: Callback, lost: Callable[[str], None]) -> None:
         """Begin a lease; calls `granted` with a Lease, or with an exception.
 
         `lost` is called once, with the reason, when the lease ends, unless `end` ended it.
@@ -120,12 +127,12 @@ class Leases:
         sent_at = self._ports.now()
 
         def answered(result: Any) -> None:
-            if not isinstance(result, Granted):
+            if not isinstance(result, LeaseGranted):
                 granted(result)
                 return
-            lease = Lease(result.lease, ttl_s, sent_at, lost)
+            lease = ClientLease(result.lease, ttl_s, sent_at, lost)
             if self._closed:  # `close` did not end this lease
-                self._ports.submit(End(lease.id), ttl_s, _ignore)
+                self._ports.submit(RevokeLease(lease.id), ttl_s, _ignore)
                 granted(errors.Closed("the client was closed"))
                 return
             self._leases[lease.id] = lease
@@ -134,9 +141,9 @@ class Leases:
             self._stay_connected(lease)
             granted(lease)
 
-        self._ports.submit(Grant(round(ttl_s * 1e6), self._owner), ttl_s, answered)
+        self._ports.submit(GrantLease(round(ttl_s * 1e6), self._owner), ttl_s, answered)
 
-    def end(self, lease: Lease, then: Then) -> None:
+    def end(self, lease: ClientLease, then: Callback) -> None:
         """End a lease; calls `then` with whether it had lasted until now, or with an exception."""
         if lease.ended:
             then(False)
@@ -144,7 +151,7 @@ class Leases:
         self._forget(lease)
         self._end(lease, then)
 
-    def has_run_out(self, lease: Lease) -> bool:
+    def has_run_out(self, lease: ClientLease) -> bool:
         """Whether the lease has ended, or its time has passed by this client's clock."""
         now = self._ports.now()
         if lease.ended or now < lease.expires_at:
@@ -155,11 +162,11 @@ class Leases:
             self.lose(lease, f"the cluster could not be reached for {lease.ttl_s:g} s")
         return lease.ended
 
-    def lose(self, lease: Lease, reason: str) -> None:
+    def lose(self, lease: ClientLease, reason: str) -> None:
         """Treat the lease as ended."""
         if not lease.ended:
             self._forget(lease)
-            self._ports.submit(End(lease.id), lease.ttl_s, _ignore)
+            self._ports.submit(RevokeLease(lease.id), lease.ttl_s, _ignore)
             lease.lost(reason)
 
     def close(self) -> None:
@@ -174,7 +181,7 @@ class Leases:
             lease.given_back = True
             self.end(lease, _ignore)
 
-    def _forget(self, lease: Lease) -> None:
+    def _forget(self, lease: ClientLease) -> None:
         lease.ended = True
         del self._leases[lease.id]
         self._report()
@@ -189,16 +196,16 @@ class Leases:
         self._reports = False
         self._ports.holds(tuple(self._leases))
 
-    def _end(self, lease: Lease, then: Then) -> None:
+    def _end(self, lease: ClientLease, then: Callback) -> None:
         """Retry until the cluster answers, or the lease has expired."""
 
         def ended(result: Any) -> None:
-            if is_passing(result) and self._ports.now() < lease.expires_at:
+            if is_transient(result) and self._ports.now() < lease.expires_at:
                 self._ports.after(RETRY_S, lambda: self._end(lease, then))
             else:
                 then(result if isinstance(result, Exception) else result.ended)
 
-        self._ports.submit(End(lease.id), lease.ttl_s, ended)
+        self._ports.submit(RevokeLease(lease.id), lease.ttl_s, ended)
 
     # --- renewal ----------------------------------------------------------------------------------
 
@@ -218,48 +225,48 @@ class Leases:
         # Include leases that are due soon, so that leases granted one by one share renewals.
         leases = self._leases.values()
         due = [each for each in leases if each.renew_at - each.ttl_s / RENEWALS / 4 <= now]
-        for first in range(0, len(due), TOGETHER):
-            self._renew(due[first : first + TOGETHER], now)
+        for first in range(0, len(due), RENEWAL_BATCH):
+            self._renew(due[first : first + RENEWAL_BATCH], now)
         if self._leases:
             self._ring_at(min(min(each.renew_at, each.expires_at) for each in leases))
 
-    def _renew(self, leases: list[Lease], now: float) -> None:
+    def _renew(self, leases: list[ClientLease], now: float) -> None:
         timeout_s = min(lease.ttl_s for lease in leases) / RENEWALS
         for lease in leases:
             lease.renew_at = now + lease.ttl_s / RENEWALS
 
         def renewed(result: Any) -> None:
-            ended = result.ended if isinstance(result, Renewed) else ()
+            ended = result.ended if isinstance(result, LeasesRenewed) else ()
             for lease in leases:
                 if lease.ended:
                     continue
                 if lease.id in ended:
                     self.lose(lease, "its lease has ended")
-                elif isinstance(result, Renewed):
+                elif isinstance(result, LeasesRenewed):
                     lease.renewed(now)
                 else:
                     lease.renew_at = self._ports.now() + RETRY_S
                     self._ring_at(lease.renew_at)
 
-        self._ports.submit(Renew(tuple(lease.id for lease in leases)), timeout_s, renewed)
+        self._ports.submit(RenewLeases(tuple(lease.id for lease in leases)), timeout_s, renewed)
 
-    def _stay_connected(self, lease: Lease) -> None:
+    def _stay_connected(self, lease: ClientLease) -> None:
         """Keep a question open; its connection shows the cluster that this client is alive."""
 
         def answered(result: Any) -> None:
             if lease.ended:
                 return
-            if isinstance(result, Renewed) and result.ended:
+            if isinstance(result, LeasesRenewed) and result.ended:
                 self.lose(lease, "its lease has ended")
-            elif isinstance(result, Renewed):
+            elif isinstance(result, LeasesRenewed):
                 self._stay_connected(lease)
             else:
                 self._ports.after(RETRY_S, lambda: self._stay_connected(lease))
 
-        self._ports.ask(Alive(lease.id, round(self._ports.grace_s() * 1e6)), answered)
+        self._ports.ask(WaitForLeaseEnd(lease.id, round(self._ports.grace_s() * 1e6)), answered)
 
 
-def is_passing(result: Any) -> bool:
+def is_transient(result: Any) -> bool:
     """Whether to retry after `result`; all operations on leases can be repeated."""
     if isinstance(result, errors.Closed):
         return False

@@ -20,11 +20,18 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.leases import RETRY_S, Lease, Leases, Ports, Then, is_passing
-from raycons.machines.kv.additions import Resume
+from raycons.client.claims.leases import (
+    RETRY_S,
+    Callback,
+    ClientLease,
+    LeaseEnvironment,
+    LeaseKeeper,
+    is_transient,
+)
+from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Failed, Failure
-from raycons.machines.kv.coordination import Claimed, Ended, Release, Standing
+from raycons.machines.kv.commands import Failed, FailureCode
+from raycons.machines.kv.coordination import ClaimState, GetClaimState, Release, Revoked
 from raycons.machines.kv.formats import Coordination, Question
 
 LEARN_S = 30.0  # how long after the end of a lease a release still waits for its answer
@@ -45,10 +52,10 @@ class ClaimRelease(msgspec.Struct, frozen=True):
 
     def missing(self, result: Any) -> Container[int]:
         """The numbers of the claims that the operation is not known to have ended."""
-        return () if isinstance(result, Ended) and result.ended else {*self.numbers}
+        return () if isinstance(result, Revoked) and result.ended else {*self.numbers}
 
 
-class Holder:
+class ClaimHandle:
     """A claim of this client, from the request to the release.
 
     request    the operation that makes the claim; its `lease` and `number` are filled in
@@ -78,9 +85,9 @@ class Holder:
         self.waits = waits
         self.at_most_s = at_most_s
         self.count = 1  # of the claims that the request may make, under consecutive numbers
-        self.granted: Then = ignore
+        self.granted: Callback = ignore
         self.lost: Callable[[str], None] = ignore
-        self.tenure: _Tenure | None = None
+        self.tenure: _LeaseClaims | None = None
         self.number = 0
         self.token = 0
         self.given_up = False
@@ -97,10 +104,10 @@ class Holder:
         """The request under this id."""
         return msgspec.structs.replace(self.request, lease=claim[0], number=claim[1])
 
-    def note(self, answer: Claimed) -> None:
+    def note(self, answer: ClaimState) -> None:
         """An answer has arrived, which may be too old to rely on."""
 
-    def accept(self, answer: Claimed) -> Sequence[Holder]:
+    def accept(self, answer: ClaimState) -> Sequence[ClaimHandle]:
         """The claim is granted; returns the other claims that its request has made."""
         return ()
 
@@ -117,12 +124,12 @@ class Holder:
         return ClaimRelease((self.number,))
 
 
-class _Tenure:
+class _LeaseClaims:
     """One lease, and the claims under it."""
 
-    def __init__(self, lease: Lease) -> None:
+    def __init__(self, lease: ClientLease) -> None:
         self.lease = lease
-        self.holders: dict[int, Holder] = {}  # by the number of their claim
+        self.holders: dict[int, ClaimHandle] = {}  # by the number of their claim
         self.unsettled: set[int] = set()  # claims with requests that may still arrive
         self.last_number = 0
 
@@ -131,25 +138,25 @@ class _Tenure:
         return min(self.unsettled, default=self.last_number + 1)
 
 
-class Presence:
+class ClaimSession:
     """Claims under this client's lease."""
 
     def __init__(
-        self, ports: Ports, leases: Leases, ttl_s: float = 10.0, cluster: str = ""
+        self, ports: LeaseEnvironment, leases: LeaseKeeper, ttl_s: float = 10.0, cluster: str = ""
     ) -> None:
         """`ttl_s`: how long a silent client keeps its locks."""
         self.cluster = cluster  # its uuid
         self._ports = ports
         self._leases = leases
         self._ttl_s = ttl_s
-        self._tenure: _Tenure | None = None
+        self._tenure: _LeaseClaims | None = None
         self._granting = False
-        self._waiting: list[Holder] = []  # for a lease
+        self._waiting: list[ClaimHandle] = []  # for a lease
         self._closed: errors.RayconsError | None = None  # what claims that waited were told
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def claim(self, holder: Holder) -> None:
+    def claim(self, holder: ClaimHandle) -> None:
         """Make a claim, under a new lease if there is none."""
         if self._tenure is not None:
             self._send(self._tenure, holder)
@@ -159,7 +166,7 @@ class Presence:
             self._granting = True
             self._grant()
 
-    def release(self, holder: Holder, then: Then) -> None:
+    def release(self, holder: ClaimHandle, then: Callback) -> None:
         """Release a claim, or stop waiting; calls `then` with whether it was held until now.
 
         That is OutcomeUnknown if the lease has ended since, and the cluster has not answered.
@@ -167,9 +174,9 @@ class Presence:
         beside, holder.beside = holder.beside, ()
         self.release_all([(holder, then), *((each, ignore) for each in beside)])
 
-    def release_all(self, releases: Sequence[tuple[Holder, Then]]) -> None:
+    def release_all(self, releases: Sequence[tuple[ClaimHandle, Callback]]) -> None:
         """As `release` for each of these, in as few operations as possible."""
-        groups: dict[tuple[_Tenure, Hashable], list[tuple[Holder, Then]]] = {}
+        groups: dict[tuple[_LeaseClaims, Hashable], list[tuple[ClaimHandle, Callback]]] = {}
         for holder, then in releases:
             tenure, held = holder.tenure, holder.token > 0
             holder.given_up = True
@@ -188,17 +195,17 @@ class Presence:
             thens = {holder.number: then for holder, then in group}
             self._release(tenure, holders[0].release_of(holders), thens)
 
-    def forget(self, holder: Holder) -> None:
+    def forget(self, holder: ClaimHandle) -> None:
         """Another operation of this client has ended a granted claim."""
         if holder.tenure is not None and self.is_held(holder):
             self._remove(holder.tenure, holder)
         holder.given_up = True
 
-    def is_held(self, holder: Holder) -> bool:
+    def is_held(self, holder: ClaimHandle) -> bool:
         """Whether a granted claim was neither lost nor released."""
         return holder.tenure is not None and holder.tenure.holders.get(holder.number) is holder
 
-    def resume(self, holder: Holder, then: Callable[[bool], None]) -> None:
+    def resume(self, holder: ClaimHandle, then: Callable[[bool], None]) -> None:
         """Claim again what was lost with its lease; calls `then` with whether it is held now.
 
         It is not if anybody else has claimed the same since, or if the group cannot tell.
@@ -207,18 +214,18 @@ class Presence:
             then(False)
             return
         holder.given_up = False
-        holder.request = Resume(0, 0, holder.claim[0], holder.token)
+        holder.request = ResumeClaim(0, 0, holder.claim[0], holder.token)
         holder.waits, holder.at_most_s, holder.count = False, 0.0, 1
         holder.granted = lambda result: then(isinstance(result, int) and result > 0)
         holder.token = 0
         self.claim(holder)
 
-    def ask(self, question: Question, then: Then) -> None:
+    def ask(self, question: Question, then: Callback) -> None:
         """Ask about holders."""
         self._ports.ask(question, then)
 
     def close(self, lost: errors.ClusterLost | None = None) -> None:
-        """Fail the claims that wait. The others are lost with the lease (`Leases.close`).
+        """Fail the claims that wait. The others are lost with the lease (`LeaseKeeper.close`).
 
         `lost`: why there is no cluster any more.
         """
@@ -237,10 +244,10 @@ class Presence:
                 return
             self._granting = False
             waiting, self._waiting = self._waiting, []
-            if isinstance(result, Lease):
-                self._tenure = tenure = _Tenure(result)
+            if isinstance(result, ClientLease):
+                self._tenure = tenure = _LeaseClaims(result)
             for holder in waiting:
-                if isinstance(result, Lease):
+                if isinstance(result, ClientLease):
                     self._send(tenure, holder)
                 else:
                     holder.granted(result)
@@ -262,7 +269,7 @@ class Presence:
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def _send(self, tenure: _Tenure, holder: Holder) -> None:
+    def _send(self, tenure: _LeaseClaims, holder: ClaimHandle) -> None:
         """Send a claim under a lease, with a new number."""
         holder.tenure, holder.number = tenure, tenure.last_number + 1
         tenure.last_number += holder.count
@@ -270,7 +277,7 @@ class Presence:
         self._claim(tenure, holder, holder.number)
 
     def _claim(
-        self, tenure: _Tenure, holder: Holder, number: int, may_be_late: bool = False
+        self, tenure: _LeaseClaims, holder: ClaimHandle, number: int, may_be_late: bool = False
     ) -> None:
         """Send a claim until the cluster answers.
 
@@ -292,37 +299,37 @@ class Presence:
 
         self._ports.submit(holder.operation((tenure.lease.id, number)), self._ttl_s, claimed)
 
-    def _claim_answered(self, tenure: _Tenure, holder: Holder, result: Any) -> None:
+    def _claim_answered(self, tenure: _LeaseClaims, holder: ClaimHandle, result: Any) -> None:
         """Handle an answer about a claim, unless its lease has expired, as after a long pause."""
         if self._leases.has_run_out(tenure.lease) or holder.given_up:
             return
-        if isinstance(result, Claimed):
+        if isinstance(result, ClaimState):
             holder.note(result)
-        if isinstance(result, Failed) and result.reason is Failure.LEASE_ENDED:
+        if isinstance(result, Failed) and result.reason is FailureCode.LEASE_ENDED:
             self._leases.lose(tenure.lease, "its lease has ended")
         elif tenure.lease.in_doubt:  # this answer may be old
             self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
-        elif isinstance(result, Claimed) and result.token and not holder.token:
+        elif isinstance(result, ClaimState) and result.token and not holder.token:
             self._hold(tenure, holder, result)
             holder.granted(result.token)
-        elif isinstance(result, Claimed) and (result.waits or result.token):
+        elif isinstance(result, ClaimState) and (result.waits or result.token):
             self._wait(tenure, holder)  # nothing changed
-        elif isinstance(result, Claimed) and holder.token:
+        elif isinstance(result, ClaimState) and holder.token:
             self._remove(tenure, holder)
             holder.lost(f"it was held for more than {holder.at_most_s:g} s")
-        elif _may_be_granted_later(result) or (holder.token and is_passing(result)):
+        elif _may_be_granted_later(result) or (holder.token and is_transient(result)):
             self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
         elif isinstance(result, errors.Unreachable):
             self.release(holder, ignore)  # it may have a place in the queue
             holder.granted(result)
         else:
             self._remove(tenure, holder)
-            if isinstance(result, Claimed) and holder.waits:
+            if isinstance(result, ClaimState) and holder.waits:
                 self.claim(holder)  # the lease expired before the grant arrived
             else:
-                holder.granted(0 if isinstance(result, Claimed) else result)
+                holder.granted(0 if isinstance(result, ClaimState) else result)
 
-    def _remove(self, tenure: _Tenure, holder: Holder) -> None:
+    def _remove(self, tenure: _LeaseClaims, holder: ClaimHandle) -> None:
         """Remove an ended claim.
 
         If a request for it may still arrive, release it in the cluster, too: that request would
@@ -332,7 +339,7 @@ class Presence:
         if holder.number in tenure.unsettled:
             self._release(tenure, holder.withdrawal(), {})
 
-    def _hold(self, tenure: _Tenure, first: Holder, answer: Claimed) -> None:
+    def _hold(self, tenure: _LeaseClaims, first: ClaimHandle, answer: ClaimState) -> None:
         """Hold a granted claim, and those beside it, which have the next numbers and tokens."""
         first.beside = first.accept(answer)
         for step, holder in enumerate((first, *first.beside)):
@@ -342,21 +349,21 @@ class Presence:
             if holder.at_most_s:
                 self._wait(tenure, holder)
 
-    def _wait(self, tenure: _Tenure, holder: Holder) -> None:
+    def _wait(self, tenure: _LeaseClaims, holder: ClaimHandle) -> None:
         """Wait for the cluster to grant or end the claim."""
         if not (tenure.lease.ended or holder.given_up):
-            standing = Standing(tenure.lease.id, holder.number, holder.token)
+            standing = GetClaimState(tenure.lease.id, holder.number, holder.token)
             self._ports.ask(standing, lambda result: self._claim_answered(tenure, holder, result))
 
-    def _withdraw(self, tenure: _Tenure, holder: Holder, then: Then) -> None:
+    def _withdraw(self, tenure: _LeaseClaims, holder: ClaimHandle, then: Callback) -> None:
         """End a claim that waits, as far as this client knows, and any that were made beside it."""
         self._release(tenure, holder.withdrawal(), {holder.number: lambda ended: then(False)})
 
     def _release(
         self,
-        tenure: _Tenure,
+        tenure: _LeaseClaims,
         release: ClaimRelease,
-        thens: Mapping[int, Then],
+        thens: Mapping[int, Callback],
         may_be_done: bool = False,
     ) -> None:
         """End claims; calls `thens` by their numbers as `release` does.
@@ -372,7 +379,7 @@ class Presence:
                 for each in fallback:
                     own = {number: thens[number] for number in each.numbers if number in thens}
                     self._release(tenure, each, own, may_be_done)
-            elif is_passing(result) and not tenure.lease.ended:
+            elif is_transient(result) and not tenure.lease.ended:
                 self._ports.after(RETRY_S, partial(self._release, tenure, release, thens, in_doubt))
             else:
                 missing = release.missing(result)
@@ -380,7 +387,7 @@ class Presence:
                     if number not in missing:
                         then(True)
                     elif in_doubt and tenure.lease.ended:
-                        then(_unanswered())
+                        then(_unanswered_error())
                     else:
                         then(in_doubt)  # while the lease lasts, only its owner ends the claim
 
@@ -393,10 +400,10 @@ def ignore(result: Any) -> None:
 
 def _may_be_granted_later(result: Any) -> bool:
     """Whether a claim goes on waiting after `result`."""
-    return is_passing(result) and not isinstance(result, errors.Unreachable)
+    return is_transient(result) and not isinstance(result, errors.Unreachable)
 
 
-def _unanswered() -> errors.OutcomeUnknown:
+def _unanswered_error() -> errors.OutcomeUnknown:
     return errors.OutcomeUnknown(
         "the cluster was out of reach until the lease had ended: the claim was either released, or"
         " lost before"

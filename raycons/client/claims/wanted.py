@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import msgspec
 
-from raycons.client.claims.presence import Holder
+from raycons.client.claims.presence import ClaimHandle
 from raycons.machines.kv.coordination import Claim
 
 
-class Wanted(msgspec.Struct, frozen=True):
+class ClaimRequest(msgspec.Struct, frozen=True):
     """The parameters of a claim; see `coordination.Claim`."""
 
     name: bytes
@@ -16,8 +16,8 @@ class Wanted(msgspec.Struct, frozen=True):
     capacity: int = 1
     at_most_s: float = 0.0
 
-    def holder(self, *, waits: bool = True) -> Holder:
+    def holder(self, *, waits: bool = True) -> ClaimHandle:
         """A new claim; `waits`: whether it joins the queue if others hold the name."""
         at_most_us = round(self.at_most_s * 1e6)
         claim = Claim(0, 0, self.name, self.units, self.capacity, waits, at_most_us)
-        return Holder(claim, waits, self.at_most_s)
+        return ClaimHandle(claim, waits, self.at_most_s)

@@ -5,19 +5,19 @@ from __future__ import annotations
 import msgspec
 
 from raycons.client.requests.calls import Call, RequestId
-from raycons.client.requests.deadlines import Deadlines
+from raycons.client.requests.deadlines import DeadlineBuckets
 from raycons.client.settings import ClientSettings
 from raycons.transport.contract import PeerId
 
 
-class Attempts:
+class InFlightAttempts:
     """The attempts that may still be answered. A call can have several, at several members."""
 
     def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
         self._calls: dict[RequestId, Call] = {}
         self._next_request = 1
-        self._timeouts = Deadlines[Call](settings.deadline_grain_s)
+        self._timeouts = DeadlineBuckets[Call](settings.deadline_grain_s)
 
     def begin(self, call: Call, member: PeerId, now: float, wait_s: float) -> msgspec.Struct:
         """Start another attempt of `call`, which times out after `wait_s`; returns the message to

@@ -14,51 +14,57 @@ import msgspec
 
 from raycons.client.requests.session import Session
 from raycons.client.settings import ClientSettings
-from raycons.machines.kv.additions import PushOnce, TakeBeside
-from raycons.machines.kv.commands import Append, Delete, Put, Range, Swap, Txn
+from raycons.machines.kv.additions import PushDeduplicated, TakeAnother
+from raycons.machines.kv.commands import Append, CompareAndSwap, Delete, Put, Range, Txn
 from raycons.machines.kv.coordination import (
-    Add,
-    Aside,
-    Attach,
-    Changes,
     Claim,
-    Deferring,
-    Expiring,
-    Grant,
-    Holding,
-    Lengths,
+    DeferredWrite,
+    FencedWrite,
+    GetChanges,
+    GetQueueLengths,
+    GrantLease,
+    Increment,
+    ListClaims,
+    ListDeadLetters,
     Push,
-    Renew,
-    Settle,
+    PutAttached,
+    RenewLeases,
+    RetryOrDiscardAll,
     Take,
-    Who,
+    WriteWithTtl,
 )
-from raycons.machines.kv.etcd.messages import GrantNamed, Remove, Set, Show, Transact
+from raycons.machines.kv.etcd.messages import (
+    EtcdDelete,
+    EtcdLeaseGrant,
+    EtcdPut,
+    EtcdRange,
+    EtcdTxn,
+)
 from raycons.machines.kv.queues.messages import (
-    Contents,
     Enqueue,
-    Finish,
+    FinishItems,
+    GetItemState,
+    ListItems,
+    QueueTransaction,
     ResumeSchedule,
+    RetryOrDiscard,
     SetSchedule,
-    SettleSome,
     StartSchedule,
     TakeMany,
     Tick,
-    Together,
-    Track,
     Unschedule,
 )
-from raycons.machines.kv.rate_limits.messages import Correct, Draw
-from raycons.machines.sessions import Close, Do, KeepAlive, Open, SessionCommand
-from raycons.member.disk_space import is_freeing
+from raycons.machines.kv.rate_limits.messages import BorrowPermits, CorrectUsage
+from raycons.machines.sessions import CloseSession, Execute, KeepAlive, OpenSession, SessionCommand
+from raycons.member.disk_space import frees_space
 from raycons.member.protocol import (
     AWAITED,
-    HOLD_S,
+    LONG_POLL_S,
     Action,
     AwaitArchived,
     AwaitSync,
-    Inspect,
-    Manage,
+    ChangeMembership,
+    GetStatus,
     Read,
     ReadLevel,
     Refused,
@@ -73,7 +79,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _OVERHEAD_BYTES = 16  # an operation's tag, lengths and array header, rounded up
 
 
-class Pending(msgspec.Struct, eq=False):
+class PendingOperation(msgspec.Struct, eq=False):
     """An operation in progress; pass it to `ClientCore.cancel` to stop waiting for it.
 
     A struct, because Python creates structs several times faster than ordinary objects.
@@ -81,13 +87,13 @@ class Pending(msgspec.Struct, eq=False):
 
     operation: Any  # None: it ended
     size_bytes: int
-    cohort: Cohort
-    queue: Queue | None  # where it waits for a call; None: it gets its own call at once
+    cohort: DeadlineGroup
+    queue: OperationQueue | None  # where it waits for a call; None: it gets its own call at once
     done: Done  # None: it ended
     call: Call | None = None  # None: in the queue, or it ended
 
 
-class Cohort:
+class DeadlineGroup:
     """Consecutive operations with the same deadline.
 
     All operations that one turn of the loop submits with the same timeout share one deadline entry.
@@ -98,11 +104,11 @@ class Cohort:
     def __init__(self, deadline: float) -> None:
         self.deadline = deadline
         self.bucket = 0  # see Deadlines.add
-        self.members: list[Pending] = []  # includes finished ones, until all have finished
+        self.members: list[PendingOperation] = []  # includes finished ones, until all have finished
         self.live = 0
 
 
-class Queue:
+class OperationQueue:
     """Operations that wait for a call, in the order of arrival.
 
     A cancelled operation stays in the list until the list is taken, or until more than half of it
@@ -113,7 +119,7 @@ class Queue:
     __slots__ = ("_withdrawn", "full_at", "members")
 
     def __init__(self, full_at: int) -> None:
-        self.members: list[Pending] = []
+        self.members: list[PendingOperation] = []
         self.full_at = full_at  # with this many operations, a frame is sent before the turn ends
         self._withdrawn = 0
 
@@ -126,7 +132,7 @@ class Queue:
         if 2 * self._withdrawn > len(self.members):
             self.members = self.take()
 
-    def take(self) -> list[Pending]:
+    def take(self) -> list[PendingOperation]:
         """Empty the queue; returns the operations that still wait."""
         members, self.members = self.members, []
         if self._withdrawn:
@@ -139,14 +145,14 @@ def operation_bytes(operation: Any) -> int:
     """An upper estimate of the operation's size in a frame."""
     if type(operation) is Put:  # faster than `match`, for the most frequent operation
         return len(operation.key) + len(operation.value) + _OVERHEAD_BYTES
-    if type(operation) in (Range, Show) and operation.end is None:
+    if type(operation) in (Range, EtcdRange) and operation.end is None:
         return len(operation.key) + 2 * _OVERHEAD_BYTES
     match operation:
-        case Range(key, end) | Delete(key, end) | Remove(key, end):
+        case Range(key, end) | Delete(key, end) | EtcdDelete(key, end):
             return len(key) + len(end or b"") + 2 * _OVERHEAD_BYTES
         case Append(key, value):
             return len(key) + len(value) + _OVERHEAD_BYTES
-        case Swap(key, expect, value):
+        case CompareAndSwap(key, expect, value):
             return len(key) + len(expect or b"") + len(value) + _OVERHEAD_BYTES
         case Txn(compares, then, otherwise):
             operands = (c.operand for c in compares)
@@ -156,17 +162,17 @@ def operation_bytes(operation: Any) -> int:
                 + sum(operation_bytes(inner) for inner in (*then, *otherwise))
                 + _OVERHEAD_BYTES
             )
-        case Set(key, value):
+        case EtcdPut(key, value):
             return len(key) + len(value) + 2 * _OVERHEAD_BYTES
-        case Transact(conditions, then, otherwise):
+        case EtcdTxn(conditions, then, otherwise):
             return len(_encode(conditions)) + sum(map(operation_bytes, (*then, *otherwise, None)))
-        case Attach(put):
+        case PutAttached(put):
             return operation_bytes(put) + 2 * _OVERHEAD_BYTES
-        case Deferring(inner):
+        case DeferredWrite(inner):
             return operation_bytes(inner) + _OVERHEAD_BYTES
-        case Holding(claims, inner) | Expiring(inner, _, claims):
+        case FencedWrite(claims, inner) | WriteWithTtl(inner, _, claims):
             return operation_bytes(inner) + (1 + len(claims)) * _OVERHEAD_BYTES
-        case Finish(_, _, _, results, error):
+        case FinishItems(_, _, _, results, error):
             size_bytes = sum(map(len, filter(None, results))) + 4 * len(error)
             return size_bytes + (2 + 2 * len(operation.numbers)) * _OVERHEAD_BYTES
         case TakeMany():
@@ -174,27 +180,36 @@ def operation_bytes(operation: Any) -> int:
         case Enqueue(name, values, keys):
             size_bytes = len(name) + sum(map(len, values)) + sum(map(len, keys))
             return size_bytes + (4 + len(values)) * _OVERHEAD_BYTES
-        case Together(inner, then, otherwise):
+        case QueueTransaction(inner, then, otherwise):
             return sum(map(operation_bytes, (inner, *then, *otherwise, None)))
-        case SettleSome() | Tick() | SetSchedule() | Unschedule() | Track() | Contents():
+        case (
+            RetryOrDiscard() | Tick() | SetSchedule() | Unschedule() | GetItemState() | ListItems()
+        ):
             return len(_encode(operation))
         case ResumeSchedule() | StartSchedule():
             return len(_encode(operation))
-        case Claim(_, _, name) | Take(_, _, name) | TakeBeside(_, _, name):
+        case Claim(_, _, name) | Take(_, _, name) | TakeAnother(_, _, name):
             return len(name) + 3 * _OVERHEAD_BYTES
         case Push(name, value):
             return len(name) + len(value) + 2 * _OVERHEAD_BYTES
-        case PushOnce(name, value, key):
+        case PushDeduplicated(name, value, key):
             return len(name) + len(value) + len(key) + 2 * _OVERHEAD_BYTES
-        case Grant(_, owner) | GrantNamed(_, _, owner):
+        case GrantLease(_, owner) | EtcdLeaseGrant(_, _, owner):
             return len(owner) + 2 * _OVERHEAD_BYTES
-        case Draw(name, rules):
+        case BorrowPermits(name, rules):
             return len(name) + (8 + 2 * len(rules) + 2 * len(operation.places)) * _OVERHEAD_BYTES
-        case Correct(name, rules):
+        case CorrectUsage(name, rules):
             return len(name) + (4 + 2 * len(rules)) * _OVERHEAD_BYTES
-        case Renew(leases):
+        case RenewLeases(leases):
             return (1 + len(leases)) * _OVERHEAD_BYTES
-        case Add(key) | Changes(key) | Who(key) | Lengths(key) | Aside(key) | Settle(key):
+        case (
+            Increment(key)
+            | GetChanges(key)
+            | ListClaims(key)
+            | GetQueueLengths(key)
+            | ListDeadLetters(key)
+            | RetryOrDiscardAll(key)
+        ):
             return len(key) + 3 * _OVERHEAD_BYTES
         case _:
             return 2 * _OVERHEAD_BYTES
@@ -218,7 +233,7 @@ class Call:
         "wait_s",
     )
 
-    def __init__(self, operations: list[Pending], settings: ClientSettings) -> None:
+    def __init__(self, operations: list[PendingOperation], settings: ClientSettings) -> None:
         self.operations = operations
         self.live = len(operations)  # the operations whose callers still wait
         self.requests: dict[RequestId, PeerId] = {}  # attempts that may still be answered
@@ -230,7 +245,7 @@ class Call:
         self.wait_s = settings.attempt_timeout_s  # the timeout of the next attempt
         self.bucket = 0  # see Deadlines.add
         self.member: PeerId | None = None  # None: the leader; 0: any member; else this member
-        self.not_before = 0.0  # when to send the next attempt; for the leader, `Routing` decides
+        self.not_before = 0.0  # when to send the next attempt; for the leader, `Router` decides
         for pending in operations:
             pending.call = self
 
@@ -251,13 +266,13 @@ class Call:
         return True
 
 
-class Command(Call):
+class CommandCall(Call):
     """A command for the log; all retries send the same payload."""
 
     __slots__ = ("_machine", "payload")
 
     def __init__(
-        self, operations: list[Pending], command: SessionCommand, settings: ClientSettings
+        self, operations: list[PendingOperation], command: SessionCommand, settings: ClientSettings
     ) -> None:
         super().__init__(operations, settings)
         self._machine = settings.machine
@@ -268,16 +283,16 @@ class Command(Call):
         return Submit(request, self._machine, self.payload)
 
 
-class Opening(Command):
+class OpenSessionCall(CommandCall):
     """Registers a session. All attempts have the same nonce, so that they open only one session."""
 
     __slots__ = ()
 
     def __init__(self, nonce: bytes, settings: ClientSettings) -> None:
-        super().__init__([], Open(nonce, settings.session_ttl_s), settings)
+        super().__init__([], OpenSession(nonce, settings.session_ttl_s), settings)
 
 
-class Renewal(Command):
+class KeepAliveCall(CommandCall):
     """Keeps an idle session alive."""
 
     __slots__ = ("session",)
@@ -287,30 +302,34 @@ class Renewal(Command):
         self.session = session
 
 
-class Ending(Command):
+class CloseSessionCall(CommandCall):
     """Ends a session; the client ignores the answer."""
 
     __slots__ = ()
 
     def __init__(self, session: Session, settings: ClientSettings) -> None:
-        super().__init__([], Close(session.id), settings)
+        super().__init__([], CloseSession(session.id), settings)
 
 
-class Frame(Command):
+class CommandBatch(CommandCall):
     """Several operations as one command of the session."""
 
     __slots__ = ("_freeing", "number", "session")
 
     def __init__(
-        self, operations: list[Pending], session: Session, settings: ClientSettings
+        self, operations: list[PendingOperation], session: Session, settings: ClientSettings
     ) -> None:
         self.session = session
         self.number = session.take_number()
         body = [pending.operation for pending in operations]
-        command = Do(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))
+        command = Execute(session.id, self.number, session.acknowledged, msgspec.Raw(_encode(body)))
         super().__init__(operations, command, settings)
         self._freeing = tuple(
-            [place for place, each in enumerate(body) if type(each) is not Put and is_freeing(each)]
+            [
+                place
+                for place, each in enumerate(body)
+                if type(each) is not Put and frees_space(each)
+            ]
         )
 
     def message(self, request: RequestId) -> Submit:
@@ -318,12 +337,14 @@ class Frame(Command):
         return Submit(request, self._machine, self.payload, self._freeing)
 
 
-class Queries(Call):
+class ReadBatch(Call):
     """Several reads in one request, which is always safe to repeat."""
 
     __slots__ = ("_machine", "doubts", "level", "payload")
 
-    def __init__(self, operations: list[Pending], level: int, settings: ClientSettings) -> None:
+    def __init__(
+        self, operations: list[PendingOperation], level: int, settings: ClientSettings
+    ) -> None:
         """`level`: ReadLevel, or BOUNDED."""
         super().__init__(operations, settings)
         self._machine = settings.machine
@@ -339,21 +360,21 @@ class Queries(Call):
         """See Call."""
         return Read(request, self._machine, self.level, self.payload)
 
-    def after(self, answered: int, settings: ClientSettings) -> Queries:
+    def after(self, answered: int, settings: ClientSettings) -> ReadBatch:
         """The queries after the first `answered` ones, for which the answer had no room."""
         rest = [pending for pending in self.operations[answered:] if pending.done is not None]
-        return Queries(rest, self.level, settings)
+        return ReadBatch(rest, self.level, settings)
 
 
-class Wait(Call):
-    """A question that the leader answers when there is news, or after `HOLD_S` without any."""
+class LongPoll(Call):
+    """A question that the leader answers when there is news, or after `LONG_POLL_S` without any."""
 
     __slots__ = ("_machine", "payload")
 
-    def __init__(self, pending: Pending, settings: ClientSettings) -> None:
+    def __init__(self, pending: PendingOperation, settings: ClientSettings) -> None:
         super().__init__([pending], settings)
         self._machine = settings.machine
-        self.wait_s += HOLD_S
+        self.wait_s += LONG_POLL_S
         self.payload = _encode((pending.operation,))
 
     def message(self, request: RequestId) -> Read:
@@ -365,40 +386,44 @@ class Wait(Call):
         return False
 
 
-class Management(Call):
+class MembershipCall(Call):
     """A change of the members, not repeated after an unknown outcome, because it has no session."""
 
     __slots__ = ("_action", "_based_on")
 
     def __init__(
-        self, pending: Pending, action: Action, based_on: int, settings: ClientSettings
+        self, pending: PendingOperation, action: Action, based_on: int, settings: ClientSettings
     ) -> None:
         super().__init__([pending], settings)
         self._action = action
         self._based_on = based_on
 
-    def message(self, request: RequestId) -> Manage:
+    def message(self, request: RequestId) -> ChangeMembership:
         """See Call."""
-        return Manage(request, self._based_on, self._action)
+        return ChangeMembership(request, self._based_on, self._action)
 
     def repeatable(self) -> bool:
         """See Call."""
         return self.unresolved == 0
 
 
-class Inspection(Call):
+class StatusCall(Call):
     """A question about a member's status."""
 
     __slots__ = ("_asked",)
 
     def __init__(
-        self, pending: Pending, member: PeerId | None, asked: Inspect, settings: ClientSettings
+        self,
+        pending: PendingOperation,
+        member: PeerId | None,
+        asked: GetStatus,
+        settings: ClientSettings,
     ) -> None:
         super().__init__([pending], settings)
         self.member = member
         self._asked = asked
 
-    def message(self, request: RequestId) -> Inspect:
+    def message(self, request: RequestId) -> GetStatus:
         """See Call."""
         return msgspec.structs.replace(self._asked, request=request)
 

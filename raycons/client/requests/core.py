@@ -3,19 +3,19 @@
 Rules of this file
 - Events are method calls with `now`, in seconds of a clock that counts suspension. After one or
   several events, and at the latest when the turn of the loop ends, call `end_of_turn(now)`. It
-  returns the effects to carry out (`Transmit`, `KeepConnected`, `Search`). `submit` and `read` only
-  queue operations, so that those of one turn leave in one frame. If `fills_frame` is true there are
-  enough of them for a frame, which `send_frame` sends at once.
+  returns the effects to carry out (`Transmit`, `KeepConnected`, `DiscoverMembers`). `submit` and
+  `read` only queue operations, so that those of one turn leave in one frame. If `fills_frame` is
+  true there are enough of them for a frame, which `send_frame` sends at once.
 - Call `tick(now)` when `next_deadline()` has passed, and `end_of_turn` after it. Any event can
   change the deadline, so ask again after each turn.
 - An operation ends exactly once, with `tell(done, result or exception)`, unless it was cancelled.
   There is one `tell` for all operations, and a `done` for each, which the core only passes to
   `tell`. The default `tell` calls `done` with the result. `tell` may call `submit` and `read`,
   nothing else, and must not raise. Results are those of `raycons.machines.kv.commands`, including
-  `Failed`; `Lagging` for stale reads; `Managed` and `Inspected` for the rest. Exceptions are those
-  of `raycons.errors`.
+  `Failed`; `StaleResult` for stale reads; `MembershipChanged` and `StatusReply` for the rest.
+  Exceptions are those of `raycons.errors`.
 - Every operation has its own deadline, but not its own timer: operations of one turn with the same
-  deadline share an entry (see `calls.Cohort`), and entries share timers (see `deadlines`).
+  deadline share an entry (see `calls.DeadlineGroup`), and entries share timers (see `deadlines`).
 - Randomness is injected: the same events with the same `Random` give the same outputs.
 - Single-threaded: no two calls overlap.
 
@@ -27,8 +27,8 @@ The core builds its parts. An operation passes through them in this order:
         |                   +--------------- try again ------------+
         +--------------- requeue (every attempt was refused) ------+
 
-`Routing` and `Nearby` know which member to ask, `Registration` has the session, and `Searching`
-decides when to look for the members outside the group.
+`Router` and `ReadRouter` know which member to ask, `SessionKeeper` has the session, and
+`DiscoverySchedule` decides when to look for the members outside the group.
 
 Exactly-once: operations become frames, and a frame becomes command number n of the session. Every
 retry repeats the number and the bytes, so the group can distinguish it from a new command.
@@ -48,43 +48,43 @@ from typing import Any
 
 from raycons import errors
 from raycons.client.requests import outcome
-from raycons.client.requests.attempts import Attempts
+from raycons.client.requests.attempts import InFlightAttempts
 from raycons.client.requests.calls import (
     Call,
+    CloseSessionCall,
+    CommandBatch,
     Done,
-    Ending,
-    Frame,
-    Inspection,
-    Management,
-    Pending,
-    Queries,
-    Queue,
-    Wait,
+    LongPoll,
+    MembershipCall,
+    OperationQueue,
+    PendingOperation,
+    ReadBatch,
+    StatusCall,
 )
-from raycons.client.requests.follower_reads import Bound, BoundedQueries, Nearby
-from raycons.client.requests.outbox import KeepConnected, Outbox, Output, Search, Transmit
-from raycons.client.requests.pending import Gathering, Tell
-from raycons.client.requests.registration import Registration
-from raycons.client.requests.replies import Lagging, Replies
-from raycons.client.requests.routing import Routing
-from raycons.client.requests.searching import Searching
+from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, StalenessBound
+from raycons.client.requests.outbox import DiscoverMembers, KeepConnected, Outbox, Output, Transmit
+from raycons.client.requests.pending import Callback, PendingOperations
+from raycons.client.requests.registration import SessionKeeper
+from raycons.client.requests.replies import ReplyHandler, StaleResult
+from raycons.client.requests.routing import Router
+from raycons.client.requests.searching import DiscoverySchedule
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands
 from raycons.machines.kv.formats import AnyOperation, Question
 from raycons.member.protocol import (
     Action,
     Answer,
-    Holds,
-    Inspect,
-    Inspected,
-    Leader,
-    Managed,
+    GetStatus,
+    HeldLeases,
+    LeaderHint,
+    MembershipChanged,
     ReadLevel,
     Refused,
+    StatusReply,
 )
 from raycons.transport.contract import Address, PeerId
 
-__all__ = ["ClientCore", "KeepConnected", "Lagging", "Output", "Search", "Transmit"]
+__all__ = ["ClientCore", "DiscoverMembers", "KeepConnected", "Output", "StaleResult", "Transmit"]
 
 
 def _call(done: Done, result: Any) -> None:
@@ -99,20 +99,20 @@ class ClientCore:
         random: Random,
         settings: ClientSettings,
         now: float,
-        tell: Tell = _call,
+        tell: Callback = _call,
         home: str | None = None,
     ) -> None:
         """`home`: this host, as in the members' addresses; its member answers session reads."""
-        self.routing = routing = Routing(random, settings)
-        self._registration = registration = Registration(random, settings)
-        self._nearby = nearby = Nearby(routing, random, settings, home)
-        self._gathering = gathering = Gathering(settings, tell)
-        self._attempts = attempts = Attempts(settings)
+        self.routing = routing = Router(random, settings)
+        self._registration = registration = SessionKeeper(random, settings)
+        self._nearby = nearby = ReadRouter(routing, random, settings, home)
+        self._gathering = gathering = PendingOperations(settings, tell)
+        self._attempts = attempts = InFlightAttempts(settings)
         self._outbox = outbox = Outbox(gathering, attempts, routing, registration, nearby, settings)
-        self._replies = Replies(
+        self._replies = ReplyHandler(
             gathering, attempts, outbox, routing, registration, nearby, settings
         )
-        self._searching = Searching(random, settings, now)
+        self._searching = DiscoverySchedule(random, settings, now)
         self.seen = nearby.seen
         self._settings = settings
         self._now = now
@@ -128,7 +128,7 @@ class ClientCore:
 
     # --- operations -------------------------------------------------------------------------------
 
-    def submit(self, operation: AnyOperation, deadline: float, done: Done) -> Pending:
+    def submit(self, operation: AnyOperation, deadline: float, done: Done) -> PendingOperation:
         """Carry out `operation` exactly once, in the log; its type decides which queue it joins.
 
         Raises:
@@ -138,12 +138,12 @@ class ClientCore:
         return self._admit(operation, deadline, done, self._gathering.queue_of[type(operation)])
 
     def read(
-        self, query: commands.Range, level: ReadLevel | Bound, deadline: float, done: Done
-    ) -> Pending:
+        self, query: commands.Range, level: ReadLevel | StalenessBound, deadline: float, done: Done
+    ) -> PendingOperation:
         """Read, with as many attempts as necessary; raises the same as `submit`."""
         return self._admit(query, deadline, done, self._gathering.queries[level])
 
-    def ask(self, question: Question, deadline: float, done: Done) -> Pending:
+    def ask(self, question: Question, deadline: float, done: Done) -> PendingOperation:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
         return self._admit(question, deadline, done, self._gathering.questions)
 
@@ -151,37 +151,39 @@ class ClientCore:
         """Report what this client holds to all members, now and when they connect."""
         self._holds = data
         for member in self.routing.connected:
-            self._outbox.report(member, Holds(self._settings.machine, data))
+            self._outbox.report(member, HeldLeases(self._settings.machine, data))
 
-    def fills_frame(self, pending: Pending) -> bool:
+    def fills_frame(self, pending: PendingOperation) -> bool:
         """Whether the queue of `pending`, the newest operation, now has enough for a full frame."""
         queue = pending.queue
         return queue is not None and not len(queue.members) % queue.full_at
 
-    def manage(self, action: Action, based_on: int, deadline: float, done: Done) -> Pending:
+    def manage(
+        self, action: Action, based_on: int, deadline: float, done: Done
+    ) -> PendingOperation:
         """Change the members, unless the configuration has changed since index `based_on`.
 
         Raises the same as `submit`.
         """
         pending = self._admit(action, deadline, done, None)
-        self._outbox.wait(Management(pending, action, based_on, self._settings))
+        self._outbox.wait(MembershipCall(pending, action, based_on, self._settings))
         return pending
 
     def inspect(
         self,
         member: PeerId | None,
-        asked: Inspect,
+        asked: GetStatus,
         deadline: float,
         done: Done,
-    ) -> Pending:
+    ) -> PendingOperation:
         """Ask `member` (None: the leader; 0: any) for its status; raises the same as `submit`."""
         pending = self._admit(None, deadline, done, None)
-        self._outbox.wait(Inspection(pending, member, asked, self._settings))
+        self._outbox.wait(StatusCall(pending, member, asked, self._settings))
         return pending
 
-    def cancel(self, pending: Pending) -> None:
+    def cancel(self, pending: PendingOperation) -> None:
         """Stop waiting for an operation, which may still take effect; `tell` is not called."""
-        if not (outcome.has_no_effect(pending.call) or _harmless(pending)):
+        if not (outcome.has_no_effect(pending.call) or _is_read_only(pending)):
             self.seen.doubts += 1
         self._remove(pending)
 
@@ -215,7 +217,7 @@ class ClientCore:
         self.absence = ""
         self.routing.connect(member)
         if self._holds:
-            self._outbox.report(member, Holds(self._settings.machine, self._holds))
+            self._outbox.report(member, HeldLeases(self._settings.machine, self._holds))
 
     def lost(self, member: PeerId, now: float) -> None:
         """The connection to `member` ended, so the attempts sent over it will get no answer."""
@@ -233,9 +235,9 @@ class ClientCore:
                 self._replies.answered(member, message, now)
             case Refused():
                 self._replies.refused(member, message, now)
-            case Leader():
+            case LeaderHint():
                 self._replies.learn(member, message)
-            case Managed() | Inspected():
+            case MembershipChanged() | StatusReply():
                 self.routing.answered(member)
                 call = self._attempts.find(message.request)
                 if call is not None:
@@ -253,7 +255,7 @@ class ClientCore:
             if call is not None and call.member is None:
                 for member in [*call.requests.values()]:
                     self.routing.missed(member, now)
-            elif isinstance(call, Queries) and call.latest in call.requests:
+            elif isinstance(call, ReadBatch) and call.latest in call.requests:
                 self._nearby.avoid(call.requests[call.latest], now)
             self._give_up(pending, error)
         for call in self._attempts.silent(now):
@@ -291,7 +293,7 @@ class ClientCore:
                 self._outbox.search()
         return self._outbox.drain()
 
-    def send_frame(self, pending: Pending, now: float) -> list[Output]:
+    def send_frame(self, pending: PendingOperation, now: float) -> list[Output]:
         """Send one frame from the queue of `pending`; the rest waits for the end of the turn."""
         self._now = now
         if pending.queue is not None:
@@ -301,17 +303,17 @@ class ClientCore:
     def close(self, now: float) -> list[Output]:
         """End every operation and the session; later calls raise Closed."""
         self._now = now
-        self._admit = _refuse
+        self._admit = _reject
         for pending in self._gathering.take_everything() + self._outbox.take_everything():
-            error = outcome.closed(pending.call, _harmless(pending))
+            error = outcome.closed_error(pending.call, _is_read_only(pending))
             self.seen.note_error(error)
             self._gathering.finish(pending, error)
         session = self._registration.end()
         if session is not None:
-            self._outbox.send_ending(Ending(session, self._settings), now)
+            self._outbox.send_ending(CloseSessionCall(session, self._settings), now)
         return self._outbox.drain()
 
-    def _remove(self, pending: Pending) -> Done:
+    def _remove(self, pending: PendingOperation) -> Done:
         """End an operation without a result; returns its `done`, or None if it has ended before."""
         call = pending.call
         done = self._gathering.remove(pending)
@@ -328,35 +330,37 @@ class ClientCore:
         call.live -= 1
         if call.live == 0:
             self._outbox.remove(call)
-        elif isinstance(call, Frame) and call.unresolved == 0:
+        elif isinstance(call, CommandBatch) and call.unresolved == 0:
             # The caller gets "not applied", so the client must not send this operation again. The
             # others join a frame with a new number.
             self._outbox.remove(call)
             self._gathering.requeue_all(call)
 
-    def _give_up(self, pending: Pending, error: Exception) -> None:
+    def _give_up(self, pending: PendingOperation, error: Exception) -> None:
         done = self._remove(pending)
         if done is not None:
             self.seen.note_error(error)
             self._tell(done, error)
 
-    def _late(self, pending: Pending) -> Exception:
+    def _late(self, pending: PendingOperation) -> Exception:
         """The error for an operation whose deadline has passed."""
         call = pending.call
-        if type(call) is BoundedQueries and call.shortfalls:
-            return outcome.behind(call.shortfalls, [*self.routing.connected])
+        if type(call) is SessionReadBatch and call.shortfalls:
+            return outcome.too_stale_error(call.shortfalls, [*self.routing.connected])
         # Prefer its own refusal: other operations may have been refused for other reasons.
         refusal = (call.refusal if call is not None else None) or self._replies.last_refusal
         connected = [*self.routing.connected]
-        return outcome.late(call, _harmless(pending), refusal, connected, self.absence)
+        return outcome.timeout_error(call, _is_read_only(pending), refusal, connected, self.absence)
 
 
-def _refuse(operation: Any, deadline: float, done: Done, queue: Queue | None) -> Pending:
+def _reject(
+    operation: Any, deadline: float, done: Done, queue: OperationQueue | None
+) -> PendingOperation:
     raise errors.Closed("the handle is closed; nothing was sent; connect again")
 
 
-def _harmless(pending: Pending) -> bool:
+def _is_read_only(pending: PendingOperation) -> bool:
     """Whether the operation only reads, so that its outcome is never unknown."""
     return isinstance(pending.operation, commands.Range) or isinstance(
-        pending.call, Inspection | Wait
+        pending.call, StatusCall | LongPoll
     )

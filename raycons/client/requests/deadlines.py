@@ -15,10 +15,10 @@ T = TypeVar("T")
 NEVER = math.inf
 
 
-class Deadlines(Generic[T]):
+class DeadlineBuckets(Generic[T]):
     """Items with deadlines, in buckets of `grain_s` seconds.
 
-    >>> due = Deadlines[str](0.01)
+    >>> due = DeadlineBuckets[str](0.01)
     >>> bucket = due.add("tea", 1.003)
     >>> due.expired(1.005), due.expired(1.02)
     ([], ['tea'])

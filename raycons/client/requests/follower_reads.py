@@ -20,17 +20,17 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, NamedTuple
 
-from raycons.client.requests.calls import Pending, Queries, RequestId
-from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.requests.calls import PendingOperation, ReadBatch, RequestId
+from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.settings import ClientSettings
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
-    AsideDone,
-    Claimants,
-    Claimed,
-    LengthsDone,
-    Renewed,
+    ClaimsListed,
+    ClaimState,
+    DeadLetters,
+    LeasesRenewed,
+    QueueLengths,
 )
 from raycons.member.protocol import BOUNDED, Read
 from raycons.transport.contract import PeerId
@@ -45,7 +45,7 @@ TRIAL_S = 1.0  # then one read tries it, and others wait so long for its answer
 CATCH_UP_S = 0.1
 
 
-class Avoidance:
+class AvoidedMember:
     """A member that is avoided until it answers a read."""
 
     __slots__ = ("on_trial", "pause_s", "until")
@@ -63,23 +63,23 @@ class Avoidance:
             self.on_trial = False
 
 
-class Bound(NamedTuple):
+class StalenessBound(NamedTuple):
     """How recent the result of a session read must be, besides what the client has seen."""
 
     max_lag_s: float | None = None  # include everything acknowledged before that time; None: any
 
 
-SESSION = Bound()
+SESSION = StalenessBound()
 
 
-class Mark(NamedTuple):
+class SessionPosition(NamedTuple):
     """How far a session is, for a client in another process that continues it."""
 
     revision: int = 0
     in_doubt: bool = False  # it includes more, of which the revision is unknown
 
 
-class Seen:
+class ReadWatermark:
     """What the client has seen or written."""
 
     __slots__ = ("at", "doubts", "resolved", "revision")
@@ -96,11 +96,11 @@ class Seen:
         return self.doubts > self.resolved
 
     @property
-    def mark(self) -> Mark:
+    def mark(self) -> SessionPosition:
         """How far the session is."""
-        return Mark(self.revision, self.in_doubt)
+        return SessionPosition(self.revision, self.in_doubt)
 
-    def follow(self, mark: Mark, now: float) -> None:
+    def follow(self, mark: SessionPosition, now: float) -> None:
         """Continue another session, too."""
         self.note(mark.revision, now)
         self.doubts += mark.in_doubt
@@ -128,12 +128,12 @@ class Seen:
 def _shows_state(result: Any) -> bool:
     """Whether a result without a revision says something about the newest state."""
     match result:
-        case Renewed(ended):
+        case LeasesRenewed(ended):
             return bool(ended)  # the keys of these leases are gone
-        case Claimed(_, waits):
+        case ClaimState(_, waits):
             return not waits  # somebody else has it, or the claim has ended
         case _:
-            return isinstance(result, Failed | Claimants | LengthsDone | AsideDone)
+            return isinstance(result, Failed | ClaimsListed | QueueLengths | DeadLetters)
 
 
 def newest_revision(results: Sequence[Any]) -> int:
@@ -146,13 +146,17 @@ def newest_revision(results: Sequence[Any]) -> int:
     return 0
 
 
-class BoundedQueries(Queries):
+class SessionReadBatch(ReadBatch):
     """Several session reads in one request."""
 
     __slots__ = ("asked", "bound", "revision", "shortfalls")
 
     def __init__(
-        self, operations: list[Pending], bound: Bound, revision: int, settings: ClientSettings
+        self,
+        operations: list[PendingOperation],
+        bound: StalenessBound,
+        revision: int,
+        settings: ClientSettings,
     ) -> None:
         super().__init__(operations, BOUNDED, settings)
         self.bound = bound
@@ -166,35 +170,35 @@ class BoundedQueries(Queries):
         max_lag_s = self.bound.max_lag_s
         return Read(request, self._machine, self.level, self.payload, self.revision, max_lag_s)
 
-    def after(self, answered: int, settings: ClientSettings) -> Queries:
+    def after(self, answered: int, settings: ClientSettings) -> ReadBatch:
         """See Queries."""
         rest = [pending for pending in self.operations[answered:] if pending.done is not None]
-        return BoundedQueries(rest, self.bound, self.revision, settings)
+        return SessionReadBatch(rest, self.bound, self.revision, settings)
 
 
-class Nearby:
+class ReadRouter:
     """Selects the member for session reads.
 
     `home` is the host of this client, as in the members' addresses; None: unknown.
     """
 
     def __init__(
-        self, routing: Routing, random: Random, settings: ClientSettings, home: str | None
+        self, routing: Router, random: Random, settings: ClientSettings, home: str | None
     ) -> None:
-        self.seen = Seen()
+        self.seen = ReadWatermark()
         self._settings = settings
         self._slow_until = 0.0  # until then, members get more time before they count as silent
         self._routing = routing
         self._random = random
         self._home = home
         self._salt = 0  # drawn at the first read, so that the members share the clients evenly
-        self._avoided: dict[PeerId, Avoidance] = {}
+        self._avoided: dict[PeerId, AvoidedMember] = {}
         self._included: dict[PeerId, int] = {}  # the newest revision in a member's answers
 
-    def destination(self, call: BoundedQueries, now: float) -> PeerId:
+    def destination(self, call: SessionReadBatch, now: float) -> PeerId:
         """The member for the next attempt; NOBODY if none is connected."""
         if not self._routing.connected:
-            return NOBODY
+            return NO_MEMBER
         leader = self._routing.reachable_leader
         if not call.attempts:
             nearest = self._nearest(now)
@@ -208,24 +212,24 @@ class Nearby:
         """The member for a stale read: the same one until it fails; NOBODY if none is connected."""
         members = [member for member in self._routing.connected if not self._avoids(member, now)]
         members = members or [*self._routing.connected]
-        return members[attempts % len(members)] if members else NOBODY
+        return members[attempts % len(members)] if members else NO_MEMBER
 
     def avoid(self, member: PeerId, now: float) -> None:
         """`member` was behind, or did not answer."""
         if member in self._avoided:
             self._avoided[member].failed_again(now)
         else:
-            self._avoided[member] = Avoidance(now)
+            self._avoided[member] = AvoidedMember(now)
 
-    def asked(self, call: Queries, member: PeerId, now: float) -> None:
+    def asked(self, call: ReadBatch, member: PeerId, now: float) -> None:
         """`call` was sent to `member`; if it was avoided, other reads wait for the outcome."""
-        if type(call) is BoundedQueries:
+        if type(call) is SessionReadBatch:
             call.asked[member] = call.attempts
         avoided = self._avoided.get(member)
         if avoided is not None and now >= avoided.until:
             avoided.until, avoided.on_trial = now + TRIAL_S, True
 
-    def silent_at(self, call: Queries) -> float:
+    def silent_at(self, call: ReadBatch) -> float:
         """When the member that `call` was sent to last counts as silent, so another one is asked.
 
         A member that sends anything is only busy, and repeated reads would add to its load. But on

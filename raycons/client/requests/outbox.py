@@ -8,12 +8,25 @@ from typing import NamedTuple
 
 import msgspec
 
-from raycons.client.requests.attempts import Attempts
-from raycons.client.requests.calls import Call, Ending, Frame, Pending, Queries, Queue, Wait
-from raycons.client.requests.follower_reads import SESSION, Bound, BoundedQueries, Nearby
-from raycons.client.requests.pending import Gathering
-from raycons.client.requests.registration import Registration
-from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.requests.attempts import InFlightAttempts
+from raycons.client.requests.calls import (
+    Call,
+    CloseSessionCall,
+    CommandBatch,
+    LongPoll,
+    OperationQueue,
+    PendingOperation,
+    ReadBatch,
+)
+from raycons.client.requests.follower_reads import (
+    SESSION,
+    ReadRouter,
+    SessionReadBatch,
+    StalenessBound,
+)
+from raycons.client.requests.pending import PendingOperations
+from raycons.client.requests.registration import SessionKeeper
+from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.settings import ClientSettings
 from raycons.machines.contract import VERSION
 from raycons.member.protocol import ReadLevel
@@ -33,11 +46,11 @@ class KeepConnected(NamedTuple):
     addresses: Mapping[PeerId, Address]
 
 
-class Search(NamedTuple):
+class DiscoverMembers(NamedTuple):
     """Effect: find the members' addresses outside the group, for `ClientCore.update_addresses`."""
 
 
-Output = Transmit | KeepConnected | Search
+Output = Transmit | KeepConnected | DiscoverMembers
 
 
 class Outbox:
@@ -45,11 +58,11 @@ class Outbox:
 
     def __init__(
         self,
-        gathering: Gathering,
-        attempts: Attempts,
-        routing: Routing,
-        registration: Registration,
-        nearby: Nearby,
+        gathering: PendingOperations,
+        attempts: InFlightAttempts,
+        routing: Router,
+        registration: SessionKeeper,
+        nearby: ReadRouter,
         settings: ClientSettings,
     ) -> None:
         self._gathering = gathering
@@ -78,7 +91,7 @@ class Outbox:
 
     def search(self) -> None:
         """Start a search for the members."""
-        self._outputs.append(Search())
+        self._outputs.append(DiscoverMembers())
 
     # --- removing ---------------------------------------------------------------------------------
 
@@ -87,16 +100,16 @@ class Outbox:
         self._attempts.remove(call)
         self._for_leader.pop(call, None)
         self._for_others.pop(call, None)
-        if isinstance(call, Frame):
+        if isinstance(call, CommandBatch):
             call.session.finish(call.number)
 
-    def waiting_frames(self) -> list[Frame]:
+    def waiting_frames(self) -> list[CommandBatch]:
         """The frames that wait for an attempt."""
-        return [call for call in self._for_leader if isinstance(call, Frame)]
+        return [call for call in self._for_leader if isinstance(call, CommandBatch)]
 
-    def take_everything(self) -> list[Pending]:
+    def take_everything(self) -> list[PendingOperation]:
         """Remove all calls; returns their operations."""
-        taken: list[Pending] = []
+        taken: list[PendingOperation] = []
         for call in [*self._for_leader, *self._for_others, *self._attempts.all()]:
             self._attempts.remove(call)
             taken += call.operations
@@ -116,19 +129,19 @@ class Outbox:
             self._routing.unserved(now)  # the connected members have not said what they accept
         if now >= self._routing.held_until and self._has_work():
             leader = self._routing.reachable_leader
-            if leader != NOBODY:
+            if leader != NO_MEMBER:
                 self._send_to_leader(leader, now)
             else:
                 self._ask_around(now)
 
-    def send_frame(self, queue: Queue, now: float) -> None:
+    def send_frame(self, queue: OperationQueue, now: float) -> None:
         """Send one frame of `queue`, unless its reads or writes have to wait."""
         gathering = self._gathering
         if queue is gathering.bounded.get(SESSION):
             self._send_to_others(now)
             return
         leader = self._routing.reachable_leader
-        if leader == NOBODY or now < self._routing.held_until:
+        if leader == NO_MEMBER or now < self._routing.held_until:
             return
         if queue is gathering.linearizable:
             self._form_queries(ReadLevel.LINEARIZABLE, 1)
@@ -136,9 +149,9 @@ class Outbox:
             self._form_frames(queue, 1)
         self._transmit_waiting(leader, now)
 
-    def send_ending(self, ending: Ending, now: float) -> None:
+    def send_ending(self, ending: CloseSessionCall, now: float) -> None:
         """Send the last call, if the leader is reachable; the client ignores the answer."""
-        if self._routing.reachable_leader != NOBODY:
+        if self._routing.reachable_leader != NO_MEMBER:
             self._transmit(ending, self._routing.reachable_leader, now, ending.wait_s)
             self._attempts.remove(ending)
 
@@ -154,7 +167,7 @@ class Outbox:
             # Calls that still wait after a turn wait for a back-off to end, or for a connection.
             due = max(self._routing.may_send_at(), now)
         for call in self._for_others:
-            if self._destination(call, now) != NOBODY:
+            if self._destination(call, now) != NO_MEMBER:
                 due = min(due, call.not_before)
         return due
 
@@ -191,7 +204,7 @@ class Outbox:
         without a word, while the client's leases would run out.
         """
         member = self._routing.next_to_ask(now)
-        if member == NOBODY:
+        if member == NO_MEMBER:
             return
         if self._first_prompt() is None and self._gathering.writes:
             self._form_frames(self._gathering.writes, 1)
@@ -220,20 +233,20 @@ class Outbox:
             self._form_bounded(bound)
         for call in [*self._for_others]:
             member = self._destination(call, now)
-            if member != NOBODY and now >= call.not_before:
+            if member != NO_MEMBER and now >= call.not_before:
                 del self._for_others[call]
                 self._transmit(call, member, now, call.wait_s)
-                if isinstance(call, Queries):
+                if isinstance(call, ReadBatch):
                     self._nearby.asked(call, member, now)
 
     def _destination(self, call: Call, now: float) -> PeerId:
         """The member for a call that is not for the leader; NOBODY: it waits for a connection."""
-        if type(call) is BoundedQueries:
+        if type(call) is SessionReadBatch:
             return self._nearby.destination(call, now)
-        if type(call) is Queries:
+        if type(call) is ReadBatch:
             return self._nearby.any_member(call.attempts, now)
         member = call.member or self._routing.anyone(call.attempts)
-        return member if member in self._routing.connected else NOBODY
+        return member if member in self._routing.connected else NO_MEMBER
 
     def _form_coordination(self) -> None:
         """Form calls from leases, claims and questions, or refuse them, once the version is known.
@@ -250,14 +263,14 @@ class Outbox:
         if gathering.coordination.members:
             self._form_frames(gathering.coordination)
         for pending in gathering.questions.take():
-            self.wait(Wait(pending, self._settings))
+            self.wait(LongPoll(pending, self._settings))
 
-    def _form_frames(self, queue: Queue, at_most: int | None = None) -> None:
+    def _form_frames(self, queue: OperationQueue, at_most: int | None = None) -> None:
         """Form frames of the session from the queue, or register a session first."""
         session = self._registration.session
         if session is not None:
             for operations in self._gathering.batches(queue, at_most):
-                self.wait(Frame(operations, session, self._settings))
+                self.wait(CommandBatch(operations, session, self._settings))
             return
         opening = self._registration.begin()
         if opening is not None:
@@ -266,11 +279,11 @@ class Outbox:
     def _form_queries(self, level: ReadLevel, at_most: int | None = None) -> None:
         queue = self._gathering.queries[level]
         for operations in self._gathering.batches(queue, at_most):
-            queries = Queries(operations, level, self._settings)
+            queries = ReadBatch(operations, level, self._settings)
             queries.doubts = self._nearby.seen.doubts
             self.wait(queries)
 
-    def _form_bounded(self, bound: Bound) -> None:
+    def _form_bounded(self, bound: StalenessBound) -> None:
         """Form calls from session reads, or linearizable reads where any member may not do."""
         gathering = self._gathering
         queue, seen = gathering.bounded[bound], self._nearby.seen
@@ -282,7 +295,7 @@ class Outbox:
         for operations in gathering.batches(queue):
             # A member that is behind would refuse a revision that only others have.
             if certain and all(each.operation.revision <= seen.revision for each in operations):
-                self.wait(BoundedQueries(operations, bound, seen.revision, self._settings))
+                self.wait(SessionReadBatch(operations, bound, seen.revision, self._settings))
             else:
                 gathering.make_linearizable(operations)
 

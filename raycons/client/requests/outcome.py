@@ -10,22 +10,28 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from raycons import errors
-from raycons.client.requests.calls import Call, Queries
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.client.requests.calls import Call, ReadBatch
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.formats import COORDINATION
-from raycons.member.protocol import NO_LOG, Code, Refused
+from raycons.member.protocol import NO_LOG, RefusalCode, Refused
 
 # Refusals after which another attempt may succeed.
-PASSING = frozenset(
-    {Code.NOT_LEADER, Code.LEADERSHIP_LOST, Code.OVERLOADED, Code.UNAVAILABLE, Code.ARCHIVE}
+TRANSIENT = frozenset(
+    {
+        RefusalCode.NOT_LEADER,
+        RefusalCode.LEADERSHIP_LOST,
+        RefusalCode.OVERLOADED,
+        RefusalCode.UNAVAILABLE,
+        RefusalCode.ARCHIVE,
+    }
 )
 
 _RULES: dict[int, type[errors.RayconsError]] = {
-    Code.CONFIGURATION_CHANGED: errors.ConfigurationChanged,
-    Code.CHANGE_IN_PROGRESS: errors.ChangeInProgress,
-    Code.NO_SUCH_MEMBER: errors.NoSuchMember,
-    Code.LAST_VOTER: errors.LastVoter,
-    Code.NO_ROOM: errors.NoRoom,
+    RefusalCode.CONFIGURATION_CHANGED: errors.ConfigurationChanged,
+    RefusalCode.CHANGE_IN_PROGRESS: errors.ChangeInProgress,
+    RefusalCode.NO_SUCH_MEMBER: errors.NoSuchMember,
+    RefusalCode.LAST_VOTER: errors.LastVoter,
+    RefusalCode.NO_ROOM: errors.NoRoom,
 }
 
 
@@ -34,7 +40,7 @@ def has_no_effect(call: Call | None) -> bool:
     return call is None or call.unresolved == 0
 
 
-def late(
+def timeout_error(
     call: Call | None,
     reading: bool,
     refusal: Refused | None,
@@ -55,12 +61,12 @@ def late(
             "no answer within the timeout, after the operation was sent: it may have taken effect,"
             " or may still do so; read before you repeat it" + (f" ({absence})" if absence else "")
         )
-    if refusal is not None and refusal.code == Code.OVERLOADED:
+    if refusal is not None and refusal.code == RefusalCode.OVERLOADED:
         return errors.Overloaded.timed_out(
             f"the leader was overloaded until the timeout ({refusal.message or 'queue full'});"
             " nothing was done; try again later, or with fewer operations in flight"
         )
-    if refusal is not None and refusal.code == Code.ARCHIVE and connected:
+    if refusal is not None and refusal.code == RefusalCode.ARCHIVE and connected:
         return errors.Unavailable.timed_out(f"{refusal.message}; nothing was done")
     if not connected and absence:
         return errors.Unavailable.timed_out(f"{absence}; nothing was done")
@@ -77,10 +83,10 @@ def late(
     )
 
 
-def behind(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavailable:
+def too_stale_error(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavailable:
     """The error of a session read for which no member was recent enough until the deadline.
 
-    >>> print(behind({1: "its state may be 3.2 s old"}, [1, 2]))
+    >>> print(too_stale_error({1: "its state may be 3.2 s old"}, [1, 2]))
     no member's state was recent enough: member 1: its state may be 3.2 s old; member 2: no answer
     """
     reasons = {**dict.fromkeys(connected, "no answer"), **shortfalls}
@@ -88,7 +94,7 @@ def behind(shortfalls: Mapping[int, str], connected: list[int]) -> errors.Unavai
     return errors.Unavailable.timed_out(f"no member's state was recent enough: {each}")
 
 
-def closed(call: Call | None, reading: bool) -> Exception:
+def closed_error(call: Call | None, reading: bool) -> Exception:
     """The error of an operation that was in progress when the handle was closed."""
     if reading or has_no_effect(call):
         return errors.Closed("the handle was closed before the operation was carried out")
@@ -98,7 +104,7 @@ def closed(call: Call | None, reading: bool) -> Exception:
     )
 
 
-def wrong_loop() -> errors.WrongEventLoop:
+def wrong_loop_error() -> errors.WrongEventLoop:
     """The error of a call from an event loop other than the handle's."""
     return errors.WrongEventLoop(
         "this handle belongs to the event loop that it was made on, and was used on another; "
@@ -107,7 +113,7 @@ def wrong_loop() -> errors.WrongEventLoop:
     )
 
 
-def session_expired() -> Exception:
+def session_expired_error() -> Exception:
     """The error of an operation whose session has expired."""
     return errors.SessionExpired(
         "the session ended while the operation was in progress, usually after a long time without"
@@ -115,24 +121,26 @@ def session_expired() -> Exception:
     )
 
 
-def broken_rule(call: Call, refusal: Refused) -> Exception:
+def permanent_refusal_error(call: Call, refusal: Refused) -> Exception:
     """The error of an operation that a member refused for good, so that retrying is useless."""
     kind = _RULES.get(refusal.code, errors.Refused)
     text = refusal.message or f"refused by the member: {_code_name(refusal.code)}"
-    if isinstance(call, Queries) or has_no_effect(call):
+    if isinstance(call, ReadBatch) or has_no_effect(call):
         return kind(text)
     return errors.OutcomeUnknown(f"an earlier attempt may have taken effect; the last one: {text}")
 
 
-def unreadable(call: Call) -> Exception:
+def unreadable_reply_error(call: Call) -> Exception:
     """The error of an operation whose answer is unreadable, most likely from a newer member."""
     text = "the answer could not be read; the members may run another version of raycons"
     return (
-        errors.ProtocolMismatch(text) if isinstance(call, Queries) else errors.OutcomeUnknown(text)
+        errors.ProtocolMismatch(text)
+        if isinstance(call, ReadBatch)
+        else errors.OutcomeUnknown(text)
     )
 
 
-def unknown_change() -> Exception:
+def unknown_change_error() -> Exception:
     """The error of a change of the members whose only attempt was not answered."""
     return errors.OutcomeUnknown(
         "the connection ended after the change was sent: the change may have been made, or may"
@@ -140,7 +148,7 @@ def unknown_change() -> Exception:
     )
 
 
-def unsupported(version: int) -> Exception:
+def unsupported_error(version: int) -> Exception:
     """The error of an operation that a group with commands of `version` does not have."""
     if version == NO_LOG:
         return errors.Unsupported(
@@ -154,43 +162,43 @@ def unsupported(version: int) -> Exception:
     )
 
 
-def raised(result: Failed | Exception) -> Exception:
+def to_exception(result: Failed | Exception) -> Exception:
     """The exception for a failed operation."""
-    return failed(result) if isinstance(result, Failed) else result
+    return failure_to_exception(result) if isinstance(result, Failed) else result
 
 
-def failed(failure: Failed) -> Exception:
+def failure_to_exception(failure: Failed) -> Exception:
     """The exception for an operation that the key-value state machine refused."""
     match failure.reason:
-        case Failure.COMPACTED:
+        case FailureCode.COMPACTED:
             return errors.Compacted(
                 f"{failure.message or f'it was compacted; the oldest is {failure.bound}'}:"
                 f" read at revision {failure.bound} or later, or without `revision` for the current"
                 " state"
             )
-        case Failure.FUTURE_REVISION:
+        case FailureCode.FUTURE_REVISION:
             return errors.FutureRevision(
                 f"{failure.message or f'it has not happened yet; the newest is {failure.bound}'}:"
                 f" give at most {failure.bound}; a read without `revision` returns the current"
                 " state"
             )
-        case Failure.TOO_LARGE:
+        case FailureCode.TOO_LARGE:
             return errors.ValueTooLarge(failure.message)
-        case Failure.ANSWER_TOO_LARGE:
+        case FailureCode.ANSWER_TOO_LARGE:
             return errors.Refused(failure.message)
-        case Failure.UNSUPPORTED:
+        case FailureCode.UNSUPPORTED:
             return errors.Unsupported(failure.message)
-        case Failure.NOT_HELD:
+        case FailureCode.NOT_HELD:
             return errors.LockLost(failure.message)
-        case Failure.LEASE_ENDED:
+        case FailureCode.LEASE_ENDED:
             return errors.LeaseEnded(failure.message)
-        case Failure.NOT_A_NUMBER:
+        case FailureCode.NOT_A_NUMBER:
             return errors.Refused(failure.message)
-        case Failure.FORGOTTEN:
-            return session_expired()
+        case FailureCode.FORGOTTEN:
+            return session_expired_error()
         case _:
             return errors.BadArgument(failure.message or "the operation is not valid")
 
 
 def _code_name(code: int) -> str:
-    return Code(code).name if code in set(Code) else f"code {code}"
+    return RefusalCode(code).name if code in set(RefusalCode) else f"code {code}"

@@ -12,16 +12,23 @@ from typing import Any, get_args
 
 from raycons import errors
 from raycons.client.requests import outcome
-from raycons.client.requests.calls import Cohort, Done, Frame, Pending, Queue, operation_bytes
-from raycons.client.requests.deadlines import Deadlines
-from raycons.client.requests.follower_reads import SESSION, Bound
+from raycons.client.requests.calls import (
+    CommandBatch,
+    DeadlineGroup,
+    Done,
+    OperationQueue,
+    PendingOperation,
+    operation_bytes,
+)
+from raycons.client.requests.deadlines import DeadlineBuckets
+from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv.commands import Operation
 from raycons.machines.kv.formats import Coordination, first_format
-from raycons.member.disk_space import Freeing
+from raycons.member.disk_space import SpaceFreeingTxn
 from raycons.member.protocol import ReadLevel
 
-Tell = Callable[[Done, Any], None]
+Callback = Callable[[Done, Any], None]
 
 WORTH_HALVING = 64  # operations in flight; with fewer, a second message costs as much as it saves
 
@@ -29,44 +36,46 @@ WORTH_HALVING = 64  # operations in flight; with fewer, a second message costs a
 COORDINATION_TYPES = frozenset(get_args(Coordination))
 
 
-class QueueOfLevel(dict[ReadLevel | Bound, Queue]):
-    """The queue of each level; that of a `Bound` is made at its first read."""
+class QueuesByReadLevel(dict[ReadLevel | StalenessBound, OperationQueue]):
+    """The queue of each level; that of a `StalenessBound` is made at its first read."""
 
     def __init__(self, room: int) -> None:
         super().__init__()
         self._room = room
-        self.bounded: dict[Bound, Queue] = {}
+        self.bounded: dict[StalenessBound, OperationQueue] = {}
 
-    def __missing__(self, bound: ReadLevel | Bound) -> Queue:
-        assert isinstance(bound, Bound)
-        return self.bounded.setdefault(bound, Queue(self._room))
+    def __missing__(self, bound: ReadLevel | StalenessBound) -> OperationQueue:
+        assert isinstance(bound, StalenessBound)
+        return self.bounded.setdefault(bound, OperationQueue(self._room))
 
 
-class Gathering:
+class PendingOperations:
     """Admits a client's operations, queues them until they join a call, and ends each once."""
 
-    def __init__(self, settings: ClientSettings, tell: Tell) -> None:
+    def __init__(self, settings: ClientSettings, tell: Callback) -> None:
         self.operations = 0  # admitted and not yet ended
         self.size_bytes = 0
         room = settings.max_frame_operations
-        self.writes = Queue(room)  # operations of format 1, which every member decodes
-        self.coordination = Queue(room)
-        self.queue_of: dict[type, Queue] = {
-            **dict.fromkeys((*get_args(Operation), Freeing), self.writes),
+        self.writes = OperationQueue(room)  # operations of format 1, which every member decodes
+        self.coordination = OperationQueue(room)
+        self.queue_of: dict[type, OperationQueue] = {
+            **dict.fromkeys((*get_args(Operation), SpaceFreeingTxn), self.writes),
             **dict.fromkeys(COORDINATION_TYPES, self.coordination),
         }
-        self.questions = Queue(room)
-        self.queries = QueueOfLevel(room)
-        self.linearizable = self.queries[ReadLevel.LINEARIZABLE] = Queue(room)
-        self.stale = self.queries[ReadLevel.STALE] = Queue(room)
+        self.questions = OperationQueue(room)
+        self.queries = QueuesByReadLevel(room)
+        self.linearizable = self.queries[ReadLevel.LINEARIZABLE] = OperationQueue(room)
+        self.stale = self.queries[ReadLevel.STALE] = OperationQueue(room)
         self.bounded = self.queries.bounded
         self._in_flight: deque[int] = deque(maxlen=16)  # operations at the end of each recent turn
         self._settings = settings
         self._tell = tell
-        self._deadlines = Deadlines[Cohort](settings.deadline_grain_s)
-        self._cohort = _nobody()  # of the operation that was admitted last
+        self._deadlines = DeadlineBuckets[DeadlineGroup](settings.deadline_grain_s)
+        self._cohort = _empty_group()  # of the operation that was admitted last
 
-    def admit(self, operation: Any, deadline: float, done: Done, queue: Queue | None) -> Pending:
+    def admit(
+        self, operation: Any, deadline: float, done: Done, queue: OperationQueue | None
+    ) -> PendingOperation:
         """Admit an operation, and append it to `queue` if there is one.
 
         Raises:
@@ -86,20 +95,20 @@ class Gathering:
         cohort = self._cohort
         if cohort.deadline != deadline:
             cohort = self._new_cohort(deadline)
-        pending = Pending(operation, size_bytes, cohort, queue, done)
+        pending = PendingOperation(operation, size_bytes, cohort, queue, done)
         cohort.live += 1
         cohort.members.append(pending)
         if queue is not None:
             queue.members.append(pending)
         return pending
 
-    def finish(self, pending: Pending, result: Any) -> None:
+    def finish(self, pending: PendingOperation, result: Any) -> None:
         """End an operation with its result or exception, unless it ended before."""
         done = self.remove(pending)
         if done is not None:
             self._tell(done, result)
 
-    def finish_all(self, operations: Sequence[Pending], results: Sequence[Any]) -> None:
+    def finish_all(self, operations: Sequence[PendingOperation], results: Sequence[Any]) -> None:
         """As `finish`, for several operations and their results.
 
         It repeats the code of `remove`, because a call for each operation would cost too much.
@@ -117,7 +126,7 @@ class Gathering:
                     self._remove_cohort(cohort)
                 tell(done, result)
 
-    def remove(self, pending: Pending) -> Done:
+    def remove(self, pending: PendingOperation) -> Done:
         """End an operation without a result; returns its `done`, or None if it has ended before."""
         done = pending.done
         if done is not None:
@@ -131,7 +140,7 @@ class Gathering:
                 self._remove_cohort(cohort)
         return done
 
-    def requeue(self, frame: Frame, chosen: Sequence[bool]) -> None:
+    def requeue(self, frame: CommandBatch, chosen: Sequence[bool]) -> None:
         """Put the chosen operations of `frame`, which had no effect, back into their queue."""
         kept = []
         for pending, back in zip(frame.operations, chosen, strict=True):
@@ -143,11 +152,11 @@ class Gathering:
                     pending.queue.members.append(pending)
         frame.operations = kept
 
-    def requeue_all(self, frame: Frame) -> None:
+    def requeue_all(self, frame: CommandBatch) -> None:
         """As `requeue`, for all its operations, after the frame was removed from the outbox."""
         self.requeue(frame, [True] * len(frame.operations))
 
-    def make_linearizable(self, reads: list[Pending]) -> None:
+    def make_linearizable(self, reads: list[PendingOperation]) -> None:
         """Queue session reads, which were taken from their queue, as linearizable ones."""
         for pending in reads:
             pending.queue = self.linearizable
@@ -159,10 +168,10 @@ class Gathering:
             taken = queue.take()
             for pending in taken:
                 if first_format(pending.operation) > version:
-                    self.finish(pending, outcome.unsupported(version))
+                    self.finish(pending, outcome.unsupported_error(version))
             queue.members += [pending for pending in taken if pending.done is not None]
 
-    def take_everything(self) -> list[Pending]:
+    def take_everything(self) -> list[PendingOperation]:
         """Empty all queues; returns their operations."""
         reads = (*self.queries.values(), *self.bounded.values())
         queues = (self.writes, self.coordination, self.questions, *reads)
@@ -179,11 +188,11 @@ class Gathering:
         if self.bounded:
             self.queries[SESSION].full_at = self.linearizable.full_at
 
-    def expired(self, now: float) -> list[Pending]:
+    def expired(self, now: float) -> list[PendingOperation]:
         """The operations whose deadline has passed."""
         cohorts = self._deadlines.expired(now)
         if cohorts:
-            self._cohort = _nobody()  # no operation may join an expired cohort
+            self._cohort = _empty_group()  # no operation may join an expired cohort
         return [
             pending for cohort in cohorts for pending in cohort.members if pending.done is not None
         ]
@@ -192,7 +201,9 @@ class Gathering:
         """The earliest deadline of an operation; infinity if there is none."""
         return self._deadlines.next()
 
-    def batches(self, queue: Queue, at_most: int | None = None) -> list[list[Pending]]:
+    def batches(
+        self, queue: OperationQueue, at_most: int | None = None
+    ) -> list[list[PendingOperation]]:
         """Take up to `at_most` batches (None: all) from the queue, each for one frame.
 
         A batch is within a frame's limits, unless it is a single operation that is larger.
@@ -206,10 +217,12 @@ class Gathering:
         queue.members = waiting[sum(map(len, batches)) :]
         return batches
 
-    def _weighed(self, waiting: list[Pending], at_most: int | None) -> list[list[Pending]]:
+    def _weighed(
+        self, waiting: list[PendingOperation], at_most: int | None
+    ) -> list[list[PendingOperation]]:
         settings = self._settings
-        batches: list[list[Pending]] = []
-        batch: list[Pending] = []
+        batches: list[list[PendingOperation]] = []
+        batch: list[PendingOperation] = []
         size_bytes = 0
         for pending in waiting:
             full = len(batch) >= settings.max_frame_operations
@@ -224,18 +237,18 @@ class Gathering:
             batches.append(batch)
         return batches
 
-    def _new_cohort(self, deadline: float) -> Cohort:
-        cohort = Cohort(deadline)
+    def _new_cohort(self, deadline: float) -> DeadlineGroup:
+        cohort = DeadlineGroup(deadline)
         cohort.bucket = self._deadlines.add(cohort, deadline)
         self._cohort = cohort
         return cohort
 
-    def _remove_cohort(self, cohort: Cohort) -> None:
+    def _remove_cohort(self, cohort: DeadlineGroup) -> None:
         """Remove a cohort whose members have all ended."""
         self._deadlines.discard(cohort, cohort.bucket)
         cohort.members.clear()
         if cohort is self._cohort:
-            self._cohort = _nobody()
+            self._cohort = _empty_group()
 
     def _overloaded(self, size_bytes: int) -> errors.Overloaded:
         if self.operations >= self._settings.max_in_flight_operations:
@@ -250,6 +263,6 @@ class Gathering:
         )
 
 
-def _nobody() -> Cohort:
+def _empty_group() -> DeadlineGroup:
     """A cohort that no operation joins, because no deadline equals NaN."""
-    return Cohort(math.nan)
+    return DeadlineGroup(math.nan)

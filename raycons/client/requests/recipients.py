@@ -6,11 +6,11 @@ from typing import Any, Protocol
 
 from raycons import errors
 from raycons.client.requests import outcome
-from raycons.client.requests.core import Lagging
+from raycons.client.requests.core import StaleResult
 from raycons.machines.kv import commands
 
 
-class Recipient(Protocol):
+class ResultReceiver(Protocol):
     """A future, or something cheaper. It is called within the client, and must not raise."""
 
     def done(self) -> bool:
@@ -23,7 +23,7 @@ class Recipient(Protocol):
         """There is no result."""
 
 
-def complete(recipient: Recipient, result: Any) -> None:
+def complete(recipient: ResultReceiver, result: Any) -> None:
     """Pass on a result or an exception."""
     if not recipient.done():  # its caller may be cancelled, but not have called `cancel` yet
         if isinstance(result, BaseException):
@@ -34,9 +34,9 @@ def complete(recipient: Recipient, result: Any) -> None:
 
 def range_result(answer: Any) -> tuple[commands.RangeDone, float]:
     """A read's result, and its age in seconds; raises as `AsyncClient.read` does."""
-    result, lag_s = answer if isinstance(answer, Lagging) else (answer, 0.0)
+    result, lag_s = answer if isinstance(answer, StaleResult) else (answer, 0.0)
     if type(result) is commands.Failed:
-        raise outcome.failed(result)
+        raise outcome.failure_to_exception(result)
     if not isinstance(result, commands.RangeDone):
         raise errors.ProtocolMismatch(f"the answer to a range is {type(result).__name__}")
     return result, lag_s

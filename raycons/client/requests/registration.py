@@ -5,19 +5,19 @@ from __future__ import annotations
 import math
 from random import Random
 
-from raycons.client.requests.calls import Call, Opening, Renewal
+from raycons.client.requests.calls import Call, KeepAliveCall, OpenSessionCall
 from raycons.client.requests.session import Session
 from raycons.client.settings import ClientSettings
-from raycons.machines.sessions import Opened
+from raycons.machines.sessions import SessionOpened
 
 
-class Registration:
+class SessionKeeper:
     """The current session, and at most one call in progress to open it and one to renew it."""
 
     def __init__(self, random: Random, settings: ClientSettings) -> None:
         self.session: Session | None = None
-        self._opening: Opening | None = None
-        self._renewal: Renewal | None = None
+        self._opening: OpenSessionCall | None = None
+        self._renewal: KeepAliveCall | None = None
         self._random = random
         self._settings = settings
 
@@ -26,30 +26,30 @@ class Registration:
         """Whether the client waits for its session."""
         return self.session is None and self._opening is not None
 
-    def begin(self) -> Opening | None:
+    def begin(self) -> OpenSessionCall | None:
         """The call that opens a session; None if it is in progress."""
         if self._opening is not None:
             return None
         nonce = self._random.getrandbits(128).to_bytes(16, "big")
-        self._opening = Opening(nonce, self._settings)
+        self._opening = OpenSessionCall(nonce, self._settings)
         return self._opening
 
-    def opened(self, opened: Opened, now: float) -> None:
+    def opened(self, opened: SessionOpened, now: float) -> None:
         """The group opened the session."""
         self._opening = None
         self.session = Session(opened, now)
 
-    def renew(self) -> Renewal | None:
+    def renew(self) -> KeepAliveCall | None:
         """The call that keeps the session alive; None if one is in progress, or without a session.
 
         It also reports which commands were answered.
         """
         if self.session is None or self._renewal is not None:
             return None
-        self._renewal = Renewal(self.session, self._settings)
+        self._renewal = KeepAliveCall(self.session, self._settings)
         return self._renewal
 
-    def renewed(self, renewal: Renewal, now: float) -> None:
+    def renewed(self, renewal: KeepAliveCall, now: float) -> None:
         """The renewal is finished; the next one follows at its regular time."""
         renewal.session.refreshed(now)
         if renewal is self._renewal:
@@ -59,10 +59,10 @@ class Registration:
         """The group refused the call for good; a new call is possible."""
         if call is self._opening:
             self._opening = None
-        if isinstance(call, Renewal):
+        if isinstance(call, KeepAliveCall):
             self.renewed(call, now)
 
-    def ended(self, session: Session) -> Renewal | None:
+    def ended(self, session: Session) -> KeepAliveCall | None:
         """The group no longer has `session`; returns its renewal in progress, if any."""
         session.ended = True
         if self.session is session:

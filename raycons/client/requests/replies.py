@@ -13,23 +13,31 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.client.requests import outcome
-from raycons.client.requests.attempts import Attempts
-from raycons.client.requests.calls import Call, Frame, Opening, Pending, Queries, Renewal, Wait
-from raycons.client.requests.follower_reads import BoundedQueries, Nearby, newest_revision
+from raycons.client.requests.attempts import InFlightAttempts
+from raycons.client.requests.calls import (
+    Call,
+    CommandBatch,
+    KeepAliveCall,
+    LongPoll,
+    OpenSessionCall,
+    PendingOperation,
+    ReadBatch,
+)
+from raycons.client.requests.follower_reads import ReadRouter, SessionReadBatch, newest_revision
 from raycons.client.requests.outbox import Outbox
-from raycons.client.requests.pending import Gathering
-from raycons.client.requests.registration import Registration
-from raycons.client.requests.routing import NOBODY, Routing
+from raycons.client.requests.pending import PendingOperations
+from raycons.client.requests.registration import SessionKeeper
+from raycons.client.requests.routing import NO_MEMBER, Router
 from raycons.client.requests.session import Session
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv import commands, formats
 from raycons.machines.sessions import commands as sessions
-from raycons.member.disk_space import is_freeing, operation_adds
-from raycons.member.protocol import Answer, Code, Leader, Refused
+from raycons.member.disk_space import adds_data, frees_space
+from raycons.member.protocol import Answer, LeaderHint, RefusalCode, Refused
 from raycons.transport.contract import PeerId
 
 
-class Lagging(NamedTuple):
+class StaleResult(NamedTuple):
     """A stale read's result, and the longest time since its member had news from a leader."""
 
     result: commands.Result
@@ -41,17 +49,17 @@ _decode_results = msgspec.msgpack.Decoder(formats.AnyResults).decode
 _decode_replies = msgspec.msgpack.Decoder(formats.Replies).decode
 
 
-class Replies:
+class ReplyHandler:
     """Decides what follows from an answer, a refusal or silence."""
 
     def __init__(
         self,
-        gathering: Gathering,
-        attempts: Attempts,
+        gathering: PendingOperations,
+        attempts: InFlightAttempts,
         outbox: Outbox,
-        routing: Routing,
-        registration: Registration,
-        nearby: Nearby,
+        routing: Router,
+        registration: SessionKeeper,
+        nearby: ReadRouter,
         settings: ClientSettings,
     ) -> None:
         self.last_refusal: Refused | None = None  # since the last answer
@@ -71,14 +79,14 @@ class Replies:
         self._outbox.remove(call)
         if len(results) != len(call.operations):
             # The state machine answers a frame that it cannot decode with a single Failed.
-            alone = results[0] if _is_failed(results) else outcome.unreadable(call)
+            alone = results[0] if _is_failed(results) else outcome.unreadable_reply_error(call)
             self._seen.note_error(alone)
             results = [alone] * len(call.operations)
         operations, call.operations = call.operations, []  # leaves no reference cycle
         self._gathering.finish_all(operations, results)
 
     def _fail(self, call: Call, error: Exception, now: float) -> None:
-        if isinstance(call, Opening):
+        if isinstance(call, OpenSessionCall):
             self._routing.hold(now)
         self._registration.failed(call, now)
         self._seen.note_error(error)
@@ -91,8 +99,8 @@ class Replies:
         if call.latest in call.requests:
             return
         if not call.repeatable():
-            self._fail(call, outcome.unknown_change(), now)
-        elif isinstance(call, Frame) and call.session.ended:
+            self._fail(call, outcome.unknown_change_error(), now)
+        elif isinstance(call, CommandBatch) and call.session.ended:
             self._end_with_session(call, now)
         else:
             self._outbox.wait(call)
@@ -104,26 +112,26 @@ class Replies:
         if call.member is None:
             # Only the last member counts: earlier ones may have answered other calls since.
             self._routing.outwaited(call.requests[call.latest], now)
-        elif isinstance(call, Queries):
+        elif isinstance(call, ReadBatch):
             silent_at = self._nearby.silent_at(call)
             if silent_at > now:
                 self._attempts.postpone(call, silent_at)
                 return
             self._nearby.avoid(call.requests[call.latest], now)
-        if isinstance(call, Frame) and call.session.ended:
+        if isinstance(call, CommandBatch) and call.session.ended:
             self._end_with_session(call, now)
         else:
             self._outbox.wait(call)  # an answer to an earlier attempt is still accepted
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def learn(self, member: PeerId, news: Leader) -> None:
+    def learn(self, member: PeerId, news: LeaderHint) -> None:
         """`member` reported the leader and the members' addresses."""
         known = self._routing.addresses
         changed = self._routing.learn(member, news)
         if self._routing.addresses != known:
             self._outbox.update_addresses(self._routing.addresses)
-        if not changed or self._routing.leader == NOBODY:
+        if not changed or self._routing.leader == NO_MEMBER:
             return
         # Send the calls that wait for other members to the new leader now, not after a timeout: the
         # old leader may be paused or disconnected. The session prevents a second execution.
@@ -135,7 +143,7 @@ class Replies:
     def _move_questions(self) -> None:
         """Send the questions that wait at other members to the one that now serves this client."""
         for call in self._attempts.all():
-            if isinstance(call, Wait) and self._routing.leader not in call.requests.values():
+            if isinstance(call, LongPoll) and self._routing.leader not in call.requests.values():
                 self._outbox.wait(call)
 
     def refused(self, member: PeerId, refusal: Refused, now: float) -> None:
@@ -143,37 +151,41 @@ class Replies:
         call = self._attempts.find(refusal.request)
         if call is None:
             return
-        if refusal.code == Code.LEADERSHIP_LOST:
+        if refusal.code == RefusalCode.LEADERSHIP_LOST:
             self._attempts.unanswered(refusal.request)
         else:
             self._attempts.refused(refusal.request)
         self.last_refusal = call.refusal = refusal
-        if refusal.code == Code.NO_ROOM and isinstance(call, Frame) and self._split(call):
+        if (
+            refusal.code == RefusalCode.NO_ROOM
+            and isinstance(call, CommandBatch)
+            and self._split(call)
+        ):
             return
-        if refusal.code not in outcome.PASSING:
-            self._fail(call, outcome.broken_rule(call, refusal), now)
+        if refusal.code not in outcome.TRANSIENT:
+            self._fail(call, outcome.permanent_refusal_error(call, refusal), now)
             return
-        if type(call) is BoundedQueries:
+        if type(call) is SessionReadBatch:
             self._pass_on(call, member, refusal.message, now)
         elif call.member is not None:
             call.not_before = now + self._routing.pause_s(call.attempts)
-        elif refusal.code == Code.UNAVAILABLE and not self._routing.term:
+        elif refusal.code == RefusalCode.UNAVAILABLE and not self._routing.term:
             # In a group without a leader, try another member: this one may be disconnected from the
             # others, or removed without knowing it.
-            self._routing.redirect(member, NOBODY, now)
-        elif refusal.code in (Code.OVERLOADED, Code.UNAVAILABLE, Code.ARCHIVE):
+            self._routing.redirect(member, NO_MEMBER, now)
+        elif refusal.code in (RefusalCode.OVERLOADED, RefusalCode.UNAVAILABLE, RefusalCode.ARCHIVE):
             self._routing.pushed_back(member, now)
         else:
             self._routing.redirect(member, refusal.leader, now)
         self.try_again(call, now)
 
-    def _split(self, frame: Frame) -> bool:
+    def _split(self, frame: CommandBatch) -> bool:
         """Divide `frame`, if the members may have room for a part of it.
 
         First separate the new data from the deletions, then delete less at once.
         """
         asked = [pending.operation for pending in frame.operations]
-        adds = [operation_adds(operation, is_freeing(operation)) for operation in asked]
+        adds = [adds_data(operation, frees_space(operation)) for operation in asked]
         if frame.unresolved or all(adds) or len(adds) == 1:
             return False
         half = [place < len(adds) // 2 for place in range(len(adds))]
@@ -187,10 +199,10 @@ class Replies:
                 if is_chosen is part and pending.done is not None and pending.call is frame
             ]
             if members:
-                self._outbox.wait(Frame(members, frame.session, self._settings))
+                self._outbox.wait(CommandBatch(members, frame.session, self._settings))
         return True
 
-    def _pass_on(self, call: BoundedQueries, member: PeerId, shortfall: str, now: float) -> None:
+    def _pass_on(self, call: SessionReadBatch, member: PeerId, shortfall: str, now: float) -> None:
         """`member` is behind: ask the leader at once, and after a pause the others."""
         self._nearby.avoid(member, now)
         call.shortfalls[member] = shortfall
@@ -211,18 +223,18 @@ class Replies:
                 self._move_questions()
         try:
             match call:
-                case Queries():
+                case ReadBatch():
                     self._queries_answered(call, member, answer, now)
-                case Wait():
+                case LongPoll():
                     replies = _decode_replies(answer.body)
                     self._seen.learn(replies, now)
                     self.conclude(call, replies)
-                case Frame() | Opening() | Renewal():
+                case CommandBatch() | OpenSessionCall() | KeepAliveCall():
                     self._session_answered(call, member, answer, now)
                 case _:
-                    self._fail(call, outcome.unreadable(call), now)
+                    self._fail(call, outcome.unreadable_reply_error(call), now)
         except msgspec.DecodeError:
-            self._fail(call, outcome.unreadable(call), now)
+            self._fail(call, outcome.unreadable_reply_error(call), now)
 
     def _shows_service(self, call: Call, member: PeerId) -> bool:
         """Whether the answer shows that `member` can serve this client.
@@ -230,29 +242,35 @@ class Replies:
         Without a leader, any member answers for a session by itself. This proves little while
         operations wait there, perhaps for a quorum that the member cannot reach.
         """
-        if self._routing.term or not isinstance(call, Opening | Renewal):
+        if self._routing.term or not isinstance(call, OpenSessionCall | KeepAliveCall):
             return True
         return self._attempts.asked(member) == [call]
 
-    def _queries_answered(self, call: Queries, member: PeerId, answer: Answer, now: float) -> None:
+    def _queries_answered(
+        self, call: ReadBatch, member: PeerId, answer: Answer, now: float
+    ) -> None:
         results: Sequence[Any] = _decode_results(answer.body)
         seen, revision = self._seen, newest_revision(results)
         if call.member is None:  # it was linearizable
             if call.doubts > seen.resolved:
                 seen.resolved = call.doubts
-        elif type(call) is BoundedQueries and self._is_too_old(call, revision):
+        elif type(call) is SessionReadBatch and self._is_too_old(call, revision):
             text = f"it answered as of revision {revision}, before {call.revision}"
-            self.refused(member, Refused(answer.request, Code.UNAVAILABLE, NOBODY, text), now)
+            self.refused(
+                member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now
+            )
             return
         elif any(map(self._is_behind, call.operations, results)):
             text = "its state does not include the requested revision yet"
-            self.refused(member, Refused(answer.request, Code.UNAVAILABLE, NOBODY, text), now)
+            self.refused(
+                member, Refused(answer.request, RefusalCode.UNAVAILABLE, NO_MEMBER, text), now
+            )
             return
         else:
             self._nearby.answered(member, revision)
             if answer.request != call.latest:
                 self._nearby.wait_longer(now)
-            results = [Lagging(result, answer.lag_s) for result in results]
+            results = [StaleResult(result, answer.lag_s) for result in results]
         seen.note(revision, now)
         asked = call.operations
         if 0 < len(results) < len(asked) and not _is_failed(results):
@@ -263,23 +281,27 @@ class Replies:
                 self._outbox.wait(rest)
         self.conclude(call, results)
 
-    def _is_behind(self, asked: Pending, result: Any) -> bool:
+    def _is_behind(self, asked: PendingOperation, result: Any) -> bool:
         """Whether a member lacks a revision that exists, such as that of a scan's first page."""
         if type(result) is not commands.Failed or asked.operation.revision > self._seen.revision:
             return False
-        return result.reason is commands.Failure.FUTURE_REVISION
+        return result.reason is commands.FailureCode.FUTURE_REVISION
 
-    def _is_too_old(self, call: BoundedQueries, revision: int) -> bool:
+    def _is_too_old(self, call: SessionReadBatch, revision: int) -> bool:
         """Whether an answer of this revision lacks what the client has seen; 0: it has none."""
         return 0 < revision < call.revision and self._routing.has_log
 
     # --- the session ------------------------------------------------------------------------------
 
     def _session_answered(
-        self, call: Frame | Opening | Renewal, member: PeerId, answer: Answer, now: float
+        self,
+        call: CommandBatch | OpenSessionCall | KeepAliveCall,
+        member: PeerId,
+        answer: Answer,
+        now: float,
     ) -> None:
         match call, _decode_answer(answer.body):
-            case Frame(), sessions.Done(body):
+            case CommandBatch(), sessions.Executed(body):
                 results: Sequence[Any] = _decode_results(body)
                 call.session.refreshed(now)
                 self._seen.learn(results, now)
@@ -290,27 +312,29 @@ class Replies:
                 if commands.FORGOTTEN in results or commands.DOUBTFUL in results:
                     results = self._requeue_forgotten(call, results, now)
                 self.conclude(call, results)
-            case Opening(), sessions.Opened() as opened:
+            case OpenSessionCall(), sessions.SessionOpened() as opened:
                 self._registration.opened(opened, now)
                 self._outbox.remove(call)
-            case Renewal(), sessions.Alive():
+            case KeepAliveCall(), sessions.SessionOk():
                 self._registration.renewed(call, now)
                 self._outbox.remove(call)
-            case Frame(), sessions.UnknownSession():
+            case CommandBatch(), sessions.UnknownSession():
                 self._attempts.refused(answer.request)  # this attempt had no effect
                 self.try_again(call, now)  # first, so that `_session_ended` finds it in the queue
                 self._session_ended(call.session, now)
-            case Renewal(), sessions.UnknownSession():
+            case KeepAliveCall(), sessions.UnknownSession():
                 self._session_ended(call.session, now)
-            case _, sessions.Crowded(message):
-                refusal = Refused(answer.request, Code.OVERLOADED, NOBODY, message)
+            case _, sessions.SessionTableFull(message):
+                refusal = Refused(answer.request, RefusalCode.OVERLOADED, NO_MEMBER, message)
                 self.refused(member, refusal, now)
-                if isinstance(call, Frame) and not call.session.ended:
+                if isinstance(call, CommandBatch) and not call.session.ended:
                     self.renew()  # allows the group to forget answered commands
-            case _, sessions.Invalid(message):
-                self.refused(member, Refused(answer.request, Code.INVALID, NOBODY, message), now)
+            case _, sessions.InvalidCommand(message):
+                self.refused(
+                    member, Refused(answer.request, RefusalCode.INVALID, NO_MEMBER, message), now
+                )
             case _:
-                self._fail(call, outcome.unreadable(call), now)
+                self._fail(call, outcome.unreadable_reply_error(call), now)
 
     def renew(self) -> None:
         """Keep the session alive, and allow the group to forget answered commands."""
@@ -330,7 +354,9 @@ class Replies:
             if frame.session is session:
                 self._end_with_session(frame, now)
 
-    def _requeue_forgotten(self, frame: Frame, results: Sequence[Any], now: float) -> Sequence[Any]:
+    def _requeue_forgotten(
+        self, frame: CommandBatch, results: Sequence[Any], now: float
+    ) -> Sequence[Any]:
         """End the session, because the group cannot tell whether some operations are repeated.
 
         If this was the frame's only attempt, they had no effect, and join a frame of the next
@@ -342,18 +368,18 @@ class Replies:
             results = [result for result in results if result != commands.FORGOTTEN]
         if not frame.session.ended:
             self._session_ended(frame.session, now)
-        expired = outcome.session_expired()
+        expired = outcome.session_expired_error()
         self._seen.note_error(expired)
         forgotten = commands.FORGOTTEN, commands.DOUBTFUL
         return [expired if result in forgotten else result for result in results]
 
-    def _end_with_session(self, frame: Frame, now: float) -> None:
+    def _end_with_session(self, frame: CommandBatch, now: float) -> None:
         """Stop retrying `frame`, whose session has ended."""
         if frame.unresolved == 0:
             self._outbox.remove(frame)
             self._gathering.requeue_all(frame)
         else:
-            self._fail(frame, outcome.session_expired(), now)
+            self._fail(frame, outcome.session_expired_error(), now)
 
 
 def _is_failed(results: Sequence[Any]) -> bool:
@@ -361,4 +387,4 @@ def _is_failed(results: Sequence[Any]) -> bool:
     if len(results) != 1:
         return False
     [result] = results
-    return isinstance(result.result if isinstance(result, Lagging) else result, commands.Failed)
+    return isinstance(result.result if isinstance(result, StaleResult) else result, commands.Failed)

@@ -1,6 +1,6 @@
 """Selects the member for each call: it tracks connections and the leader, and backs off.
 
-The client learns about the leader in two ways. A `Leader` message has a term, so the newest one
+The client learns about the leader in two ways. A `LeaderHint` message has a term, so the newest one
 wins. A hint in a refusal has no term. The client uses it only if it knows no leader, or if the
 refusal comes from the member that it took for the leader. A removed member may name a former
 leader. So the client follows only a few hints in a row, and then asks every connected member in
@@ -18,17 +18,17 @@ from random import Random
 
 from raycons.client.settings import ClientSettings
 from raycons.machines.kv.formats import COORDINATION
-from raycons.member.protocol import NO_LOG, Leader, addresses
+from raycons.member.protocol import NO_LOG, LeaderHint, addresses
 from raycons.transport.contract import Address, PeerId
 
-NOBODY: PeerId = 0
+NO_MEMBER: PeerId = 0
 
 
-class Routing:
+class Router:
     """The client's view of the members; all times are seconds of the caller's clock."""
 
     def __init__(self, random: Random, settings: ClientSettings) -> None:
-        self.leader: PeerId = NOBODY
+        self.leader: PeerId = NO_MEMBER
         self.term = 0
         self.connected: dict[PeerId, None] = {}  # in the order in which they connected
         self.addresses: dict[PeerId, Address] = {}
@@ -40,7 +40,7 @@ class Routing:
         self._backoff_s = settings.first_backoff_s
         self._silence_s = settings.silence_s  # the current limit for the member in use
         self._redirects = 0  # refusals since the last answer of a leader
-        self._asked_last: PeerId = NOBODY
+        self._asked_last: PeerId = NO_MEMBER
         self._silent_until: dict[PeerId, float] = {}  # when to probe a silent member again
         self.heard_at: dict[PeerId, float] = {}  # when each member's last message arrived
         # The time of the first request since a member last answered, or a leader was found.
@@ -53,7 +53,7 @@ class Routing:
     @property
     def reachable_leader(self) -> PeerId:
         """The leader, if one is known and connected; else NOBODY."""
-        return self.leader if self.leader in self.connected else NOBODY
+        return self.leader if self.leader in self.connected else NO_MEMBER
 
     @property
     def version(self) -> int | None:
@@ -70,7 +70,7 @@ class Routing:
 
     def may_send_at(self) -> float:
         """When a call for the leader may be sent; infinity while no member is connected."""
-        if self.reachable_leader != NOBODY:
+        if self.reachable_leader != NO_MEMBER:
             return self.held_until
         asked = self._silent_until
         first = min((asked.get(member, 0.0) for member in self.connected), default=math.inf)
@@ -79,7 +79,7 @@ class Routing:
     def anyone(self, attempts: int) -> PeerId:
         """Some connected member, the same one until attempts fail; NOBODY if there is none."""
         members = list(self.connected)
-        return members[attempts % len(members)] if members else NOBODY
+        return members[attempts % len(members)] if members else NO_MEMBER
 
     def next_to_ask(self, now: float) -> PeerId:
         """The member to probe for the leader: each connected one in turn; NOBODY if none is left.
@@ -93,7 +93,7 @@ class Routing:
         ]
         self.unserved(now)  # for watches, which do not call `sent`
         if not members:
-            return NOBODY
+            return NO_MEMBER
         # Ids in a ring, beginning after the last one asked.
         later = [member for member in members if member > self._asked_last]
         self._asked_last = min(later or members)
@@ -106,24 +106,24 @@ class Routing:
         If a leader fails, the other members report the next one. In a group without a leader, the
         client must notice a failure itself.
         """
-        if self.term or self.leader == NOBODY:
+        if self.term or self.leader == NO_MEMBER:
             return math.inf
         return self._waiting_since + self._silence_s
 
     # --- news -------------------------------------------------------------------------------------
 
-    def learn(self, sender: PeerId, news: Leader) -> bool:
+    def learn(self, sender: PeerId, news: LeaderHint) -> bool:
         """Handle a member's news of the leader; returns whether commands now go elsewhere."""
         self._versions[sender] = news.version
         if news.term < self.term:
-            if self.reachable_leader == NOBODY:  # the sender may be the only member in reach
+            if self.reachable_leader == NO_MEMBER:  # the sender may be the only member in reach
                 self._learn_addresses(sender, addresses(news))
             return False
         before = self.leader
         # In a group without terms any member can answer, so keep the current one.
-        served = news.term == 0 and self.reachable_leader != NOBODY
+        served = news.term == 0 and self.reachable_leader != NO_MEMBER
         # Accept "no leader" only with a newer term, or from the former leader itself.
-        credible = news.term > self.term or news.leader != NOBODY or sender == self.leader
+        credible = news.term > self.term or news.leader != NO_MEMBER or sender == self.leader
         if credible and not served:
             self.term = news.term
             self._turn_to(news.leader)
@@ -169,7 +169,7 @@ class Routing:
         self.connected[member] = None
         self._missed.discard(member)
         self._silent_until.pop(member, None)
-        if self.reachable_leader in (NOBODY, member):
+        if self.reachable_leader in (NO_MEMBER, member):
             self._asked_last = member - 1
             self.release()
 
@@ -180,17 +180,17 @@ class Routing:
         del self.connected[member]
         self._versions.pop(member, None)
         if self.leader == member:
-            self._turn_to(NOBODY)
+            self._turn_to(NO_MEMBER)
             self.release()  # a live member may already know the next leader
 
     def redirect(self, sender: PeerId, hint: PeerId, now: float) -> None:
         """`sender` is not the leader, and named `hint` (NOBODY: it knows no leader)."""
-        if self.reachable_leader not in (NOBODY, sender):
+        if self.reachable_leader not in (NO_MEMBER, sender):
             return  # an old attempt; the client has newer information
         self._redirects += 1
         followed = hint != sender and self._redirects <= self._settings.free_redirects
-        self._turn_to(hint if followed else NOBODY)
-        if self.reachable_leader == NOBODY:
+        self._turn_to(hint if followed else NO_MEMBER)
+        if self.reachable_leader == NO_MEMBER:
             self.hold(now)
         else:
             self.held_until = 0.0  # the back-off only limited the search for the leader
@@ -199,7 +199,7 @@ class Routing:
         """`member` does not work: ask the others first, then `member` again."""
         self._silent_until.pop(member, None)
         if self.leader == member:
-            self._turn_to(NOBODY)
+            self._turn_to(NO_MEMBER)
             self._asked_last = member
             if self._redirects:  # a hint named this member, and the next hint may name it again
                 self._redirects = self._settings.free_redirects
@@ -214,7 +214,7 @@ class Routing:
     def served(self, member: PeerId) -> None:
         """`member` gave an answer that requires a leader."""
         self.unserved_since = math.inf
-        if self.reachable_leader == NOBODY:
+        if self.reachable_leader == NO_MEMBER:
             self._turn_to(member)
             self.held_until = 0.0  # the back-off only limited the search for the leader
         if self.leader == member:
@@ -279,7 +279,7 @@ class Routing:
 
     def pushed_back(self, member: PeerId, now: float) -> None:
         """`member` could not accept a call now; back off, unless it is no longer the leader."""
-        if self.reachable_leader in (NOBODY, member):
+        if self.reachable_leader in (NO_MEMBER, member):
             self.missed(member, now)
             self.hold(now)
 
@@ -302,5 +302,5 @@ class Routing:
         self._silent_until.clear()
         self._redirects = 0
         self._backoff_s = self._settings.first_backoff_s
-        if self.reachable_leader != NOBODY:
+        if self.reachable_leader != NO_MEMBER:
             self.unserved_since = math.inf

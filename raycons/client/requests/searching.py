@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from random import Random
 
-from raycons.client.requests.routing import Routing
+from raycons.client.requests.routing import Router
 from raycons.client.settings import ClientSettings
 
 # The wait before the first search, in attempt timeouts, is drawn from this range.
@@ -18,7 +18,7 @@ PATIENCE = (2.0, 4.0)
 SOON_S = 0.2  # between searches in vain
 
 
-class Searching:
+class DiscoverySchedule:
     """The schedule of searches; all times are seconds of the caller's clock."""
 
     def __init__(self, random: Random, settings: ClientSettings, now: float) -> None:
@@ -27,7 +27,7 @@ class Searching:
         self._longest_pause_s = settings.last_attempt_timeout_s
         self._last = now - self._interval_s
 
-    def due(self, routing: Routing) -> float:
+    def due(self, routing: Router) -> float:
         """When to search next; infinity while members answer."""
         if not routing.connected:
             return self._last + self._interval_s

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.machines.sessions import Opened
+from raycons.machines.sessions import SessionOpened
 
 
 class Session:
@@ -14,7 +14,7 @@ class Session:
     answered. Otherwise one cancelled call would keep every later answer in the group's memory.
     """
 
-    def __init__(self, opened: Opened, now: float) -> None:
+    def __init__(self, opened: SessionOpened, now: float) -> None:
         self.id = opened.session
         self.acknowledged = 1  # the lowest number that is not finished
         self.ended = False  # the group no longer has this session

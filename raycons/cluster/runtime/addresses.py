@@ -12,14 +12,14 @@ import socket
 import time
 from typing import Any
 
-from raycons.cluster.runtime.heads import Answer, takes_connections
-from raycons.cluster.runtime.ray_record import recorded
-from raycons.cluster.runtime.tokens import agree, restore_mode
-from raycons.cluster.store_holders import ray_of
+from raycons.cluster.runtime.heads import ProbeResult, accepts_connections
+from raycons.cluster.runtime.ray_record import read_ray_record
+from raycons.cluster.runtime.tokens import match_auth_mode, restore_auth_mode
+from raycons.cluster.store_holders import holding_ray_address
 from raycons.errors import ClusterError
 
 NODE_S = 5.0  # enough for a node that is just starting
-LOOK_S = 0.2
+POLL_S = 0.2
 
 _START = "start it, or unset RAY_ADDRESS to use a Ray on this host"
 
@@ -31,23 +31,23 @@ def address_to_join(cluster: str = "", path: str | None = None) -> str | None:
 
     Raises ClusterError if RAY_ADDRESS names no Ray, or if the Ray refuses this process.
     """
-    restore_mode()
+    restore_auth_mode()
     chosen = os.environ.get("RAY_ADDRESS", "").strip()
     if chosen == "local":
         return None
     if chosen not in ("", "auto"):
-        return _checked(chosen)
-    running = ray_of(cluster, path) if cluster else ""
-    return _any_here(running) if chosen else _started_here(running)
+        return _check_address(chosen)
+    running = holding_ray_address(cluster, path) if cluster else ""
+    return _any_local_ray(running) if chosen else _preferred_local_ray(running)
 
 
-def is_lasting(address: str) -> bool:
+def is_long_lived(address: str) -> bool:
     """Whether the Ray at an address to join outlives programs; one that the user names does."""
     is_named = os.environ.get("RAY_ADDRESS", "").strip() not in ("", "auto")
-    return is_named or address in _lasting()
+    return is_named or address in _long_lived_addresses()
 
 
-def is_head_away() -> bool:
+def is_head_down() -> bool:
     """Whether nothing listens at the head of the Ray that this process has joined.
 
     Ray itself notices this after a minute. With Ray Client it is not known, so this is False.
@@ -57,7 +57,7 @@ def is_head_away() -> bool:
     worker: Any = ray._private.worker.global_worker
     if not hasattr(worker, "core_worker"):
         return False
-    return not takes_connections(*_parts(worker.node.gcs_address))
+    return not accepts_connections(*_split_address(worker.node.gcs_address))
 
 
 def is_node_gone() -> bool:
@@ -77,26 +77,26 @@ def is_node_gone() -> bool:
     return False
 
 
-def _started_here(preferred: str) -> str | None:
+def _preferred_local_ray(preferred: str) -> str | None:
     """The preferred Ray if there is one, or else one that was started to last and still runs."""
-    return _first_head(preferred, *_lasting())
+    return _first_head(preferred, *_long_lived_addresses())
 
 
-def _lasting() -> tuple[str | None, str | None]:
+def _long_lived_addresses() -> tuple[str | None, str | None]:
     """The addresses of the Rays that `raycons up` and `ray start` have started here."""
     from ray._private.services import find_bootstrap_address
 
-    record = recorded()
+    record = read_ray_record()
     return record.address if record else None, find_bootstrap_address(None)
 
 
-def _any_here(preferred: str) -> str:
+def _any_local_ray(preferred: str) -> str:
     """The first Ray on this host that accepts this process."""
     from ray._private.services import find_gcs_addresses
 
     refusals: list[str] = []
     found_here = find_gcs_addresses()  # type: ignore[no-untyped-call]
-    for address in dict.fromkeys((preferred, *_lasting(), *found_here)):
+    for address in dict.fromkeys((preferred, *_long_lived_addresses(), *found_here)):
         try:
             if (found := _first_head(address)) is not None:
                 return found
@@ -112,32 +112,32 @@ def _any_here(preferred: str) -> str:
 
 def _first_head(*addresses: str | None) -> str | None:
     for address in filter(None, addresses):
-        host, port = _parts(address)
+        host, port = _split_address(address)
         with contextlib.suppress(OSError):
-            if agree(host, port, Answer.HEAD) is Answer.HEAD:
+            if match_auth_mode(host, port, ProbeResult.HEAD) is ProbeResult.HEAD:
                 return address
     return None
 
 
-def _checked(address: str) -> str:
+def _check_address(address: str) -> str:
     """An address that the user chose. Raises ClusterError if no driver can join there."""
     named = f"RAY_ADDRESS={address}"
     scheme, separator, rest = address.rpartition("://")
     if scheme in ("http", "https"):
-        host = _in_address(_parts(rest.partition("/")[0])[0])
+        host = _bracket_ipv6(_split_address(rest.partition("/")[0])[0])
         raise ClusterError(
             f"{named} is the address of a dashboard, which takes jobs (`ray job submit`); a "
             f"program joins the head itself: {host}:6379, if `ray start` was given no other port"
         )
     if separator and scheme != "ray":
         return address  # an extension of Ray handles this scheme
-    host, port = _parts(rest)
+    host, port = _split_address(rest)
     if not host or not 0 < port < 65536:
         usual = "ray://HOST:10001" if scheme else "HOST:6379"
         raise ClusterError(f"{named} needs a host and a port, as in {usual}")
-    wanted = Answer.SERVICE if scheme else Answer.HEAD
+    wanted = ProbeResult.SERVICE if scheme else ProbeResult.HEAD
     try:
-        answer = agree(host, port, wanted)
+        answer = match_auth_mode(host, port, wanted)
     except socket.gaierror as error:
         raise ClusterError(
             f"{named}: this computer cannot find the host {host!r} ({error.strerror}); correct the "
@@ -147,25 +147,25 @@ def _checked(address: str) -> str:
         why = error.strerror or str(error) or type(error).__name__
         raise ClusterError(f"no Ray answers at {named} ({why}): {_START}") from error
     if answer is not wanted:
-        raise ClusterError(f"{named}: {_mistaken(answer, _in_address(host), port)}")
+        raise ClusterError(f"{named}: {_not_a_head_message(answer, _bracket_ipv6(host), port)}")
     if not scheme:
-        _await_node(named, _in_address(host))
+        _await_node(named, _bracket_ipv6(host))
     return address
 
 
-def _mistaken(answer: Answer, host: str, port: int) -> str:
+def _not_a_head_message(answer: ProbeResult, host: str, port: int) -> str:
     """The message for a port that answers, but not as a Ray head."""
-    if answer is Answer.WEB:
+    if answer is ProbeResult.WEB:
         return (
             "a web server answers there, such as Ray's dashboard; a program connects to the head "
             f"itself: {host}:6379, if `ray start` was given no other port"
         )
-    if answer is Answer.HEAD:
+    if answer is ProbeResult.HEAD:
         return (
             f"the head itself answers there, and not Ray Client's server: set {host}:{port} "
             f"without ray://, or ray://{host}:10001, if `ray start` was given no other port"
         )
-    if answer is Answer.SERVICE:
+    if answer is ProbeResult.SERVICE:
         return (
             "a service answers there that is not the head of a Ray; a program joins the head "
             f"itself: {host}:6379, if `ray start` was given no other port; or Ray Client's server "
@@ -188,18 +188,18 @@ def _await_node(named: str, host: str) -> None:
                 "through one: run it on a host of that Ray, submit it as a job, or set "
                 f"RAY_ADDRESS=ray://{host}:10001"
             )
-        time.sleep(LOOK_S)
+        time.sleep(POLL_S)
 
 
-def _in_address(host: str) -> str:
+def _bracket_ipv6(host: str) -> str:
     """The host as it stands before a port: an IPv6 address has brackets there."""
     return f"[{host}]" if ":" in host else host
 
 
-def _parts(address: str) -> tuple[str, int]:
+def _split_address(address: str) -> tuple[str, int]:
     """Host and port; port 0 if it is missing or not a number.
 
-    >>> _parts("[::1]:6379"), _parts("head")
+    >>> _split_address("[::1]:6379"), _split_address("head")
     (('::1', 6379), ('head', 0))
     """
     host, separator, port = address.rpartition(":")

@@ -16,15 +16,20 @@ from functools import cache
 from typing import Any
 
 from raycons.cluster.naming import running_clusters, running_members
-from raycons.cluster.runtime.addresses import address_to_join, is_lasting, is_node_gone
-from raycons.cluster.runtime.heads import answers, joined_head
+from raycons.cluster.runtime.addresses import address_to_join, is_long_lived, is_node_gone
+from raycons.cluster.runtime.heads import is_responsive, joined_head
 from raycons.cluster.runtime.private_ray import note_private_ray
 from raycons.cluster.runtime.sigterm import native_handler_restored, sigterm_kept_from_init
-from raycons.cluster.runtime.tokens import REMEDY, private_token, read_settings_again, unwritable
+from raycons.cluster.runtime.tokens import (
+    REMEDY,
+    private_token,
+    reload_ray_settings,
+    unwritable_token_error,
+)
 from raycons.endings import before_ray_ends, keep_excepthook_from_waiting, skip_ray_shutdown
 from raycons.errors import ClusterError, ClusterNotFound, InsideRayWorker, Unavailable
 from raycons.forks import without_ray
-from raycons.member.runtime.lookup import connection, started_here
+from raycons.member.runtime.lookup import ray_connection_id, started_ray_here
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +43,7 @@ ENVIRONMENT = {"RAY_worker_niceness": "0", "RAY_event_stats": "0"}
 # The environment of a program that joins a Ray. By default, Ray ends the program when the head is
 # down for a minute. But the program may have other work, and its handles serve again as soon as the
 # cluster does. So it has eleven days.
-OF_DRIVERS = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
+DRIVER_ENVIRONMENT = {"RAY_gcs_rpc_server_reconnect_timeout_s": "1000000"}
 
 EXIT_S = 3.0  # how long a program that ends waits for an answer of Ray's head
 
@@ -66,7 +71,7 @@ def hide_output() -> None:
     _output["log_to_driver"] = False
 
 
-def refuse_worker(what: str) -> None:
+def check_not_in_worker(what: str) -> None:
     """Raise InsideRayWorker in a task or actor; `what` is the forbidden call."""
     if in_worker():
         raise InsideRayWorker(
@@ -92,14 +97,14 @@ def is_ray_pickling() -> bool:
     return bool(worker.get_serialization_context().is_in_band_serialization())
 
 
-def has_ended(actor: Any) -> bool:
+def is_actor_dead(actor: Any) -> bool:
     """Whether this process knows that a Ray actor has ended for good. Takes a few microseconds."""
-    handles, dead = _ended_state()
+    handles, dead = _dead_state()
     return isinstance(actor, handles) and actor._get_local_state() == dead
 
 
 @cache
-def _ended_state() -> tuple[Any, int]:
+def _dead_state() -> tuple[Any, int]:
     """The type of actors' handles, but for those of Ray Client, and the state after their end."""
     from ray.actor import ActorHandle
     from ray.core.generated import gcs_pb2
@@ -118,7 +123,7 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
     with _connecting:
         if not _is_connected() and not _join(name, path):
             start_local_ray()
-            _started, _uses = connection(), 0
+            _started, _uses = ray_connection_id(), 0
         _uses += 1
         _prepare_exit()
 
@@ -126,10 +131,10 @@ def join_or_start_ray(name: str = "", path: str | None = None) -> None:
 def _prepare_exit() -> None:
     """Let this program end, with its traceback and its exit code, also while the head is down."""
     keep_excepthook_from_waiting()
-    before_ray_ends(_exit_without_silent_head)
+    before_ray_ends(_exit_if_head_down)
 
 
-def _exit_without_silent_head() -> None:
+def _exit_if_head_down() -> None:
     if is_head_lost():
         skip_ray_shutdown()
 
@@ -139,18 +144,18 @@ def is_head_lost() -> bool:
 
     `ray.shutdown` would wait for that head for a minute or longer, only to report that it leaves.
     """
-    if without_ray() or in_worker() or started_here() or not connection():
+    if without_ray() or in_worker() or started_ray_here() or not ray_connection_id():
         return False
-    return not answers(joined_head(), EXIT_S)
+    return not is_responsive(joined_head(), EXIT_S)
 
 
-def end_unused_ray() -> None:
+def shutdown_unused_ray() -> None:
     """End the Ray that was started for a cluster which then did not start.
 
     It goes on if it has a member, which may only be late, or if other calls use it, too.
     """
     with _connecting, contextlib.suppress(Unavailable):
-        ours = _started and _started == connection() and _uses == 1
+        ours = _started and _started == ray_connection_id() and _uses == 1
         if ours and not any(map(running_members, running_clusters())):
             _shutdown()
 
@@ -162,7 +167,7 @@ def _is_connected() -> bool:
     """
     import ray
 
-    if _joined and _joined == connection() and is_node_gone():
+    if _joined and _joined == ray_connection_id() and is_node_gone():
         if os.getppid() == 1:
             raise ClusterError(
                 "the Ray that this program had joined has ended. Start the program, or the "
@@ -191,13 +196,13 @@ def start_local_ray() -> None:
     log.info("event=ray-start address=local")
     try:
         with private_token():
-            _in_lasting_thread(lambda: _init("local", include_dashboard=False))
+            _in_daemon_thread(lambda: _init("local", include_dashboard=False))
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
-        raise unwritable(error) or explained(error) from error
-    _hush_death_notices()
+        raise unwritable_token_error(error) or explain_refusal(error) from error
+    _log_worker_deaths()
 
 
-def _in_lasting_thread(start: Callable[[], object]) -> None:
+def _in_daemon_thread(start: Callable[[], object]) -> None:
     """Call `start` in a thread that ends with the process.
 
     The kernel ends Ray's processes with the thread that started them. If that were a thread of an
@@ -225,7 +230,7 @@ def _in_lasting_thread(start: Callable[[], object]) -> None:
 def join_local_cluster(address: str) -> None:
     """Use the Ray whose head this process has just started, without Ray's output."""
     _init(address)
-    _hush_death_notices()
+    _log_worker_deaths()
 
 
 def join_ray(name: str, path: str | None = None) -> None:
@@ -253,17 +258,17 @@ def _join(name: str, path: str | None) -> bool:
     if address is None:
         return False
     log.info("event=ray-join address=%s", address)
-    for name, value in OF_DRIVERS.items():
+    for name, value in DRIVER_ENVIRONMENT.items():
         os.environ.setdefault(name, value)
-    read_settings_again()
+    reload_ray_settings()
     try:
         _init(address)
     except Exception as error:  # Ray raises a plain Exception if one of its processes is late
-        raise explained(error) from error
-    _joined = connection()
-    if not is_lasting(address):
+        raise explain_refusal(error) from error
+    _joined = ray_connection_id()
+    if not is_long_lived(address):
         note_private_ray()
-    _hush_death_notices()
+    _log_worker_deaths()
     return True
 
 
@@ -276,7 +281,7 @@ def _init(address: str, **settings: Any) -> None:
     from ray._private.ray_constants import LOGGER_LEVEL
 
     _make_command_line_valid_text()
-    _stand_in_for_stderr()
+    _ensure_stderr_fileno()
     logger = logging.getLogger("ray")
     chosen = logger.level
     try:
@@ -299,7 +304,7 @@ def _make_command_line_valid_text() -> None:
         utils.get_entrypoint_name = lambda: valid
 
 
-def _stand_in_for_stderr() -> None:
+def _ensure_stderr_fileno() -> None:
     """Let `ray.init` succeed where `sys.stderr` has no file number, as in Celery's tasks.
 
     Ray enables `faulthandler`, if nobody has, and that writes into such a file.
@@ -311,7 +316,7 @@ def _stand_in_for_stderr() -> None:
             faulthandler.enable(os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC), all_threads=False)
 
 
-def explained(error: BaseException) -> ClusterError:
+def explain_refusal(error: BaseException) -> ClusterError:
     """Why Ray refused this process, and what to set if a token is missing."""
     import ray
 
@@ -322,7 +327,7 @@ def explained(error: BaseException) -> ClusterError:
     return ClusterError(f"cannot connect to Ray: {text}")
 
 
-def _hush_death_notices() -> None:
+def _log_worker_deaths() -> None:
     """Log Ray's notices of dead workers, instead of printing them on the user's screen.
 
     They do not say whose worker it was. raycons expects its processes to die, and reports itself
@@ -345,7 +350,7 @@ def _hush_death_notices() -> None:
     worker.print_to_stdstream = log_notices  # type: ignore[union-attr]
 
 
-def unwrap(error: BaseException) -> BaseException:
+def unwrap_ray_error(error: BaseException) -> BaseException:
     """The exception that an actor raised, without Ray's wrapping and remote traceback."""
     import ray
 

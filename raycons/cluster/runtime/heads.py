@@ -19,13 +19,13 @@ import struct
 import time
 from typing import Any
 
-from raycons.cluster.runtime.ray_record import recorded
+from raycons.cluster.runtime.ray_record import read_ray_record
 from raycons.transport.contract import Address
-from raycons.transport.tls import contexts_of_ray
+from raycons.transport.tls import ray_tls_contexts
 
 HEAD_S = 0.6  # for a head that runs; its host accepts the connection, however busy it is
-REACH_S = 2.0  # a head that has not accepted a connection by then does not exist
-ANSWER_S = 10.0  # a busy head may need some seconds; Ray itself waits longer
+CONNECT_S = 2.0  # a head that has not accepted a connection by then does not exist
+REPLY_TIMEOUT_S = 10.0  # a busy head may need some seconds; Ray itself waits longer
 
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _QUESTION = b"/ray.rpc.NodeInfoGcsService/GetClusterId"
@@ -38,7 +38,7 @@ _STATUS = re.compile(rb"grpc-status[\x01\x02](\d{1,2})")
 _UNIMPLEMENTED, _UNAUTHENTICATED = 12, 16
 
 
-class Answer(enum.Enum):
+class ProbeResult(enum.Enum):
     """What answered, and how."""
 
     HEAD = "a head of Ray, which accepts the caller"
@@ -48,7 +48,7 @@ class Answer(enum.Enum):
     OTHER = "something else, or no answer in time"
 
 
-def takes_connections(host: str, port: int, within_s: float = REACH_S) -> bool:
+def accepts_connections(host: str, port: int, within_s: float = CONNECT_S) -> bool:
     """Whether anything listens at a port."""
     try:
         socket.create_connection((host, port), within_s).close()
@@ -65,13 +65,13 @@ def joined_head() -> str:
     return str(worker.node.gcs_address) if hasattr(worker, "core_worker") else ""
 
 
-def silent_head() -> str | None:
+def unreachable_head() -> str | None:
     """The head of the Ray that this process would join, if nothing accepts a connection there."""
     from ray._private.services import find_bootstrap_address
 
     chosen = os.environ.get("RAY_ADDRESS", "").strip()
     if chosen in ("", "auto"):
-        record = recorded()
+        record = read_ray_record()
         heads = [record.address if record else None, find_bootstrap_address(None)]
     else:
         heads = [chosen if chosen != "local" and "://" not in chosen else None]
@@ -82,25 +82,27 @@ def silent_head() -> str | None:
 def is_alive(head: str) -> bool:
     """Whether anything accepts a connection at the address of a head."""
     host, _, port = head.rpartition(":")
-    return takes_connections(host.strip("[]"), int(port) if port.isdecimal() else 0, HEAD_S)
+    return accepts_connections(host.strip("[]"), int(port) if port.isdecimal() else 0, HEAD_S)
 
 
-def answers(head: str, within_s: float) -> bool:
+def is_responsive(head: str, within_s: float) -> bool:
     """Whether a head answers in time; one that is paused only accepts the connection."""
     host, _, port = head.rpartition(":")
     try:
-        return ask(host.strip("[]"), int(port), within_s=within_s) is not Answer.OTHER
+        return probe(host.strip("[]"), int(port), within_s=within_s) is not ProbeResult.OTHER
     except OSError:
         return False
 
 
-def ask(host: str, port: int, token: str | None = None, within_s: float = ANSWER_S) -> Answer:
+def probe(
+    host: str, port: int, token: str | None = None, within_s: float = REPLY_TIMEOUT_S
+) -> ProbeResult:
     """Find out what listens at a port, and whether it accepts `token`; None: whether it needs none.
 
     Raises OSError if nothing accepts the connection.
     """
-    context = contexts_of_ray().client
-    with socket.create_connection((host, port), REACH_S) as connection:
+    context = ray_tls_contexts().client
+    with socket.create_connection((host, port), CONNECT_S) as connection:
         try:
             if context is None:
                 return _read(connection, _request(host, port, token, _HTTP), within_s)
@@ -108,10 +110,10 @@ def ask(host: str, port: int, token: str | None = None, within_s: float = ANSWER
             with context.wrap_socket(connection) as sealed:
                 return _read(sealed, _request(host, port, token, _HTTPS), within_s)
         except OSError:  # the connection was accepted, and then closed
-            return Answer.OTHER
+            return ProbeResult.OTHER
 
 
-def _read(connection: socket.socket, request: bytes, within_s: float) -> Answer:
+def _read(connection: socket.socket, request: bytes, within_s: float) -> ProbeResult:
     connection.sendall(request)
     deadline = time.monotonic() + within_s
     answer = b""
@@ -120,20 +122,20 @@ def _read(connection: socket.socket, request: bytes, within_s: float) -> Answer:
         part = connection.recv(4096)
         answer += part
         if answer.startswith(b"HTTP/1"):
-            return Answer.WEB
+            return ProbeResult.WEB
         status = _STATUS.search(answer)
         if status is not None:
-            return _meaning(int(status[1]))
+            return _classify_status(int(status[1]))
         if not part:
             break
-    return Answer.OTHER
+    return ProbeResult.OTHER
 
 
-def _meaning(status: int) -> Answer:
+def _classify_status(status: int) -> ProbeResult:
     if status == _UNAUTHENTICATED:
-        return Answer.REFUSAL
+        return ProbeResult.REFUSAL
     # Any other status comes from a head that is not ready yet, for which Ray waits.
-    return Answer.SERVICE if status == _UNIMPLEMENTED else Answer.HEAD
+    return ProbeResult.SERVICE if status == _UNIMPLEMENTED else ProbeResult.HEAD
 
 
 def _request(host: str, port: int, token: str | None, scheme: bytes) -> bytes:

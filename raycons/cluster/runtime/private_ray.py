@@ -11,7 +11,7 @@ import socket
 from typing import Any
 
 from raycons.errors import Unreachable
-from raycons.member.runtime.lookup import connection
+from raycons.member.runtime.lookup import ray_connection_id
 from raycons.system.processes import start_time
 from raycons.system.sockets import peer_process
 
@@ -31,22 +31,22 @@ def note_private_ray() -> None:
     import ray
 
     worker: Any = ray._private.worker.global_worker
-    if not connection():
+    if not ray_connection_id():
         return
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as raylet:
         raylet.connect(worker.node.raylet_socket_name)
         _raylet = peer_process(raylet)
         _raylet_started = start_time(_raylet)
         if _raylet_started is not None:  # it may be invisible, in another container
-            _joined = connection()
+            _joined = ray_connection_id()
 
 
 def in_private_ray() -> bool:
     """Whether this process is connected to another program's Ray, which may have ended."""
-    return bool(_joined) and _joined == connection()
+    return bool(_joined) and _joined == ray_connection_id()
 
 
-def refuse_ended_ray() -> None:
+def check_ray_alive() -> None:
     """Raise Unreachable if that Ray has ended. It asks nobody, so every call can afford it."""
     if in_private_ray() and start_time(_raylet) != _raylet_started:
         raise Unreachable(ENDED)

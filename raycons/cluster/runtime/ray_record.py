@@ -23,7 +23,7 @@ class LocalRay(msgspec.Struct, frozen=True):
     note: str = ""  # the file in which `ray start` stores the address for every `ray.init()`
 
 
-def recorded() -> LocalRay | None:
+def read_ray_record() -> LocalRay | None:
     """The Ray that `raycons up` started and that still runs, or None."""
     try:
         record = msgspec.json.decode((default_root() / RECORD).read_bytes(), type=LocalRay)
@@ -31,11 +31,11 @@ def recorded() -> LocalRay | None:
         return None
     if start_time(record.pid) == record.started:
         return record
-    forget(record)
+    remove_ray_record(record)
     return None
 
 
-def forget(record: LocalRay) -> None:
+def remove_ray_record(record: LocalRay) -> None:
     """Remove the record of a Ray that has ended, and Ray's own file with its address.
 
     While Ray's file exists, every `ray.init()` tries to connect to that address, and fails. Ray

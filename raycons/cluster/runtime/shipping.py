@@ -26,16 +26,16 @@ KEPT_S = 300.0  # Ray keeps an unused package for 600 s
 Environment = dict[str, Any]
 
 
-class _Sent(NamedTuple):
+class _Upload(NamedTuple):
     environment: Environment
     job: str  # of this process, which may be connected to another Ray later
     at: float
 
 
-_sent: _Sent | None = None
+_sent: _Upload | None = None
 
 
-def environment() -> Environment | None:
+def worker_runtime_env() -> Environment | None:
     """The `runtime_env` for this process's tasks and actors; None: that of its job is enough."""
     import ray
 
@@ -49,7 +49,7 @@ def lacks_raycons(error: BaseException) -> bool:
     return "failed to import on the worker" in str(error)
 
 
-def packages_missing() -> Callable[[str], bool]:
+def missing_packages_task() -> Callable[[str], bool]:
     """A task that reports whether its node lacks packages that raycons needs; works without
     raycons.
     """
@@ -66,12 +66,12 @@ def packages_missing() -> Callable[[str], bool]:
     return missing
 
 
-def nothing() -> Callable[[str], bool]:
+def noop_task() -> Callable[[str], bool]:
     """A task that only proves that its environment works."""
     return lambda node: True
 
 
-def send(*, with_packages: bool) -> Environment:
+def upload_raycons(*, with_packages: bool) -> Environment:
     """Upload raycons to Ray, for `environment`. Raises ClusterError if Ray refuses it."""
     import ray
     from ray._private.runtime_env.packaging import pin_runtime_env_uri, upload_package_to_gcs
@@ -90,7 +90,7 @@ def send(*, with_packages: bool) -> Environment:
     made: Environment = {"py_modules": [uri]}
     if with_packages:
         made["pip"] = _requirements()
-    _sent = _Sent(made, ray.get_runtime_context().get_job_id(), time.monotonic())
+    _sent = _Upload(made, ray.get_runtime_context().get_job_id(), time.monotonic())
     return made
 
 

@@ -15,7 +15,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from raycons.cluster.runtime.heads import Answer, ask
+from raycons.cluster.runtime.heads import ProbeResult, probe
 from raycons.errors import ClusterError
 from raycons.store.host import make_directory
 from raycons.store.privacy import FILE
@@ -36,21 +36,21 @@ REMEDY = (
 )
 
 
-def agree(host: str, port: int, wanted: Answer) -> Answer:
+def match_auth_mode(host: str, port: int, wanted: ProbeResult) -> ProbeResult:
     """Ask what listens at a port; if it is `wanted`, let Ray send our token as the head expects.
 
     Raises ClusterError if the Ray expects another token than this process has, or if RAY_AUTH_MODE
     forbids the required mode; OSError if nothing accepts the connection.
     """
-    answer = ask(host, port)
+    answer = probe(host, port)
     mode = os.environ.get(MODE, "").lower()
-    if KUBERNETES in os.environ or answer not in (wanted, Answer.REFUSAL):
+    if KUBERNETES in os.environ or answer not in (wanted, ProbeResult.REFUSAL):
         return answer
     where = f"the Ray at {Address(host, port)}"
-    if answer is not Answer.REFUSAL:
+    if answer is not ProbeResult.REFUSAL:
         if not mode:
-            _set_mode("disabled")
-        elif mode == "token" and ask(host, port, own_token()) is Answer.REFUSAL:
+            _set_auth_mode("disabled")
+        elif mode == "token" and probe(host, port, own_token()) is ProbeResult.REFUSAL:
             raise ClusterError(
                 f"{where} asks for no token, and rejects programs that send one: unset {MODE}, "
                 f"which is {mode!r} here"
@@ -61,20 +61,20 @@ def agree(host: str, port: int, wanted: Answer) -> Answer:
     token = own_token()
     if token is None:
         raise ClusterError(f"{where} asks for a token, and this process has none: {REMEDY}")
-    answer = ask(host, port, token)
-    if answer is Answer.REFUSAL:
+    answer = probe(host, port, token)
+    if answer is ProbeResult.REFUSAL:
         raise ClusterError(f"{where} refuses the token in {_source()}: {REMEDY}")
     if answer is wanted:
-        _set_mode("token")
+        _set_auth_mode("token")
     return answer
 
 
-def restore_mode() -> None:
-    """Undo the setting of `agree`: the next Ray may expect the opposite."""
+def restore_auth_mode() -> None:
+    """Undo the setting of `match_auth_mode`: the next Ray may expect the opposite."""
     global _given_mode
     if _given_mode and os.environ.get(MODE) == _given_mode:
         del os.environ[MODE]
-        _tell_ray()
+        _apply_to_ray()
     _given_mode = ""
 
 
@@ -132,16 +132,16 @@ def make_token() -> None:
         )
     if made.returncode and "No such command" not in made.stderr:  # a Ray version without tokens
         why = (made.stderr.strip() or "it gives no reason").splitlines()[-1]
-        raise _not_made(why)
+        raise _no_token_error(why)
 
 
-def unwritable(error: BaseException) -> ClusterError | None:
+def unwritable_token_error(error: BaseException) -> ClusterError | None:
     """The error for a Ray that did not start because it could not write its new token, or None."""
     given = os.environ.get(TOKEN) or os.environ.get(PATH)
-    return None if given or str(_file().parent) not in str(error) else _not_made(str(error))
+    return None if given or str(_file().parent) not in str(error) else _no_token_error(str(error))
 
 
-def _not_made(why: str) -> ClusterError:
+def _no_token_error(why: str) -> ClusterError:
     return ClusterError(
         f"Ray cannot make a token in {_file()} ({why}): make that place writable, or give any "
         f"long secret as the token in {TOKEN}"
@@ -161,7 +161,7 @@ def _source() -> str:
     return TOKEN if os.environ.get(TOKEN) else str(_file())
 
 
-def _set_mode(mode: str) -> None:
+def _set_auth_mode(mode: str) -> None:
     """Let Ray, and all processes that this one starts, send tokens or not."""
     global _given_mode
     with contextlib.suppress(ImportError):  # a Ray version without tokens
@@ -172,17 +172,17 @@ def _set_mode(mode: str) -> None:
 
         if (get_authentication_mode() == AuthenticationMode.TOKEN) != (mode == "token"):
             os.environ[MODE] = _given_mode = mode
-            _tell_ray()
+            _apply_to_ray()
 
 
-def _tell_ray() -> None:
+def _apply_to_ray() -> None:
     from ray._raylet import AuthenticationTokenLoader  # type: ignore[attr-defined]
 
-    read_settings_again()
+    reload_ray_settings()
     AuthenticationTokenLoader.instance().reset_cache()
 
 
-def read_settings_again() -> None:
+def reload_ray_settings() -> None:
     """Let Ray use the present RAY_ variables of this process, not those at its import."""
     from ray._raylet import Config  # type: ignore[attr-defined]
 

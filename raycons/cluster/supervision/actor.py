@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.cluster.supervision.initial_state import Seed
-from raycons.etcd.hosting.service import Wish
+from raycons.cluster.supervision.initial_state import InitialState
+from raycons.etcd.hosting.service import GatewayRequest
 from raycons.store.host import default_root
 from raycons.transport.contract import PeerId
 
@@ -19,26 +19,28 @@ class Supervisor:
     """The Ray actor; it only forwards, because Ray pickles an actor's class by value."""
 
     def __init__(self, name: str) -> None:
-        from raycons.cluster.supervision.supervising import Supervising
+        from raycons.cluster.supervision.supervising import SupervisorLoop
         from raycons.member.monitoring.logs import log_to_file
         from raycons.member.runtime.naming import supervisor_name
-        from raycons.member.runtime.raylet import end_with_raylet
+        from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(supervisor_name(name))
-        end_with_raylet()
-        self._supervising = Supervising(name)
+        exit_with_raylet()
+        self._supervising = SupervisorLoop(name)
 
     async def start(
         self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
-    ) -> Charter:
+    ) -> ClusterSpec:
         """Create, resume or find the cluster."""
         return await self._supervising.start(settings, timeout_s, asked)
 
-    async def restore(self, settings: ClusterSettings, timeout_s: float, seed: Seed) -> Charter:
+    async def restore(
+        self, settings: ClusterSettings, timeout_s: float, seed: InitialState
+    ) -> ClusterSpec:
         """Create the cluster from a backup."""
         return await self._supervising.restore(settings, timeout_s, seed)
 
-    async def serve_etcd(self, wish: Wish, timeout_s: float) -> None:
+    async def serve_etcd(self, wish: GatewayRequest, timeout_s: float) -> None:
         """Start, change or end the gateways for etcd's protocol."""
         await self._supervising.gateways.serve(wish, timeout_s)
 

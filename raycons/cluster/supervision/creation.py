@@ -9,15 +9,15 @@ from functools import partial
 from typing import Any
 
 from raycons.cluster.hosts import HostReport, destroy_everywhere
-from raycons.cluster.member_actors import Charter, Fleet, is_doubtful
+from raycons.cluster.member_actors import ClusterSpec, MemberActors, may_have_executed
 from raycons.cluster.settings import ClusterSettings
-from raycons.cluster.status import goes_on
-from raycons.cluster.supervision.initial_state import Seed, sow
-from raycons.cluster.supervision.placement import spread
+from raycons.cluster.status import has_quorum
+from raycons.cluster.supervision.initial_state import InitialState, load_backup
+from raycons.cluster.supervision.placement import spread_replicas
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role, duties
 from raycons.errors import ClusterError
 from raycons.machines.contract import VERSION
-from raycons.member.spec import Introduction, MemberState
+from raycons.member.spec import MemberInfo, MemberState
 from raycons.member.storage.layout import LogBase
 from raycons.transport.contract import Address, PeerId
 
@@ -31,9 +31,9 @@ class _Doubtful(ClusterError):
     """It is unknown whether enough members began to serve."""
 
 
-async def found_cluster(
-    charter: Charter, hosts: Sequence[HostReport], seed: Seed | None = None
-) -> Fleet:
+async def create_cluster(
+    charter: ClusterSpec, hosts: Sequence[HostReport], seed: InitialState | None = None
+) -> MemberActors:
     """Create the members of a new cluster, on as many hosts as possible; each role separately.
 
     First every member creates its store, and with it its nonce. Then all living hosts record that
@@ -46,41 +46,45 @@ async def found_cluster(
         problems = "; ".join(f"{host.hostname}: {host.problem}" for host in hosts)
         raise ClusterError(f"no host can hold a replica: {problems or 'Ray has no living node'}")
     nodes = {host.host: host.node for host in usable}
-    fleet = Fleet(charter)
+    fleet = MemberActors(charter)
     founders = dict(enumerate(duties(charter.settings.roles, charter.settings.replicas), 1))
     ids = [*founders]
     homes: dict[int, str] = {}
     for duty in Duty:
         alike = [id for id in ids if founders[id] == duty]
-        homes.update(zip(alike, spread(len(alike), [host.host for host in usable]), strict=True))
+        homes.update(
+            zip(alike, spread_replicas(len(alike), [host.host for host in usable]), strict=True)
+        )
     try:
-        await _all(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
-        made = await _all(fleet.make(id) for id in ids)
+        await _gather_members(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
+        made = await _gather_members(fleet.make(id) for id in ids)
         untold = await fleet.remember(homes.values())
-        _check_told(untold, [host for host in usable if host.host in homes.values()])
+        _check_markers_written(untold, [host for host in usable if host.host in homes.values()])
         base: tuple[LogBase, ...] = ()
         if seed is not None:
-            await sow(fleet, [id for id in ids if founders[id].applies], seed)
+            await load_backup(fleet, [id for id in ids if founders[id].applies], seed)
             base = (seed.base,)
-        configuration = _founders(made, charter.settings)
-        enough: Callable[[Collection[PeerId]], bool] = partial(goes_on, configuration)
+        configuration = _initial_configuration(made, charter.settings)
+        enough: Callable[[Collection[PeerId]], bool] = partial(has_quorum, configuration)
         if charter.settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
-        began = await _all((fleet.begin(id, configuration, {}, *base) for id in ids), enough=enough)
+        began = await _gather_members(
+            (fleet.begin(id, configuration, {}, *base) for id in ids), enough=enough
+        )
     except _Doubtful as error:
         # The cluster may serve, and may have acknowledged writes: the next start examines it.
         raise ClusterError(str(error)) from error
     except ClusterError:
         # The members with a configuration are no quorum, so nothing was or can be acknowledged.
         # Remove everything, so that the next attempt can succeed.
-        await clear_away(fleet)
+        await discard_cluster(fleet)
         raise
     log.info("event=cluster-founded name=%s uuid=%s homes=%s", charter.name, charter.uuid, homes)
     await fleet.locate(_addresses(began))
     return fleet
 
 
-def _check_told(untold: Mapping[str, str], homes: Sequence[HostReport]) -> None:
+def _check_markers_written(untold: Mapping[str, str], homes: Sequence[HostReport]) -> None:
     """Raise ClusterError if a founder's host could record the cluster, but did not.
 
     Otherwise, if a later start found only that host, and its member had never begun, nothing would
@@ -94,7 +98,7 @@ def _check_told(untold: Mapping[str, str], homes: Sequence[HostReport]) -> None:
             )
 
 
-async def clear_away(fleet: Fleet) -> None:
+async def discard_cluster(fleet: MemberActors) -> None:
     """End a cluster that never acknowledged anything, and delete its data."""
     charter = fleet.charter
     await fleet.close(fleet.ids)
@@ -102,11 +106,11 @@ async def clear_away(fleet: Fleet) -> None:
     await destroy_everywhere(charter.name, charter.settings.path, charter.uuid)
 
 
-async def _all(
-    calls: Iterable[Coroutine[Any, Any, Introduction]],
+async def _gather_members(
+    calls: Iterable[Coroutine[Any, Any, MemberInfo]],
     *,
     enough: Callable[[Collection[PeerId]], bool] | None = None,
-) -> list[Introduction]:
+) -> list[MemberInfo]:
     """The results of the calls to members 1, 2, ..., once all have ended.
 
     Raises the ClusterError of a failed call, unless `enough` returns true for the members whose
@@ -116,12 +120,12 @@ async def _all(
     outcomes = await asyncio.gather(*calls, return_exceptions=True)
     numbered = list(enumerate(outcomes, 1))
     failures = {id: outcome for id, outcome in numbered if isinstance(outcome, BaseException)}
-    successes = {id: outcome for id, outcome in numbered if isinstance(outcome, Introduction)}
+    successes = {id: outcome for id, outcome in numbered if isinstance(outcome, MemberInfo)}
     for failure in failures.values():
         log.warning("event=founding-failed error=%s", failure)
     if failures and not (enough and enough(successes)):
         errors = {id: each for id, each in failures.items() if isinstance(each, ClusterError)}
-        doubtful = {id: each for id, each in errors.items() if is_doubtful(each)}
+        doubtful = {id: each for id, each in errors.items() if may_have_executed(each)}
         if enough and enough(successes.keys() | doubtful.keys()):
             first = next(iter(doubtful.values()))
             raise _Doubtful(f"{first}; it may have started nonetheless: start again")
@@ -129,7 +133,7 @@ async def _all(
     return list(successes.values())
 
 
-def _founders(made: Sequence[Introduction], settings: ClusterSettings) -> Configuration:
+def _initial_configuration(made: Sequence[MemberInfo], settings: ClusterSettings) -> Configuration:
     peers = tuple(
         Peer(
             id=each.id,
@@ -150,11 +154,11 @@ def _founders(made: Sequence[Introduction], settings: ClusterSettings) -> Config
     )
 
 
-def _addresses(members: Sequence[Introduction]) -> dict[int, Address]:
+def _addresses(members: Sequence[MemberInfo]) -> dict[int, Address]:
     return {each.id: Address(*each.address) for each in members if each.address is not None}
 
 
-async def resume_members(fleet: Fleet, hosts: Sequence[HostReport]) -> None:
+async def resume_members(fleet: MemberActors, hosts: Sequence[HostReport]) -> None:
     """Start an actor for every store of the cluster that a living host has and no actor serves.
 
     The stores found do not decide which members vote; the group's log does. A member that cannot
@@ -170,7 +174,7 @@ async def resume_members(fleet: Fleet, hosts: Sequence[HostReport]) -> None:
     outcomes = await asyncio.gather(
         *(fleet.spawn(id, node) for id, node in wanted.items()), return_exceptions=True
     )
-    up = [outcome for outcome in outcomes if isinstance(outcome, Introduction)]
+    up = [outcome for outcome in outcomes if isinstance(outcome, MemberInfo)]
     if any(each.state not in NOT_BEGUN for each in up):
         # This includes hosts that were away, or had an older release, when the cluster was created.
         await fleet.remember({host.host for _, host in ours})

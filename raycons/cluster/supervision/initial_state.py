@@ -13,15 +13,15 @@ from raycons.errors import ClusterError
 from raycons.member.storage.layout import LogBase
 
 if TYPE_CHECKING:
-    from raycons.cluster.member_actors import Fleet
+    from raycons.cluster.member_actors import MemberActors
     from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
 
-PIECE_BYTES = 1024 * 1024
+CHUNK_BYTES = 1024 * 1024
 
 
-class Seed(NamedTuple):
+class InitialState(NamedTuple):
     """The first state of a cluster."""
 
     source: Any  # the `BackupSource` actor
@@ -45,29 +45,33 @@ class BackupSource:
 
         It has several pieces of the file: the members sync their disks after each one.
         """
-        from raycons.backups.pausing import paused
-        from raycons.machines.restored import restored
-        from raycons.member.storage.state_view import decode_piece, encode_piece
+        from raycons.backups.pausing import pause_record
+        from raycons.machines.restored import restored_records
+        from raycons.member.storage.state_view import decode_chunk, encode_chunk
 
         pairs: list[tuple[int, bytes, bytes]] = []
         size_bytes = 0
-        while self._left and size_bytes < PIECE_BYTES:
+        while self._left and size_bytes < CHUNK_BYTES:
             piece = next(self._pieces)
             size_bytes += len(piece)
             self._left -= 1
-            records = decode_piece(piece)
-            pairs += [(0, *pair) for pair in restored((key, value) for _, key, value in records)]
+            records = decode_chunk(piece)
+            pairs += [
+                (0, *pair) for pair in restored_records((key, value) for _, key, value in records)
+            ]
         original = self._reader.header.cluster
         if self._name not in ("", original):
-            pairs = [(table, key, paused(key, value, original)) for table, key, value in pairs]
-        return encode_piece(pairs), self._left > 0
+            pairs = [
+                (table, key, pause_record(key, value, original)) for table, key, value in pairs
+            ]
+        return encode_chunk(pairs), self._left > 0
 
     def position(self) -> int:
         """How many bytes of the file were read."""
         return self._reader.position
 
 
-async def sow(fleet: Fleet, ids: Iterable[PeerId], seed: Seed) -> None:
+async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialState) -> None:
     """Load the state into these members. Raises ClusterError."""
     import ray
 

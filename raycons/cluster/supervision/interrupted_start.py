@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 
-from raycons.cluster.hosts import HostReport, look_everywhere
-from raycons.cluster.member_actors import Charter, Fleet
-from raycons.cluster.status import goes_on, view_of_leader
-from raycons.cluster.supervision.creation import NOT_BEGUN, clear_away
+from raycons.cluster.hosts import HostReport, inspect_hosts
+from raycons.cluster.member_actors import ClusterSpec, MemberActors
+from raycons.cluster.status import has_quorum, leader_status
+from raycons.cluster.supervision.creation import NOT_BEGUN, discard_cluster
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.member.spec import MemberState
 from raycons.transport.contract import PeerId
@@ -16,27 +16,31 @@ from raycons.transport.contract import PeerId
 log = logging.getLogger(__name__)
 
 
-async def clear_unfinished(fleet: Fleet, hosts: Sequence[HostReport] | None = None) -> bool:
+async def clear_interrupted_start(
+    fleet: MemberActors, hosts: Sequence[HostReport] | None = None
+) -> bool:
     """Remove the cluster if its first start was interrupted; returns whether it was.
 
     `hosts` are the reports from before its members were resumed; None: look at the hosts now.
     """
     statuses = await fleet.statuses()
     states = {id: str(status["state"]) for id, status in statuses.items()}
-    if view_of_leader(statuses) is not None or not {*NOT_BEGUN} & {*states.values()}:
+    if leader_status(statuses) is not None or not {*NOT_BEGUN} & {*states.values()}:
         return False
     charter = fleet.charter
-    if hosts is None:  # `look_everywhere` takes a while, so then check the members again
-        return await clear_unfinished(fleet, await look_everywhere(charter.name, charter.settings))
+    if hosts is None:  # `inspect_hosts` takes a while, so then check the members again
+        return await clear_interrupted_start(
+            fleet, await inspect_hosts(charter.name, charter.settings)
+        )
     if not never_served(charter, states, hosts):
         return False
     log.warning("event=founding-cut-short name=%s uuid=%s", charter.name, charter.uuid)
-    await clear_away(fleet)
+    await discard_cluster(fleet)
     return True
 
 
 def never_served(
-    charter: Charter, states: Mapping[PeerId, str], hosts: Sequence[HostReport]
+    charter: ClusterSpec, states: Mapping[PeerId, str], hosts: Sequence[HostReport]
 ) -> bool:
     """Whether so few founders can have started that no write was acknowledged.
 
@@ -60,4 +64,4 @@ def never_served(
         return not begun
     voters = tuple(Peer(id=id, nonce=0, role=Role.VOTER) for id in ids)
     founders = Configuration(peers=voters, next_id=len(ids) + 1, shape=charter.settings.quorums)
-    return not goes_on(founders, begun)
+    return not has_quorum(founders, begun)

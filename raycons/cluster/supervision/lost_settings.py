@@ -18,7 +18,7 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.config import Roles
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.errors import MembersMissing, StoreError
-from raycons.member.origin import Origin, origin_of
+from raycons.member.origin import StoreOrigin, read_origin
 from raycons.store import directory
 from raycons.transport.contract import PeerId
 
@@ -44,9 +44,9 @@ async def rebuild_settings(
     """
     answers = await on_every_node(origins_here, (name, asked.path, uuid))
     found = [each for here in answers.values() for each in here or ()]
-    origins = [each for each in found if isinstance(each, Origin)]
+    origins = [each for each in found if isinstance(each, StoreOrigin)]
     if origins:
-        settings = settings_of(max(origins, key=lambda each: each.age), asked)
+        settings = settings_from_origin(max(origins, key=lambda each: each.age), asked)
         log.warning("event=settings-rebuilt cluster=%s settings=%s", name, settings)
         return settings
     lost = f"the settings beside the stores of cluster {name!r} are lost, and"
@@ -54,7 +54,7 @@ async def rebuild_settings(
         raise MembersMissing(
             f"{lost} no store can be opened to rebuild them: {'; '.join(problems)}"
         )
-    if not none_began(uuid, hosts, {each for each in found if isinstance(each, int)}):
+    if not no_member_started(uuid, hosts, {each for each in found if isinstance(each, int)}):
         homes = {id for host in hosts if host.marker is not None for id in host.marker.hosts}
         away = ", ".join(sorted(homes - {host.host for host in hosts})) or "that are not known"
         raise MembersMissing(
@@ -64,7 +64,7 @@ async def rebuild_settings(
     return None
 
 
-def default_again(name: str, asked: Collection[str]) -> tuple[str, ...]:
+def defaults_warning(name: str, asked: Collection[str]) -> tuple[str, ...]:
     """The warning that settings have their defaults again, because no store contains them.
 
     `asked` names the settings that this start has chosen.
@@ -79,7 +79,7 @@ def default_again(name: str, asked: Collection[str]) -> tuple[str, ...]:
     )
 
 
-def none_began(uuid: str, hosts: Sequence[HostReport], unbegun: Collection[PeerId]) -> bool:
+def no_member_started(uuid: str, hosts: Sequence[HostReport], unbegun: Collection[PeerId]) -> bool:
     """Whether no founder can have begun. The number of founders is unknown.
 
     `unbegun` are the members whose stores were opened, and had no configuration.
@@ -96,13 +96,15 @@ def none_began(uuid: str, hosts: Sequence[HostReport], unbegun: Collection[PeerI
     return 1 in stores and stores[1].remembers
 
 
-def origins_here(cluster: str, path: str | None, uuid: str, node: str) -> list[Origin | str | int]:
+def origins_here(
+    cluster: str, path: str | None, uuid: str, node: str
+) -> list[StoreOrigin | str | int]:
     """What each of the cluster's stores on this host contains, or why it cannot be opened.
 
     For a member that never began, its id.
     """
     root = Path(path) if path else directory.default_root()
-    origins: list[Origin | str | int] = []
+    origins: list[StoreOrigin | str | int] = []
     for found in directory.find(root, cluster):
         identity = found.identity
         if identity is None or identity.cluster_id != uuid or identity.retired is not None:
@@ -114,19 +116,19 @@ def origins_here(cluster: str, path: str | None, uuid: str, node: str) -> list[O
     return origins
 
 
-def _read(root: Path, cluster: str, id: int) -> Origin | None:
+def _read(root: Path, cluster: str, id: int) -> StoreOrigin | None:
     held = directory.open(root, cluster, id)
     try:
         store = held.open_store()
         try:
-            return origin_of(store)
+            return read_origin(store)
         finally:
             store.close()
     finally:
         held.close()
 
 
-def settings_of(origin: Origin, asked: ClusterSettings) -> ClusterSettings:
+def settings_from_origin(origin: StoreOrigin, asked: ClusterSettings) -> ClusterSettings:
     """The settings of the cluster of `origin`, completed by the current arguments."""
     configuration = origin.configuration
     known: dict[str, Any] = {"storage": "disk", "protocol": origin.protocol}

@@ -11,15 +11,19 @@ from typing import Any
 
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import open_client
-from raycons.cluster.hosts import HostReport, look_everywhere, ray_nodes
-from raycons.cluster.member_actors import Fleet, adopt
+from raycons.cluster.hosts import HostReport, inspect_hosts, ray_nodes
+from raycons.cluster.member_actors import MemberActors, find_member_actors
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.cluster.status import lost_with_memory
-from raycons.cluster.store_holders import hold
-from raycons.cluster.supervision.initial_state import Seed
-from raycons.cluster.supervision.interrupted_start import clear_unfinished
-from raycons.cluster.supervision.opening import create_or_resume, refuse_other, refuse_to_restore
-from raycons.cluster.supervision.repair import Losses, Moves
+from raycons.cluster.status import is_lost_in_memory
+from raycons.cluster.store_holders import lock_cluster
+from raycons.cluster.supervision.initial_state import InitialState
+from raycons.cluster.supervision.interrupted_start import clear_interrupted_start
+from raycons.cluster.supervision.opening import (
+    check_same_settings,
+    create_or_resume,
+    raise_name_in_use,
+)
+from raycons.cluster.supervision.repair import DowntimeTracker, Rebalancer
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.errors import (
     ClusterError,
@@ -31,28 +35,28 @@ from raycons.errors import (
     Unavailable,
 )
 from raycons.member.clock import boottime
-from raycons.member.protocol import Add, Managed, Reserve
-from raycons.member.spec import Introduction
+from raycons.member.protocol import AddLearner, MembershipChanged, ReserveId
+from raycons.member.spec import MemberInfo
 from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 1.0  # between two checks of the members
+POLL_S = 1.0  # between two checks of the members
 SURVEY_S = 5.0  # between two checks of the same hosts, while something is missing
 CHANGE_S = 30.0  # for one change of the configuration to commit
 
 
-class Upkeep:
+class MemberManager:
     """The fleet of a supervisor, and what it knows about hosts."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._fleet: Fleet | None = None
+        self._fleet: MemberActors | None = None
         self._lock: int | None = None  # keeps other Rays on this host from running the cluster
         self._client: AsyncClient | None = None
         self._changing = asyncio.Lock()  # creation, repair and manual changes happen one at a time
-        self._losses = Losses()
-        self._moves = Moves()
+        self._losses = DowntimeTracker()
+        self._moves = Rebalancer()
         self._hosts: list[HostReport] = []
         self._surveyed_at = float("-inf")
         self._nodes: frozenset[str] = frozenset()  # that Ray had before the last check of the hosts
@@ -62,7 +66,7 @@ class Upkeep:
 
     async def _opened(
         self, settings: ClusterSettings, deadline: float, asked: Collection[str] = COMPARED
-    ) -> Fleet:
+    ) -> MemberActors:
         """Find or start the fleet; retries, because hosts with its stores may still join Ray."""
         while True:
             try:
@@ -71,22 +75,26 @@ class Upkeep:
             except ClusterHeld:
                 raise
             except MembersMissing:
-                if boottime() + LOOK_S >= deadline:
+                if boottime() + POLL_S >= deadline:
                     raise
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    async def _found_or_made(self, settings: ClusterSettings, asked: Collection[str]) -> Fleet:
+    async def _found_or_made(
+        self, settings: ClusterSettings, asked: Collection[str]
+    ) -> MemberActors:
         self._stopping = False
         fleet = await self._adopted()
         if fleet is not None and not (
             await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
         ):
             compared = [each for each in COMPARED if each in asked]
-            refuse_other(self._name, fleet.charter.settings, settings, compared, "is running")
+            check_same_settings(
+                self._name, fleet.charter.settings, settings, compared, "is running"
+            )
             return fleet
         return await self._created_or_resumed(settings, asked)
 
-    async def _restored(self, settings: ClusterSettings, seed: Seed) -> Fleet:
+    async def _restored(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
         async with self._changing:
             self._stopping = False
@@ -94,12 +102,12 @@ class Upkeep:
             if fleet is not None and not (
                 await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
             ):
-                refuse_to_restore(self._name, "is running")
+                raise_name_in_use(self._name, "is running")
             return await self._created_or_resumed(settings, COMPARED, seed)
 
     async def _created_or_resumed(
-        self, settings: ClusterSettings, asked: Collection[str], seed: Seed | None = None
-    ) -> Fleet:
+        self, settings: ClusterSettings, asked: Collection[str], seed: InitialState | None = None
+    ) -> MemberActors:
         """Create or resume the cluster; if that fails, another Ray on this host can do so."""
         await self._hold(settings)
         try:
@@ -118,20 +126,20 @@ class Upkeep:
         Clusters in memory share nothing, so each Ray can have its own, as parallel tests expect.
         """
         if settings.storage == "disk" and self._lock is None:
-            self._lock = await asyncio.to_thread(hold, self._name)
+            self._lock = await asyncio.to_thread(lock_cluster, self._name)
 
-    async def _adopted(self) -> Fleet | None:
+    async def _adopted(self) -> MemberActors | None:
         if self._fleet is not None and not await self._any_left(self._fleet):
             await self._forget_fleet()  # every actor has ended, so the stores decide what to do
         if self._fleet is None:
-            self._fleet = await adopt(self._name)
+            self._fleet = await find_member_actors(self._name)
         return self._fleet
 
-    async def _clear_if_lost(self, fleet: Fleet) -> bool:
+    async def _clear_if_lost(self, fleet: MemberActors) -> bool:
         """Whether this cluster in memory has lost its data; if so, end its remaining actors."""
         if fleet.charter.settings.storage != "memory":
             return False
-        if not lost_with_memory(await fleet.statuses()):
+        if not is_lost_in_memory(await fleet.statuses()):
             return False
         log.warning("event=cluster-lost name=%s uuid=%s", self._name, fleet.charter.uuid)
         await fleet.close(fleet.ids)
@@ -139,42 +147,50 @@ class Upkeep:
         await self._forget_fleet()
         return True
 
-    async def _clear_if_unfinished(self, fleet: Fleet) -> bool:
+    async def _clear_if_unfinished(self, fleet: MemberActors) -> bool:
         """Whether the first start was interrupted; if so, remove its remains."""
-        if not await clear_unfinished(fleet):
+        if not await clear_interrupted_start(fleet):
             return False
         await self._forget_fleet()
         return True
 
     async def _forget_fleet(self) -> None:
         self._fleet = None
-        self._losses = Losses()
-        self._moves = Moves()
+        self._losses = DowntimeTracker()
+        self._moves = Rebalancer()
         await self._drop_client()
 
-    async def _any_left(self, fleet: Fleet) -> bool:
+    async def _any_left(self, fleet: MemberActors) -> bool:
         await fleet.refresh()
         statuses = await fleet.statuses()
         return any(status["state"] != "gone" for status in statuses.values())
 
     async def _add(
-        self, fleet: Fleet, host: str, present: Configuration, based_on: int, *, replaces: PeerId
+        self,
+        fleet: MemberActors,
+        host: str,
+        present: Configuration,
+        based_on: int,
+        *,
+        replaces: PeerId,
     ) -> PeerId:
         """Create a replica on `host` and let it join; returns its id before it has caught up."""
         node = self._node_of(host)
         if node is None:
             raise ClusterError(f"host {host} is not alive any more")
-        reserved = await self._manage(Reserve(), based_on)
+        reserved = await self._manage(ReserveId(), based_on)
         id = reserved.value
         before = present.peer(replaces)
         duty = before.duty if before is not None else Duty.ALL
         hosts = [host, *(peer.host for peer in present.peers)]
         try:
             # Both at once, because a host that was cut off delays the second by some seconds.
-            made, _ = await asyncio.gather(_made(fleet, id, node, duty), fleet.remember(hosts))
+            made, _ = await asyncio.gather(
+                _create_member(fleet, id, node, duty), fleet.remember(hosts)
+            )
             client = await self._connected()
             await fleet.begin(id, Configuration(peers=(), next_id=0), client.members)
-            add = Add(id=id, nonce=made.nonce, host=made.host, voter=True, replaces=replaces)
+            add = AddLearner(id=id, nonce=made.nonce, host=made.host, voter=True, replaces=replaces)
             # If the outcome of an addition is unknown, the next configuration shows it.
             with contextlib.suppress(OutcomeUnknown):
                 await self._manage(add, reserved.configuration_index)
@@ -195,14 +211,14 @@ class Upkeep:
             await self._survey(settings)
 
     async def _survey(self, settings: ClusterSettings) -> list[HostReport]:
-        self._hosts = await look_everywhere(self._name, settings)
+        self._hosts = await inspect_hosts(self._name, settings)
         self._surveyed_at = boottime()
         return self._hosts
 
     def _node_of(self, host: str) -> str | None:
         return next((each.node for each in self._hosts if each.host == host), None)
 
-    async def _manage(self, action: Any, based_on: int) -> Managed:
+    async def _manage(self, action: Any, based_on: int) -> MembershipChanged:
         client = await self._connected()
         return await client.manage(action, based_on=based_on, timeout_s=CHANGE_S)
 
@@ -220,7 +236,7 @@ class Upkeep:
             self._client = None
 
 
-async def _made(fleet: Fleet, id: PeerId, node: str, duty: Duty) -> Introduction:
+async def _create_member(fleet: MemberActors, id: PeerId, node: str, duty: Duty) -> MemberInfo:
     """Create a member's actor, and its store."""
     await fleet.spawn(id, node, duty)
     return await fleet.make(id)

@@ -15,24 +15,24 @@ import msgspec
 from raycons.cluster.hosts import (
     HostReport,
     StoreReport,
-    end_orphans_everywhere,
-    look_everywhere,
+    inspect_hosts,
+    kill_orphans_everywhere,
 )
-from raycons.cluster.member_actors import Charter, Fleet, new_uuid
+from raycons.cluster.member_actors import ClusterSpec, MemberActors, new_uuid
 from raycons.cluster.settings import (
     BOUND_TO_DATA,
     COMPARED,
     ClusterSettings,
     differences,
-    resumed,
+    settings_for_resume,
 )
-from raycons.cluster.status import newest_configuration, view_of_leader
-from raycons.cluster.store_holders import refusal
-from raycons.cluster.supervision.creation import clear_away, found_cluster, resume_members
-from raycons.cluster.supervision.initial_state import Seed
-from raycons.cluster.supervision.interrupted_start import clear_unfinished
-from raycons.cluster.supervision.lost_settings import default_again, rebuild_settings
-from raycons.cluster.supervision.slow_disks import slow_disks
+from raycons.cluster.status import leader_status, newest_configuration
+from raycons.cluster.store_holders import cluster_held_error
+from raycons.cluster.supervision.creation import create_cluster, discard_cluster, resume_members
+from raycons.cluster.supervision.initial_state import InitialState
+from raycons.cluster.supervision.interrupted_start import clear_interrupted_start
+from raycons.cluster.supervision.lost_settings import defaults_warning, rebuild_settings
+from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.errors import (
     ClusterError,
     ClusterExists,
@@ -45,7 +45,7 @@ from raycons.transport.contract import PeerId
 SETTLE_S = 0.05  # between two checks while a caller waits
 
 
-def refuse_other(
+def check_same_settings(
     name: str, has: ClusterSettings, asked: ClusterSettings, names: Sequence[str], how: str
 ) -> None:
     """Raise ClusterExists if the settings differ in one of `names`; `how` describes the cluster."""
@@ -57,7 +57,7 @@ def refuse_other(
         )
 
 
-def refuse_to_restore(name: str, how: str) -> NoReturn:
+def raise_name_in_use(name: str, how: str) -> NoReturn:
     """Raise ClusterExists because the name of a restored cluster is in use."""
     raise ClusterExists(
         f"there is a cluster {name!r} already, which {how}: restore the backup under another name; "
@@ -70,8 +70,8 @@ async def create_or_resume(
     settings: ClusterSettings,
     hosts: Sequence[HostReport],
     asked: Collection[str] = COMPARED,
-    seed: Seed | None = None,
-) -> Fleet:
+    seed: InitialState | None = None,
+) -> MemberActors:
     """Start the cluster on the living hosts: from its stores if there are any, otherwise as a new
     one.
 
@@ -91,41 +91,47 @@ async def create_or_resume(
     # With the secret of the last start, clients of other processes can come back by themselves.
     secret = mode([store.secret for store in stores if store.secret] or [secrets.token_bytes(32)])
     if not stores:
-        _refuse_to_create_unseen(name, hosts)
-        _refuse_to_create_beside(name, hosts)
-        there = _where_it_lies(hosts, settings) if "path" not in asked else settings
+        _check_all_nodes_seen(name, hosts)
+        _check_no_other_root(name, hosts)
+        there = _with_recorded_root(hosts, settings) if "path" not in asked else settings
         if there != settings:
-            found = await look_everywhere(name, there)
+            found = await inspect_hosts(name, there)
             return await create_or_resume(name, there, found, {*asked, "path"}, seed)
-        _refuse_to_create_again(name, settings, hosts)
-        charter = Charter(name=name, uuid=new_uuid(), secret=secret, settings=settings)
-        return await found_cluster(charter, hosts, seed)
+        _check_no_marker(name, settings, hosts)
+        charter = ClusterSpec(name=name, uuid=new_uuid(), secret=secret, settings=settings)
+        return await create_cluster(charter, hosts, seed)
     uuid, before = _stopped_cluster(name, stores)
     cautions: tuple[str, ...] = ()
     if before is None:
-        cautions = default_again(name, asked)
+        cautions = defaults_warning(name, asked)
         before = await rebuild_settings(name, uuid, settings, hosts)
     if before is None:  # its first start was interrupted
-        await clear_away(Fleet(Charter(name=name, uuid=uuid, secret=secret, settings=settings)))
-        found = await look_everywhere(name, settings)
+        await discard_cluster(
+            MemberActors(ClusterSpec(name=name, uuid=uuid, secret=secret, settings=settings))
+        )
+        found = await inspect_hosts(name, settings)
         return await create_or_resume(name, settings, found, asked, seed)
     if seed is None:
         bound = [each for each in BOUND_TO_DATA if each in asked]
-        refuse_other(name, before, settings, bound, "was stopped")
-    present = resumed(before, settings, {*asked, "path"})  # the user may have moved the stores
-    fleet = Fleet(Charter(name=name, uuid=uuid, secret=secret, settings=present), cautions)
+        check_same_settings(name, before, settings, bound, "was stopped")
+    present = settings_for_resume(
+        before, settings, {*asked, "path"}
+    )  # the user may have moved the stores
+    fleet = MemberActors(
+        ClusterSpec(name=name, uuid=uuid, secret=secret, settings=present), cautions
+    )
     await resume_members(fleet, hosts)
-    if await clear_unfinished(fleet, hosts):
-        found = await look_everywhere(name, settings)
+    if await clear_interrupted_start(fleet, hosts):
+        found = await inspect_hosts(name, settings)
         return await create_or_resume(name, settings, found, asked, seed)
     if seed is not None:  # only the members could tell that this is no interrupted restore
         await fleet.close(fleet.ids)
         await fleet.gone()
-        refuse_to_restore(name, "was stopped")
+        raise_name_in_use(name, "was stopped")
     return fleet
 
 
-def _where_it_lies(hosts: Sequence[HostReport], settings: ClusterSettings) -> ClusterSettings:
+def _with_recorded_root(hosts: Sequence[HostReport], settings: ClusterSettings) -> ClusterSettings:
     """The settings, with the data root that a host has recorded for the cluster, if any has."""
     known = (host.marker for host in hosts if host.marker is not None and not host.marker.problem)
     marker = next(known, None)
@@ -140,12 +146,12 @@ async def free_stores(name: str, settings: ClusterSettings, hosts: Sequence[Host
     held = [(host, store.holder) for host in hosts for store in host.stores if store.holder]
     for host, holder in held:
         if not holder.orphaned:
-            raise refusal(name, host.hostname, holder)
+            raise cluster_held_error(name, host.hostname, holder)
     if held:
-        await end_orphans_everywhere(name, settings.path)
+        await kill_orphans_everywhere(name, settings.path)
 
 
-def _refuse_to_create_unseen(name: str, hosts: Sequence[HostReport]) -> None:
+def _check_all_nodes_seen(name: str, hosts: Sequence[HostReport]) -> None:
     """Raise MembersMissing if an unseen node may have the cluster that is about to be created."""
     silent = ", ".join(host.node for host in hosts if host.silent)
     if silent:
@@ -155,7 +161,7 @@ def _refuse_to_create_unseen(name: str, hosts: Sequence[HostReport]) -> None:
         )
 
 
-def _refuse_to_create_beside(name: str, hosts: Sequence[HostReport]) -> None:
+def _check_no_other_root(name: str, hosts: Sequence[HostReport]) -> None:
     """Raise ClusterExists if a stopped cluster of the name is in another place."""
     places = ", ".join(f"{host.elsewhere} on {host.hostname}" for host in hosts if host.elsewhere)
     if places:
@@ -165,9 +171,7 @@ def _refuse_to_create_beside(name: str, hosts: Sequence[HostReport]) -> None:
         )
 
 
-def _refuse_to_create_again(
-    name: str, settings: ClusterSettings, hosts: Sequence[HostReport]
-) -> None:
+def _check_no_marker(name: str, settings: ClusterSettings, hosts: Sequence[HostReport]) -> None:
     """Raise ClusterExists or MembersMissing if a host remembers a cluster of the name.
 
     This includes hosts that were down when the cluster was destroyed. An unnecessary refusal, which
@@ -184,7 +188,7 @@ def _refuse_to_create_again(
                 "hold its stores and start again, or use another name"
             )
         if marker.path != settings.path:
-            place, remedy = _place(marker.path)
+            place, remedy = _describe_root(marker.path)
             raise ClusterExists(
                 f"a cluster named {name!r} was stopped before (uuid {marker.uuid}), and its stores "
                 f"lie in {place}, as {host.hostname} remembers: start it {remedy}, or use another "
@@ -193,17 +197,17 @@ def _refuse_to_create_again(
         raise MembersMissing(
             f"cluster {name!r} (uuid {marker.uuid}) exists, as {host.hostname} remembers, but no "
             f"living host holds a store of it: its members are, or were, on hosts "
-            f"{', '.join(marker.hosts)}; living are {_living(hosts)}. Bring them back and start "
-            "again, or use another name; nothing was created"
+            f"{', '.join(marker.hosts)}; living are {_describe_hosts(hosts)}. Bring them back and "
+            "start again, or use another name; nothing was created"
         )
 
 
-def _place(path: str | None) -> tuple[str, str]:
+def _describe_root(path: str | None) -> tuple[str, str]:
     """A data root in words, with the argument for `start`."""
     return (path, f"with path={path!r}") if path else ("the default place", "without path=")
 
 
-def _living(hosts: Sequence[HostReport]) -> str:
+def _describe_hosts(hosts: Sequence[HostReport]) -> str:
     return ", ".join(host.host or f"{host.hostname} ({host.problem})" for host in hosts)
 
 
@@ -235,23 +239,27 @@ def _stopped_cluster(
     return uuids[0], next((store.settings for store in stores if store.settings is not None), None)
 
 
-async def wait_for_leader(fleet: Fleet, deadline: float) -> Mapping[PeerId, Mapping[str, Any]]:
+async def wait_for_leader(
+    fleet: MemberActors, deadline: float
+) -> Mapping[PeerId, Mapping[str, Any]]:
     """Wait until a member leads; return the status of each member then.
 
     Raises MembersMissing at the deadline, with the missing members.
     """
     while True:
         statuses = await fleet.statuses()
-        if view_of_leader(statuses) is not None:
+        if leader_status(statuses) is not None:
             return statuses
         if boottime() >= deadline:
-            slow = slow_disks(fleet.charter.name, fleet.charter.settings, statuses)
-            who = _who_is_missing(fleet.charter, statuses)
+            slow = slow_disk_warning(fleet.charter.name, fleet.charter.settings, statuses)
+            who = _describe_missing_members(fleet.charter, statuses)
             raise MembersMissing.timed_out("; ".join(slow) or who)
         await asyncio.sleep(SETTLE_S)
 
 
-def _who_is_missing(charter: Charter, statuses: Mapping[PeerId, Mapping[str, Any]]) -> str:
+def _describe_missing_members(
+    charter: ClusterSpec, statuses: Mapping[PeerId, Mapping[str, Any]]
+) -> str:
     serving = [id for id, status in statuses.items() if status["state"] == "serving"]
     reasons = [
         f"replica {id}: {status['state']} ({status['reason']})"

@@ -10,10 +10,10 @@ from raycons.consensus.quorum import ReplicaId
 HostId = str
 
 
-def spread(replicas: int, hosts: Sequence[HostId]) -> list[HostId]:
+def spread_replicas(replicas: int, hosts: Sequence[HostId]) -> list[HostId]:
     """Hosts for a new cluster's replicas: one on each host, then a second round, and so on.
 
-    >>> spread(3, ["a", "b"])
+    >>> spread_replicas(3, ["a", "b"])
     ['a', 'b', 'a']
 
     Raises ValueError without hosts.
@@ -23,7 +23,7 @@ def spread(replicas: int, hosts: Sequence[HostId]) -> list[HostId]:
     return [hosts[number % len(hosts)] for number in range(replicas)]
 
 
-def home_for_replacement(
+def host_for_replacement(
     alive: Iterable[HostId], voters: Iterable[HostId], lost: HostId
 ) -> HostId | None:
     """A host for the successor of a voter that was on `lost`; None: wait.
@@ -32,11 +32,11 @@ def home_for_replacement(
     unless voters already share hosts. Then no host may get more voters than the fullest one had
     before.
 
-    >>> home_for_replacement(["a", "b", "c"], ["a", "b", "gone"], "gone")
+    >>> host_for_replacement(["a", "b", "c"], ["a", "b", "gone"], "gone")
     'c'
-    >>> home_for_replacement(["a", "b"], ["a", "b", "gone"], "gone") is None
+    >>> host_for_replacement(["a", "b"], ["a", "b", "gone"], "gone") is None
     True
-    >>> home_for_replacement(["a"], ["a", "a", "a"], "a")
+    >>> host_for_replacement(["a"], ["a", "a", "a"], "a")
     'a'
     """
     load = Counter(voters)
@@ -46,17 +46,17 @@ def home_for_replacement(
     return min(fitting, key=lambda host: (load[host], host), default=None)
 
 
-def home_for_addition(alive: Iterable[HostId], voters: Iterable[HostId]) -> HostId | None:
+def host_for_addition(alive: Iterable[HostId], voters: Iterable[HostId]) -> HostId | None:
     """The host with the fewest voters, for one more; None if no host is alive.
 
-    >>> home_for_addition(["a", "b"], ["a", "a", "b"])
+    >>> host_for_addition(["a", "b"], ["a", "a", "b"])
     'b'
     """
     load = Counter(voters)
     return min(alive, key=lambda host: (load[host], host), default=None)
 
 
-def home_for_spreading(
+def host_for_rebalancing(
     alive: Iterable[HostId], homes: Mapping[ReplicaId, HostId], leader: ReplicaId
 ) -> tuple[ReplicaId, HostId] | None:
     """A member and the host that it can move to, so that fewer members share a host; None: no such
@@ -64,9 +64,9 @@ def home_for_spreading(
 
     The leader moves last, because the group must then elect another one.
 
-    >>> home_for_spreading(["a", "b"], {1: "a", 2: "a", 3: "a"}, leader=1)
+    >>> host_for_rebalancing(["a", "b"], {1: "a", 2: "a", 3: "a"}, leader=1)
     (2, 'b')
-    >>> home_for_spreading(["a", "b"], {1: "a", 2: "b", 3: "a"}, leader=1) is None
+    >>> host_for_rebalancing(["a", "b"], {1: "a", 2: "b", 3: "a"}, leader=1) is None
     True
     """
     load = Counter(homes.values())

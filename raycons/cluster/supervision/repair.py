@@ -23,16 +23,16 @@ from collections.abc import Collection, Mapping, Set
 from typing import NamedTuple
 
 from raycons.cluster.status import tolerated_in
-from raycons.cluster.supervision.placement import home_for_replacement, home_for_spreading
+from raycons.cluster.supervision.placement import host_for_rebalancing, host_for_replacement
 from raycons.consensus.configuration import Configuration, Duty, Peer, Role
 from raycons.transport.contract import PeerId
 
-BEYOND_HOPE = ("vacant", "retired")
-HOPELESS_GRACE_S = 1.0  # a vacant member may be about to be created
+UNRECOVERABLE = ("vacant", "retired")
+UNRECOVERABLE_GRACE_S = 1.0  # a vacant member may be about to be created
 STEADY_S = 60.0  # a failed member that serves for this long counts as recovered
 
 
-class Replace(NamedTuple):
+class ReplaceReplica(NamedTuple):
     """Create a replica on `host`, to replace `lost`."""
 
     lost: PeerId
@@ -40,37 +40,37 @@ class Replace(NamedTuple):
     reason: str
 
 
-class Discard(NamedTuple):
+class DiscardLearner(NamedTuple):
     """Remove a joining replica that was lost before it caught up."""
 
     id: PeerId
     reason: str
 
 
-class Revive(NamedTuple):
+class RestartReplica(NamedTuple):
     """The replica has no actor, and its host is alive: create its actor there."""
 
     id: PeerId
     host: str
 
 
-class Sweep(NamedTuple):
+class KillStrayActor(NamedTuple):
     """The actor belongs to no replica of the configuration: end it."""
 
     id: PeerId
 
 
-Step = Replace | Discard | Revive | Sweep
+RepairStep = ReplaceReplica | DiscardLearner | RestartReplica | KillStrayActor
 
 
-class Plan(NamedTuple):
+class RepairPlan(NamedTuple):
     """What to do now, and what to report in the status."""
 
-    steps: tuple[Step, ...]
+    steps: tuple[RepairStep, ...]
     notes: tuple[str, ...]
 
 
-class Losses:
+class DowntimeTracker:
     """Records when each replica stopped serving.
 
     A short recovery between two failures does not count.
@@ -95,7 +95,7 @@ class Losses:
         return {id: since for id, since in self._since.items() if id not in self._serving}
 
 
-def plan(
+def plan_repair(
     *,
     configuration: Configuration,
     states: Mapping[PeerId, str],
@@ -103,7 +103,7 @@ def plan(
     alive: Collection[str],
     now: float,
     grace_s: float,
-) -> Plan:
+) -> RepairPlan:
     """The next steps.
 
     `states` has the state of each member's actor ("gone" or absent: it has none), `lost_since` the
@@ -111,25 +111,25 @@ def plan(
     now.
     """
     notes: list[str] = []
-    steps: list[Step] = [
-        Revive(peer.id, peer.host)
+    steps: list[RepairStep] = [
+        RestartReplica(peer.id, peer.host)
         for peer in configuration.peers
         if states.get(peer.id, "gone") == "gone" and peer.host in alive
     ]
     steps += [
-        Sweep(id)
+        KillStrayActor(id)
         for id in states
         # From `next_id` on, the actor is newer than the configuration. A reserved id that is not
         # listed belongs to an addition that failed half way, because none is in progress now.
         if id not in configuration.ids and id < configuration.next_id
     ]
-    change = _change(configuration, states, lost_since, alive, now, grace_s, notes)
+    change = _membership_step(configuration, states, lost_since, alive, now, grace_s, notes)
     if change is not None:
         steps.append(change)
-    return Plan(tuple(steps), tuple(notes))
+    return RepairPlan(tuple(steps), tuple(notes))
 
 
-def _change(
+def _membership_step(
     configuration: Configuration,
     states: Mapping[PeerId, str],
     lost_since: Mapping[PeerId, float],
@@ -137,7 +137,7 @@ def _change(
     now: float,
     grace_s: float,
     notes: list[str],
-) -> Step | None:
+) -> RepairStep | None:
     if configuration.joint:
         notes.append("a change of voters is in progress")
         return None
@@ -145,7 +145,9 @@ def _change(
         if peer.role != Role.JOINING:
             continue
         if _past_grace(peer, states, lost_since, now, grace_s):
-            return Discard(peer.id, f"joining replica {peer.id} was lost before it caught up")
+            return DiscardLearner(
+                peer.id, f"joining replica {peer.id} was lost before it caught up"
+            )
         place = f" in place of replica {peer.replaces}" if peer.replaces else ""
         notes.append(f"replica {peer.id} joins{place}")
         return None
@@ -166,18 +168,18 @@ def _change(
             notes.append(f"{why}; it is replaced in {max(0.0, left):.0f} s if it stays away")
             continue
         alike = [other.host for other in kept if other.duty == peer.duty]
-        host = home_for_replacement(sorted(alive), alike, peer.host)
+        host = host_for_replacement(sorted(alive), alike, peer.host)
         if host is None:
             others = "others like it" if configuration.has_separate_roles else "other voters"
             notes.append(f"{why}; no host is free of {others}: waiting for one")
             continue
-        return Replace(peer.id, host, why)
+        return ReplaceReplica(peer.id, host, why)
     return None
 
 
-def spreading(
+def next_rebalancing_step(
     configuration: Configuration, alive: Collection[str], leader: PeerId
-) -> Replace | None:
+) -> ReplaceReplica | None:
     """The next move of a healthy group towards one member on each host; None if no move helps."""
     for duty in Duty:
         homes = {
@@ -185,31 +187,33 @@ def spreading(
             for peer in configuration.peers
             if peer.duty == duty and (configuration.has_separate_roles or peer.role == Role.VOTER)
         }
-        move = home_for_spreading(alive, homes, leader)
+        move = host_for_rebalancing(alive, homes, leader)
         if move is not None:
             id, host = move
-            return Replace(id, host, f"replica {id} shares host {homes[id]}, and {host} is free")
+            return ReplaceReplica(
+                id, host, f"replica {id} shares host {homes[id]}, and {host} is free"
+            )
     return None
 
 
-class Moves:
+class Rebalancer:
     """Lets members move to free hosts, one at a time, each after a grace period."""
 
     def __init__(self) -> None:
         self._possible_since: float | None = None
 
-    def due(self, move: Replace | None, now: float, grace_s: float) -> Plan:
-        """Carry out `move`, a result of `spreading`, or wait and report it."""
+    def due(self, move: ReplaceReplica | None, now: float, grace_s: float) -> RepairPlan:
+        """Carry out `move`, a result of `next_rebalancing_step`, or wait and report it."""
         if move is None:
             self._possible_since = None
-            return Plan((), ())
+            return RepairPlan((), ())
         if self._possible_since is None:
             self._possible_since = now
         left_s = grace_s - (now - self._possible_since)
         if left_s > 0:
-            return Plan((), (f"{move.reason}; it moves there in {left_s:.0f} s",))
+            return RepairPlan((), (f"{move.reason}; it moves there in {left_s:.0f} s",))
         self._possible_since = now
-        return Plan((move,), (f"{move.reason}; it moves there",))
+        return RepairPlan((move,), (f"{move.reason}; it moves there",))
 
 
 def _past_grace(
@@ -222,5 +226,5 @@ def _past_grace(
     since = lost_since.get(peer.id)
     if since is None:
         return False
-    hopeless = states.get(peer.id) in BEYOND_HOPE
-    return now - since >= (min(grace_s, HOPELESS_GRACE_S) if hopeless else grace_s)
+    hopeless = states.get(peer.id) in UNRECOVERABLE
+    return now - since >= (min(grace_s, UNRECOVERABLE_GRACE_S) if hopeless else grace_s)

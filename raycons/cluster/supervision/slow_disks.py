@@ -35,7 +35,7 @@ def slow_sync_s(settings: ClusterSettings, syncs_s: Collection[float]) -> float:
     return sync_s if sync_s * ENOUGH > settings.raft.election_timeout_s else 0.0
 
 
-def slow_disks(
+def slow_disk_warning(
     name: str, settings: ClusterSettings, members: Mapping[PeerId, Mapping[str, Any]]
 ) -> tuple[str, ...]:
     """A warning if `slow_sync_s` finds slow disks, otherwise none; `members` are their statuses."""

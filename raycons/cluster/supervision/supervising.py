@@ -12,28 +12,28 @@ import logging
 from collections.abc import Collection
 from typing import Any
 
-from raycons.autostart import Revival
-from raycons.cluster.host_count import notes_on_head
+from raycons.autostart import Autostart
+from raycons.cluster.host_count import head_warnings
 from raycons.cluster.hosts import ray_nodes
-from raycons.cluster.member_actors import Charter, Fleet, adopt
+from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.cluster.status import configuration_of, machines, view_of_leader
+from raycons.cluster.status import configuration_of, leader_status, machine_count
 from raycons.cluster.supervision.creation import resume_members
-from raycons.cluster.supervision.initial_state import Seed
-from raycons.cluster.supervision.membership import LOOK_S, SURVEY_S, Upkeep
+from raycons.cluster.supervision.initial_state import InitialState
+from raycons.cluster.supervision.membership import POLL_S, SURVEY_S, MemberManager
 from raycons.cluster.supervision.opening import SETTLE_S, wait_for_leader
-from raycons.cluster.supervision.placement import home_for_addition
+from raycons.cluster.supervision.placement import host_for_addition
 from raycons.cluster.supervision.repair import (
-    Discard,
-    Plan,
-    Replace,
-    Revive,
-    Step,
-    Sweep,
-    plan,
-    spreading,
+    DiscardLearner,
+    KillStrayActor,
+    RepairPlan,
+    RepairStep,
+    ReplaceReplica,
+    RestartReplica,
+    next_rebalancing_step,
+    plan_repair,
 )
-from raycons.cluster.supervision.slow_disks import slow_disks
+from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Role
 from raycons.errors import (
@@ -46,18 +46,18 @@ from raycons.errors import (
     Refused,
     Unavailable,
 )
-from raycons.etcd.hosting.service import Gateways
+from raycons.etcd.hosting.service import GatewayService
 from raycons.member.clock import boottime
-from raycons.member.protocol import Remove
-from raycons.queues.service import Ticking
+from raycons.member.protocol import RemoveReplica
+from raycons.queues.service import TickerService
 from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
 
-FULL_LOOK_S = 20.0  # between two checks of every member, while the leader reports no problem
+FULL_CHECK_S = 20.0  # between two checks of every member, while the leader reports no problem
 
 
-class Supervising(Upkeep):
+class SupervisorLoop(MemberManager):
     """What the supervisor's actor runs on its event loop."""
 
     def __init__(self, name: str) -> None:
@@ -66,16 +66,16 @@ class Supervising(Upkeep):
         self._leader: PeerId = 0  # at the last check
         self._calm = False  # at the last check, there was nothing to do
         self._looked_at = float("-inf")
-        self._revival = Revival(name)
-        self.gateways = Gateways(name, lambda: self._fleet)
-        self._ticking = Ticking()
+        self._revival = Autostart(name)
+        self.gateways = GatewayService(name, lambda: self._fleet)
+        self._ticking = TickerService()
         self._task = asyncio.get_running_loop().create_task(self._supervise())
 
     # --- start ------------------------------------------------------------------------------------
 
     async def start(
         self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
-    ) -> Charter:
+    ) -> ClusterSpec:
         """Create or resume the cluster, unless it already runs; returns once it has a leader.
 
         `asked` names the settings that the user chose. Only these are compared with the settings of
@@ -88,11 +88,13 @@ class Supervising(Upkeep):
         fleet = await self._opened(settings, deadline, asked)
         statuses = await wait_for_leader(fleet, deadline)
         self.gateways.learn(fleet, statuses)
-        slow = slow_disks(self._name, fleet.charter.settings, statuses)
-        self._notes = slow + await notes_on_head()
+        slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
+        self._notes = slow + await head_warnings()
         return fleet.charter
 
-    async def restore(self, settings: ClusterSettings, timeout_s: float, seed: Seed) -> Charter:
+    async def restore(
+        self, settings: ClusterSettings, timeout_s: float, seed: InitialState
+    ) -> ClusterSpec:
         """Create the cluster with the state of a backup; returns once it has a leader.
 
         The timeout begins when the state is loaded. Raises ClusterExists, ClusterError.
@@ -105,7 +107,7 @@ class Supervising(Upkeep):
 
     async def _supervise(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             try:
                 async with self._changing:
                     if not self._stopping:
@@ -118,13 +120,13 @@ class Supervising(Upkeep):
 
     async def _look(self) -> None:
         if self._fleet is None:
-            self._fleet = await adopt(self._name)
+            self._fleet = await find_member_actors(self._name)
             if self._fleet is None:
                 return
         with contextlib.suppress(ClusterHeld):  # another Ray that tries to start it gives up soon
             # An earlier supervisor's lock ends with it.
             await self._hold(self._fleet.charter.settings)
-        if self._calm and boottime() - self._looked_at < FULL_LOOK_S:
+        if self._calm and boottime() - self._looked_at < FULL_CHECK_S:
             self._calm = await self._leader_is_content()
             if self._calm:
                 return
@@ -140,7 +142,7 @@ class Supervising(Upkeep):
             if self._fleet is not None and self._fleet.charter.settings.roles is not None:
                 said = await self._fleet.status(self._leader)  # it accepts no clients
             else:
-                said = await (await self._connected()).inspect(timeout_s=LOOK_S)
+                said = await (await self._connected()).inspect(timeout_s=POLL_S)
         except RayconsError:
             return False
         if "configuration" not in said:
@@ -149,18 +151,18 @@ class Supervising(Upkeep):
         followers = said["followers"]
         return (
             said["role"] == "leader"
-            and not _changing(configuration)
+            and not _is_reconfiguring(configuration)
             and {int(id) for id in followers} | {said["id"]} >= configuration.ids
-            and all(follower["silent_s"] < LOOK_S for follower in followers.values())
+            and all(follower["silent_s"] < POLL_S for follower in followers.values())
         )
 
-    async def _look_at_everyone(self, fleet: Fleet) -> bool:
+    async def _look_at_everyone(self, fleet: MemberActors) -> bool:
         """Check every member, and repair the cluster; returns whether nothing was necessary."""
         await fleet.refresh()
         # Both at once: silent members take some seconds, and so do silent hosts.
         surveys = [self._survey_if_due(fleet.charter.settings)] if self._losses.since else []
         statuses, *_ = await asyncio.gather(fleet.statuses(), *surveys)
-        view = view_of_leader(statuses)
+        view = leader_status(statuses)
         if view is None:
             # There is no leader to ask. If actors are missing, the group may need them to elect
             # one.
@@ -177,17 +179,17 @@ class Supervising(Upkeep):
         self._losses.note(configuration.ids, states, now)
         lost_since = self._losses.since
         healthy = not lost_since and all(id in configuration.ids for id in statuses)
-        if healthy and not _changing(configuration):
-            slow = slow_disks(self._name, fleet.charter.settings, statuses)
+        if healthy and not _is_reconfiguring(configuration):
+            slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
             spread = await self._spread(fleet, configuration)
             strays = self._strays(fleet, configuration)
-            self._notes = spread.notes + strays + slow + await notes_on_head()
+            self._notes = spread.notes + strays + slow + await head_warnings()
             for step in spread.steps:
                 await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
             return not spread.notes
         if lost_since:
             await self._survey_if_due(fleet.charter.settings)
-        decided = plan(
+        decided = plan_repair(
             configuration=configuration,
             states=states,
             lost_since=lost_since,
@@ -200,20 +202,20 @@ class Supervising(Upkeep):
             await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
         return False
 
-    async def _spread(self, fleet: Fleet, configuration: Configuration) -> Plan:
+    async def _spread(self, fleet: MemberActors, configuration: Configuration) -> RepairPlan:
         """Whether a member that shares its host moves to a free one, now or soon."""
         settings = fleet.charter.settings
-        used = machines(configuration)
+        used = machine_count(configuration)
         alive: list[str] = []
         if used < len(configuration.ids):
             nodes = {node["NodeID"] for node in await asyncio.to_thread(ray_nodes) if node["Alive"]}
             if len(nodes) > used and boottime() - self._surveyed_at >= SURVEY_S:
                 await self._survey(settings)
             alive = [host.host for host in self._hosts if host.host and host.node in nodes]
-        move = spreading(configuration, alive, self._leader)
+        move = next_rebalancing_step(configuration, alive, self._leader)
         return self._moves.due(move, boottime(), settings.repair_grace_s)
 
-    def _strays(self, fleet: Fleet, configuration: Configuration) -> tuple[str, ...]:
+    def _strays(self, fleet: MemberActors, configuration: Configuration) -> tuple[str, ...]:
         """Stores of this cluster that belong to no listed replica: kept, and reported."""
         return tuple(
             f"{store.path} on {host.hostname} belongs to replica {store.id}, which is not a "
@@ -223,7 +225,9 @@ class Supervising(Upkeep):
             if store.uuid == fleet.charter.uuid and store.id not in configuration.ids
         )
 
-    async def _revive_unasked(self, fleet: Fleet, statuses: dict[PeerId, dict[str, Any]]) -> None:
+    async def _revive_unasked(
+        self, fleet: MemberActors, statuses: dict[PeerId, dict[str, Any]]
+    ) -> None:
         gone = any(status["state"] == "gone" for status in statuses.values())
         if boottime() - self._surveyed_at < SURVEY_S or fleet.charter.settings.storage == "memory":
             return
@@ -234,19 +238,19 @@ class Supervising(Upkeep):
             await resume_members(fleet, await self._survey(fleet.charter.settings))
 
     async def _carry_out(
-        self, step: Step, fleet: Fleet, configuration: Configuration, based_on: int
+        self, step: RepairStep, fleet: MemberActors, configuration: Configuration, based_on: int
     ) -> None:
         log.info("event=supervision cluster=%s step=%r", self._name, step)
         match step:
-            case Revive():
+            case RestartReplica():
                 node = self._node_of(step.host)
                 if node is not None and step.id not in fleet.ids:
                     await fleet.spawn(step.id, node)
-            case Sweep():
+            case KillStrayActor():
                 await fleet.close([step.id])
-            case Discard():
-                await self._manage(Remove(step.id), based_on)
-            case Replace():
+            case DiscardLearner():
+                await self._manage(RemoveReplica(step.id), based_on)
+            case ReplaceReplica():
                 await self._add(fleet, step.host, configuration, based_on, replaces=step.lost)
 
     # --- changes by hand --------------------------------------------------------------------------
@@ -256,17 +260,17 @@ class Supervising(Upkeep):
         deadline = boottime() + timeout_s
         async with self._changing:
             fleet, configuration, based_on = await self._stable_configuration(deadline)
-            _check_together(self._name, configuration)
+            _check_resizable(self._name, configuration)
             _check_growth(configuration)
             await self._survey(fleet.charter.settings)
             voters = [peer.host for peer in configuration.peers if peer.role == Role.VOTER]
             alive = sorted(host.host for host in self._hosts if host.host)
-            host = home_for_addition(alive, voters)
+            host = host_for_addition(alive, voters)
             if host is None:
                 raise Unavailable("no living host can hold one more replica")
             id = await self._add(fleet, host, configuration, based_on, replaces=0)
         while True:
-            view = view_of_leader(await fleet.statuses())
+            view = leader_status(await fleet.statuses())
             if view is not None:
                 now = configuration_of(view)
                 if id in now.voters and not now.joint:
@@ -290,17 +294,17 @@ class Supervising(Upkeep):
                 raise NoSuchMember(
                     f"cluster {self._name!r} has no member {id}; it has {sorted(configuration.ids)}"
                 )
-            _check_together(self._name, configuration)
+            _check_resizable(self._name, configuration)
             # A leader that removes itself may be gone before it can answer.
             with contextlib.suppress(OutcomeUnknown):
-                await self._manage(Remove(id), based_on)
+                await self._manage(RemoveReplica(id), based_on)
             await self._removed(fleet, id, deadline)
             await fleet.close([id])
             self._notes = ()
 
-    async def _removed(self, fleet: Fleet, id: PeerId, deadline: float) -> None:
+    async def _removed(self, fleet: MemberActors, id: PeerId, deadline: float) -> None:
         while True:
-            view = view_of_leader(await fleet.statuses())
+            view = leader_status(await fleet.statuses())
             if view is not None:
                 configuration = configuration_of(view)
                 if id not in configuration.ids and not configuration.joint:
@@ -312,7 +316,9 @@ class Supervising(Upkeep):
                 )
             await asyncio.sleep(SETTLE_S)
 
-    async def _stable_configuration(self, deadline: float) -> tuple[Fleet, Configuration, int]:
+    async def _stable_configuration(
+        self, deadline: float
+    ) -> tuple[MemberActors, Configuration, int]:
         """The fleet, and a configuration without a change in progress."""
         while True:
             try:
@@ -324,10 +330,10 @@ class Supervising(Upkeep):
                 continue
             if fleet is None:
                 raise Unavailable(f"cluster {self._name!r} has no members at present")
-            view = view_of_leader(await fleet.statuses())
+            view = leader_status(await fleet.statuses())
             if view is not None:
                 configuration = configuration_of(view)
-                if not _changing(configuration):
+                if not _is_reconfiguring(configuration):
                     return fleet, configuration, int(view["configuration_index"])
             if boottime() >= deadline:
                 raise Unavailable.timed_out(
@@ -351,7 +357,7 @@ class Supervising(Upkeep):
         return self._notes + self.gateways.notes + cautions
 
 
-def _check_together(name: str, configuration: Configuration) -> None:
+def _check_resizable(name: str, configuration: Configuration) -> None:
     """Raise BadArgument if the number of members is fixed."""
     if configuration.has_separate_roles:
         raise BadArgument(
@@ -361,7 +367,7 @@ def _check_together(name: str, configuration: Configuration) -> None:
         )
 
 
-def _changing(configuration: Configuration) -> bool:
+def _is_reconfiguring(configuration: Configuration) -> bool:
     return configuration.joint or any(peer.role == Role.JOINING for peer in configuration.peers)
 
 

@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 from typing import Any
 
-from raycons.cluster.member_actors import GONE_S, Charter
+from raycons.cluster.member_actors import GONE_S, ClusterSpec
 from raycons.errors import ClusterError
 from raycons.etcd.hosting.orders import GatewayReport
 from raycons.etcd.settings import EtcdSettings
-from raycons.member.runtime.lookup import actor_named, actor_names, ask
+from raycons.member.runtime.lookup import actor_named, actor_names, call_in_thread
 from raycons.member.runtime.naming import NAMESPACE
 from raycons.member.runtime.portable import portable
 
@@ -18,16 +18,16 @@ CLOSE_S = 3.0  # for a gateway to end its calls and to free its port
 
 
 class EtcdGateway:
-    """Every method forwards to `raycons.etcd.hosting.process.BesideMembers`."""
+    """Every method forwards to `raycons.etcd.hosting.process.GatewayProcess`."""
 
-    def __init__(self, name: str, charter: Charter, settings: EtcdSettings) -> None:
-        from raycons.etcd.hosting.process import BesideMembers
+    def __init__(self, name: str, charter: ClusterSpec, settings: EtcdSettings) -> None:
+        from raycons.etcd.hosting.process import GatewayProcess
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.member.runtime.raylet import end_with_raylet
+        from raycons.member.runtime.raylet import exit_with_raylet
 
         log_to_file(name)
-        end_with_raylet()
-        self._process = BesideMembers(charter, settings)
+        exit_with_raylet()
+        self._process = GatewayProcess(charter, settings)
 
     async def report(self) -> GatewayReport:
         """Its state, once it listens or has a reason why not."""
@@ -60,7 +60,7 @@ def running_gateways(cluster: str) -> list[str]:
     return sorted(name for name in actor_names() if name.startswith(_prefix(cluster)))
 
 
-def run_gateway(name: str, node: str, charter: Charter, settings: EtcdSettings) -> Any:
+def run_gateway(name: str, node: str, charter: ClusterSpec, settings: EtcdSettings) -> Any:
     """The actor `name`, which is started on `node` unless it exists. May block."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -81,7 +81,7 @@ async def reload_gateway(name: str, timeout_s: float) -> str:
     """Let a gateway use its files as they are now; returns why it does not, or ""."""
     import ray
 
-    actor = await ask(actor_named, name)
+    actor = await call_in_thread(actor_named, name)
     try:
         async with asyncio.timeout(timeout_s):
             return "" if actor is None else str(await actor.reload.remote())
@@ -91,11 +91,11 @@ async def reload_gateway(name: str, timeout_s: float) -> str:
         return ""
 
 
-async def end_gateway(name: str) -> None:
+async def stop_gateway(name: str) -> None:
     """Let a gateway free its port, then end its actor for good."""
     import ray
 
-    actor = await ask(actor_named, name)
+    actor = await call_in_thread(actor_named, name)
     if actor is None:
         return
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
@@ -104,13 +104,13 @@ async def end_gateway(name: str) -> None:
     ray.kill(actor, no_restart=True)
 
 
-async def end_gateways(cluster: str) -> None:
+async def stop_gateways(cluster: str) -> None:
     """End all gateways of a cluster. Raises ClusterError if Ray does not release their names."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + GONE_S
-    names = await ask(running_gateways, cluster)
-    await asyncio.gather(*map(end_gateway, names))
-    while names and (names := await ask(running_gateways, cluster)):
+    names = await call_in_thread(running_gateways, cluster)
+    await asyncio.gather(*map(stop_gateway, names))
+    while names and (names := await call_in_thread(running_gateways, cluster)):
         if clock() >= deadline:
             raise ClusterError.timed_out(f"Ray has not ended the actors {', '.join(names)}")
         await asyncio.sleep(0.05)

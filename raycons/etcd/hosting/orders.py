@@ -21,7 +21,7 @@ Statuses = Mapping[PeerId, Mapping[str, Any]]
 FIELD = "gateways"  # of a member's status, with its order; older releases do not have it
 
 
-class Order(msgspec.Struct, frozen=True):
+class GatewayConfig(msgspec.Struct, frozen=True):
     """The settings of a cluster's gateways; None: it has none."""
 
     number: int = 0  # 0: it never had any
@@ -32,7 +32,7 @@ class Order(msgspec.Struct, frozen=True):
         return msgspec.json.encode(self).decode()
 
 
-class Home(NamedTuple):
+class GatewayHost(NamedTuple):
     """Where a member runs. Ray's nodes with one address share their ports, and so one gateway."""
 
     address: str
@@ -46,26 +46,32 @@ class GatewayReport(NamedTuple):
     problem: str  # why it does not listen
 
 
-def order_of(status: Mapping[str, Any]) -> Order:
+def gateway_config_of(status: Mapping[str, Any]) -> GatewayConfig:
     """The order that a member keeps.
 
-    >>> order_of({"gateways": Order(2).encoded()}).number, order_of({"gateways": "{"}).number
-    (2, 0)
+    >>> gateway_config_of({"gateways": GatewayConfig(2).encoded()}).number
+    2
+    >>> gateway_config_of({"gateways": "{"}).number
+    0
     """
     with contextlib.suppress(msgspec.MsgspecError):  # it has none, or a damaged one
-        return msgspec.json.decode(status.get(FIELD, ""), type=Order)
-    return Order()
+        return msgspec.json.decode(status.get(FIELD, ""), type=GatewayConfig)
+    return GatewayConfig()
 
 
-def newest_order(statuses: Statuses) -> Order:
+def newest_gateway_config(statuses: Statuses) -> GatewayConfig:
     """The order that counts, if the statuses are those of a quorum."""
-    return max(map(order_of, statuses.values()), key=lambda order: order.number, default=Order())
+    return max(
+        map(gateway_config_of, statuses.values()),
+        key=lambda order: order.number,
+        default=GatewayConfig(),
+    )
 
 
-def homes(statuses: Statuses) -> dict[PeerId, Home]:
+def gateway_hosts(statuses: Statuses) -> dict[PeerId, GatewayHost]:
     """The homes of the members that serve, but for those of older releases."""
     return {
-        id: Home(said["node_address"], said["node"])
+        id: GatewayHost(said["node_address"], said["node"])
         for id, said in sorted(statuses.items())
         if said["state"] == "serving" and "node_address" in said
     }
@@ -73,8 +79,8 @@ def homes(statuses: Statuses) -> dict[PeerId, Home]:
 
 def gateway_urls(statuses: Statuses) -> tuple[str, ...]:
     """The URLs of the gateways beside the members that serve."""
-    settings = newest_order(statuses).settings
+    settings = newest_gateway_config(statuses).settings
     if settings is None:
         return ()
-    urls = (settings.url(home.address, settings.port) for home in homes(statuses).values())
+    urls = (settings.url(home.address, settings.port) for home in gateway_hosts(statuses).values())
     return tuple(dict.fromkeys(urls))

@@ -13,29 +13,35 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import Reach, client_settings, find, home, open_client
+from raycons.cluster.connection import (
+    ClusterLocator,
+    client_settings,
+    find_live_members,
+    local_host,
+    open_client,
+)
 from raycons.cluster.joining import connect_cluster
 from raycons.cluster.markers import read_marker
-from raycons.cluster.member_actors import Charter
+from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.errors import BadArgument, ClusterError, ClusterLost, ClusterNotFound, RayconsError
 from raycons.etcd.gateway import Gateway, check_files
 from raycons.etcd.hosting.orders import GatewayReport
 from raycons.etcd.settings import FILES, EtcdSettings
 from raycons.member.clock import boottime
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.member.runtime.rediscovery import REST_S
-from raycons.transport.files import raise_limit
+from raycons.transport.files import raise_file_limit
 
 log = logging.getLogger(__name__)
 
 REQUEST_S = 7.0  # etcd's own timeout for a request
-LOOK_S = 1.0  # between two attempts to listen, and two checks whether the cluster is lost
+POLL_S = 1.0  # between two attempts to listen, and two checks whether the cluster is lost
 # An election ends in this time, and a cluster of an earlier release has raised its format.
-PATIENCE_S = 10.0
+GRACE_S = 10.0
 
 
-class Listening(NamedTuple):
+class RunningGateway(NamedTuple):
     """An open gateway, with a client of its own."""
 
     gateway: Gateway
@@ -47,15 +53,17 @@ class Listening(NamedTuple):
         await self.client.close()
 
 
-async def listen(charter: Charter, settings: EtcdSettings, *, beside_members: bool) -> Listening:
+async def listen(
+    charter: ClusterSpec, settings: EtcdSettings, *, beside_members: bool
+) -> RunningGateway:
     """Open a gateway in this process, which has no other work. Raises as `Gateway.open` does."""
-    raise_limit()
+    raise_file_limit()
     limits = msgspec.structs.replace(client_settings(charter.settings.member), timeout_s=REQUEST_S)
-    client = await open_client(charter, limits, await find(charter, REST_S))
+    client = await open_client(charter, limits, await find_live_members(charter, REST_S))
     async with contextlib.AsyncExitStack() as undo:
         undo.push_async_callback(client.close)
         gateway = Gateway(
-            client, settings, charter.secret, home=home(), beside_members=beside_members
+            client, settings, charter.secret, home=local_host(), beside_members=beside_members
         )
         undo.push_async_callback(gateway.close)
         await gateway.open()
@@ -64,13 +72,13 @@ async def listen(charter: Charter, settings: EtcdSettings, *, beside_members: bo
     # that reference counts free.
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)
-    return Listening(gateway, client)
+    return RunningGateway(gateway, client)
 
 
-class BesideMembers:
+class GatewayProcess:
     """Opens a gateway as soon as that is possible, and ends its actor if the cluster is lost."""
 
-    def __init__(self, charter: Charter, settings: EtcdSettings) -> None:
+    def __init__(self, charter: ClusterSpec, settings: EtcdSettings) -> None:
         self._charter = charter
         self._settings = settings
         self._problem = ""
@@ -87,7 +95,7 @@ class BesideMembers:
     async def reload(self) -> str:
         """See `EtcdGateway`."""
         async with self._reloading:
-            if _contents(self._settings) == self._files:
+            if _read_files(self._settings) == self._files:
                 return ""
             try:
                 check_files(self._settings)
@@ -114,16 +122,16 @@ class BesideMembers:
             listening = await self._opened()
             try:
                 while not listening.client.closed:  # noqa: ASYNC110 - it has no event for this
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(POLL_S)
             finally:
                 await listening.close()
         log.warning("event=gateway-without-cluster cluster=%s", self._charter.name)
         ray.kill(ray.get_runtime_context().current_actor, no_restart=True)
 
-    async def _opened(self) -> Listening:
-        patient_until = boottime() + PATIENCE_S
+    async def _opened(self) -> RunningGateway:
+        patient_until = boottime() + GRACE_S
         while True:
-            self._files = _contents(self._settings)
+            self._files = _read_files(self._settings)
             try:
                 listening = await listen(self._charter, self._settings, beside_members=True)
             except ClusterLost:
@@ -139,10 +147,10 @@ class BesideMembers:
                 self._problem = ""
                 self._decided.set()
                 return listening
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
 
-def _contents(settings: EtcdSettings) -> dict[str, bytes]:
+def _read_files(settings: EtcdSettings) -> dict[str, bytes]:
     """Those of the files that can be read."""
     contents = {}
     for name in FILES:
@@ -152,16 +160,16 @@ def _contents(settings: EtcdSettings) -> dict[str, bytes]:
     return contents
 
 
-async def charter_now(name: str) -> Charter:
+async def fetch_cluster_spec(name: str) -> ClusterSpec:
     """What the members of the running cluster `name` share. Raises as `connect_cluster` does."""
     async with await connect_cluster(name) as cluster:
         return cluster.charter
 
 
-class Lookout:
+class ClusterMonitor:
     """Follows the cluster of a gateway in the foreground through stops and starts, also of Ray."""
 
-    def __init__(self, charter: Charter, client: AsyncClient) -> None:
+    def __init__(self, charter: ClusterSpec, client: AsyncClient) -> None:
         self._charter = charter
         self._client = client
         self._was_marked = self._is_marked()
@@ -176,8 +184,8 @@ class Lookout:
         if self._was_marked and not self._is_marked():
             raise ClusterLost(f"cluster {name!r} was destroyed")
         try:
-            async with self._client.companions[Reach].asking:
-                await ask(join_ray, name, self._charter.settings.path)
+            async with self._client.companions[ClusterLocator].asking:
+                await call_in_thread(join_ray, name, self._charter.settings.path)
         except ClusterError as error:
             if isinstance(error, ClusterNotFound) and self._charter.settings.storage == "memory":
                 raise ClusterLost(f"cluster {name!r} was in memory, and its Ray ended") from None

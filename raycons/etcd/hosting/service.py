@@ -11,76 +11,78 @@ import logging
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
-from raycons.cluster.member_actors import PAUSE_S, STATUS_S, Fleet
-from raycons.cluster.status import configuration_of, goes_on, view_of_leader
+from raycons.cluster.member_actors import PAUSE_S, STATUS_S, MemberActors
+from raycons.cluster.status import configuration_of, has_quorum, leader_status
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
 from raycons.errors import ClusterError, OutcomeUnknown, RayconsError, Unavailable, Unsupported
 from raycons.etcd.hosting.actor import (
-    end_gateway,
-    end_gateways,
     gateway_name,
     reload_gateway,
     run_gateway,
     running_gateways,
+    stop_gateway,
+    stop_gateways,
 )
 from raycons.etcd.hosting.orders import (
     FIELD,
+    GatewayConfig,
+    GatewayHost,
     GatewayReport,
-    Home,
-    Order,
     Statuses,
-    homes,
-    newest_order,
-    order_of,
+    gateway_config_of,
+    gateway_hosts,
+    newest_gateway_config,
 )
 from raycons.etcd.settings import EtcdSettings
 from raycons.member.clock import boottime
-from raycons.member.runtime.lookup import ask
+from raycons.member.runtime.lookup import call_in_thread
 from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
 
-Wish = EtcdSettings | Literal[False] | None  # False: no gateways; None: as they are
+GatewayRequest = EtcdSettings | Literal[False] | None  # False: no gateways; None: as they are
 
-TEND_S = 2.0  # between two checks of the members and the gateways, if there are gateways
+RECONCILE_S = 2.0  # between two checks of the members and the gateways, if there are gateways
 
 
-class _Group(NamedTuple):
+class _QuorumView(NamedTuple):
     """The members at a moment at which a quorum answers, so that one has the newest order."""
 
-    fleet: Fleet
+    fleet: MemberActors
     configuration: Configuration
     statuses: Statuses
 
 
-class Gateways:
+class GatewayService:
     """The gateways of the cluster `name`, whose members `fleet` returns; None: it has none now."""
 
-    def __init__(self, name: str, fleet: Callable[[], Fleet | None]) -> None:
+    def __init__(self, name: str, fleet: Callable[[], MemberActors | None]) -> None:
         self._name = name
         self._present_fleet = fleet
         self._turn = asyncio.Lock()
         self._begin_with(None)
         self._task = asyncio.get_running_loop().create_task(self._tend_for_ever())
 
-    def _begin_with(self, fleet: Fleet | None) -> None:
+    def _begin_with(self, fleet: MemberActors | None) -> None:
         self.notes: tuple[str, ...] = ()  # about gateways that do not answer
         self._fleet = fleet
-        self._order = Order()
-        self._homes: dict[PeerId, Home] = {}  # also of members that are silent now
+        self._order = GatewayConfig()
+        self._homes: dict[PeerId, GatewayHost] = {}  # also of members that are silent now
         self._actors: dict[str, Any] = {}
         self._were_awaited = False  # since the members started: all answered, or a start failed
         self._idle_with: list[PeerId] | None = None  # no gateways: these members need no check
 
-    def learn(self, fleet: Fleet, statuses: Statuses) -> None:
+    def learn(self, fleet: MemberActors, statuses: Statuses) -> None:
         """Take note of what members have said."""
         if fleet is not self._fleet:
             self._begin_with(fleet)
-        self._order = max(self._order, newest_order(statuses), key=lambda order: order.number)
-        self._homes |= homes(statuses)
+        self._order = max(
+            self._order, newest_gateway_config(statuses), key=lambda order: order.number
+        )
+        self._homes |= gateway_hosts(statuses)
 
-    async def serve(self, wish: Wish, timeout_s: float) -> None:
+    async def serve(self, wish: GatewayRequest, timeout_s: float) -> None:
         """Return once the gateways are as wished, and all of them listen.
 
         A program that has no wish, and finds the cluster running, waits for no gateway.
@@ -116,23 +118,25 @@ class Gateways:
         """End the gateways, because the members are about to be stopped; the order stays."""
         async with self._turn:
             self._begin_with(None)
-            await end_gateways(self._name)
+            await stop_gateways(self._name)
 
-    async def _change(self, group: _Group, settings: EtcdSettings | None, deadline: float) -> None:
+    async def _change(
+        self, group: _QuorumView, settings: EtcdSettings | None, deadline: float
+    ) -> None:
         """Try the new settings first: members keep only an order that has worked."""
         if settings is not None:
             _check_support(group)
-        order = Order(self._order.number + 1, settings)
-        await end_gateways(self._name)
+        order = GatewayConfig(self._order.number + 1, settings)
+        await stop_gateways(self._name)
         if problems := await self._reconcile(group, order, deadline):
-            await end_gateways(self._name)
+            await stop_gateways(self._name)
             await self._reconcile(group, self._order, deadline)
             raise ClusterError(
                 f"{'; '.join(problems)}. The settings for etcd's protocol were not changed"
             )
         log.info("event=gateways-ordered cluster=%s order=%s", self._name, order.encoded())
         self._order, self._idle_with = order, None
-        if not goes_on(group.configuration, await self._spread_order(group)):
+        if not has_quorum(group.configuration, await self._spread_order(group)):
             raise OutcomeUnknown(
                 f"too few members of cluster {self._name!r} have stored the settings for etcd's "
                 "protocol; the others get them when they answer, unless it is stopped before"
@@ -140,7 +144,7 @@ class Gateways:
 
     async def _reload(self, deadline: float) -> None:
         """The settings are the same, but a password or a certificate may be new."""
-        names = await ask(running_gateways, self._name)
+        names = await call_in_thread(running_gateways, self._name)
         left_s = max(PAUSE_S, deadline - boottime())
         said = await asyncio.gather(*(reload_gateway(name, left_s) for name in names))
         if problems := [f"{name}: {why}" for name, why in zip(names, said, strict=True) if why]:
@@ -150,7 +154,7 @@ class Gateways:
 
     async def _tend_for_ever(self) -> None:
         while True:
-            await asyncio.sleep(TEND_S)
+            await asyncio.sleep(RECONCILE_S)
             try:
                 async with self._turn:
                     await self._tend()
@@ -171,22 +175,22 @@ class Gateways:
         if self._order.settings is None and keeping == group.statuses.keys():
             self._idle_with = sorted(keeping)
 
-    async def _group(self) -> _Group | None:
+    async def _group(self) -> _QuorumView | None:
         fleet = self._present_fleet()
         if fleet is None:
             return None
         statuses = await fleet.statuses()
         self.learn(fleet, statuses)
-        view = view_of_leader(statuses)
+        view = leader_status(statuses)
         serving = [id for id, said in statuses.items() if said["state"] == "serving"]
-        if view is None or not goes_on(configuration_of(view), serving):
+        if view is None or not has_quorum(configuration_of(view), serving):
             return None
-        return _Group(fleet, configuration_of(view), statuses)
+        return _QuorumView(fleet, configuration_of(view), statuses)
 
-    async def _spread_order(self, group: _Group) -> set[PeerId]:
+    async def _spread_order(self, group: _QuorumView) -> set[PeerId]:
         """Give the order to the members that lack it; returns those that have it."""
         order, statuses = self._order, group.statuses
-        keeping = {id for id, said in statuses.items() if order_of(said) == order}
+        keeping = {id for id, said in statuses.items() if gateway_config_of(said) == order}
         lacking = [id for id, said in statuses.items() if id not in keeping and FIELD in said]
         kept = await asyncio.gather(
             *(group.fleet.keep_gateways(id, order.encoded()) for id in lacking)
@@ -195,10 +199,12 @@ class Gateways:
 
     # --- the actors -------------------------------------------------------------------------------
 
-    async def _reconcile(self, group: _Group, order: Order, deadline: float) -> tuple[str, ...]:
+    async def _reconcile(
+        self, group: _QuorumView, order: GatewayConfig, deadline: float
+    ) -> tuple[str, ...]:
         """Start and end gateways, and wait until they listen; returns why some do not."""
         listed = group.configuration.ids
-        running = await ask(running_gateways, self._name)
+        running = await call_in_thread(running_gateways, self._name)
         self._actors = {name: each for name, each in self._actors.items() if name in running}
         if order.settings is None:
             needless = running
@@ -207,10 +213,14 @@ class Gateways:
             needless = [name for name in running if name not in needed]
         else:  # a member has been silent since this supervisor started, and may be on any host
             needless = [name for name in running if not name.startswith(self._name_at(order))]
-        await asyncio.gather(*map(end_gateway, needless))
+        await asyncio.gather(*map(stop_gateway, needless))
         problems: list[str] = []
         if order.settings is not None:
-            at = {home.address: home for id, home in homes(group.statuses).items() if id in listed}
+            at = {
+                home.address: home
+                for id, home in gateway_hosts(group.statuses).items()
+                if id in listed
+            }
             said = await asyncio.gather(
                 *(self._problem(group.fleet, order, home, deadline) for home in at.values())
             )
@@ -223,18 +233,20 @@ class Gateways:
         self.notes = tuple(problems)
         return self.notes
 
-    def _name_at(self, order: Order, home: Home | None = None) -> str:
+    def _name_at(self, order: GatewayConfig, home: GatewayHost | None = None) -> str:
         """A gateway's name; without a `home`, what those of all hosts begin with."""
         return gateway_name(self._name, order.number, home.address if home else "")
 
-    async def _problem(self, fleet: Fleet, order: Order, home: Home, deadline: float) -> str:
+    async def _problem(
+        self, fleet: MemberActors, order: GatewayConfig, home: GatewayHost, deadline: float
+    ) -> str:
         """Start the gateway of a host unless it exists; returns why it does not listen, or ""."""
         import ray
 
         assert order.settings is not None
         name = self._name_at(order, home)
         if name not in self._actors:
-            self._actors[name] = await ask(
+            self._actors[name] = await call_in_thread(
                 run_gateway, name, home.node, fleet.charter, order.settings
             )
         actor = self._actors[name]
@@ -254,17 +266,17 @@ class Gateways:
             return f"its gateway has ended ({str(error).strip().splitlines()[-1]})"
 
 
-def _check_support(group: _Group) -> None:
+def _check_support(group: _QuorumView) -> None:
     """Raise Unsupported if the cluster cannot have gateways."""
     charter = group.fleet.charter
     if charter.settings.protocol not in WITH_A_LOG:
-        raise Unsupported(without_log(charter.settings.protocol))
+        raise Unsupported(needs_log_error(charter.settings.protocol))
     statuses = sorted(group.statuses.items())
     if older := [id for id, said in statuses if said["state"] == "serving" and FIELD not in said]:
-        raise Unsupported(too_old(charter.name, f"replicas {older} run"))
+        raise Unsupported(old_release_error(charter.name, f"replicas {older} run"))
 
 
-def without_log(protocol: str) -> str:
+def needs_log_error(protocol: str) -> str:
     """The error for a protocol that has no revisions."""
     return (
         f"etcd's protocol needs one order of all changes, which {protocol} does not have: use a "
@@ -272,7 +284,7 @@ def without_log(protocol: str) -> str:
     )
 
 
-def too_old(name: str, who_runs: str) -> str:
+def old_release_error(name: str, who_runs: str) -> str:
     """The error for a cluster with processes of an earlier release."""
     return (
         f"cluster {name!r} cannot answer etcd's protocol: {who_runs} an earlier release of "

@@ -7,10 +7,18 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping
 
-from raycons.etcd.server.contract import OK, Call, Code, Listener, Routes, Status, StatusError
-from raycons.etcd.server.exchange import Exchange
+from raycons.etcd.server.contract import (
+    OK,
+    Call,
+    Code,
+    RequestListener,
+    Routes,
+    Status,
+    StatusError,
+)
+from raycons.etcd.server.exchange import HttpExchange
 from raycons.etcd.server.headers import timeout_s
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.limits import ServerLimits
 
 log = logging.getLogger(__name__)
 
@@ -19,11 +27,11 @@ log = logging.getLogger(__name__)
 TURN_MESSAGES = 1000
 
 
-class Calls:
+class CallContext:
     """What the calls of one server share. `soon` runs a function in the loop's next turn."""
 
     def __init__(
-        self, routes: Routes, limits: Limits, soon: Callable[[Callable[[], None]], object]
+        self, routes: Routes, limits: ServerLimits, soon: Callable[[Callable[[], None]], object]
     ) -> None:
         self.routes = routes
         self.limits = limits
@@ -56,14 +64,14 @@ class Calls:
         self._turn_messages = 0
 
 
-def too_large(size_bytes: int, limit_bytes: int) -> StatusError:
+def too_large_status(size_bytes: int, limit_bytes: int) -> StatusError:
     """The refusal of a message, in the words of grpc-go."""
     text = f"grpc: received message larger than max ({size_bytes} vs. {limit_bytes})"
     return StatusError(Status(Code.RESOURCE_EXHAUSTED, text))
 
 
 class BaseCall(abc.ABC):
-    """A `Call` for its handler, and a `Reader` for its exchange.
+    """A `Call` for its handler, and a `BodyReader` for its exchange.
 
     The handler of a single request runs when the client has ended its half of the exchange.
     """
@@ -90,7 +98,11 @@ class BaseCall(abc.ABC):
     )
 
     def __init__(
-        self, calls: Calls, exchange: Exchange, metadata: Mapping[str, str], timeout: bytes
+        self,
+        calls: CallContext,
+        exchange: HttpExchange,
+        metadata: Mapping[str, str],
+        timeout: bytes,
     ) -> None:
         self.peer = exchange.peer
         self.metadata = metadata
@@ -99,7 +111,7 @@ class BaseCall(abc.ABC):
         self._calls = calls
         self._exchange = exchange
         self._handler: Callable[[Call, bytes], None] | None = None
-        self._listener: Listener | None = None
+        self._listener: RequestListener | None = None
         self._buffer = bytearray()
         self._request: bytes | None = None
         self._paused = self._deferred = False  # by the handler; until the next turn
@@ -174,26 +186,26 @@ class BaseCall(abc.ABC):
             self._defer()
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         self._buffer += data
         self._input_ended = last
         self._deliver()
 
     def relieved(self) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         if self._drained is not None:
             self._drained.set()
             self._drained = None
 
     def abandon(self) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         if not self.ended:
             on_cancel = self.on_cancel
             self._release()
             _notify(on_cancel)
 
     def sweep(self, now: float) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         limit_s = self._calls.limits.request_s
         if self._paused or self._input_ended or (self.serving and not self._buffer):
             self._incomplete_since = None

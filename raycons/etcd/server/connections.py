@@ -10,12 +10,12 @@ from collections import OrderedDict
 from typing import cast
 
 from raycons.etcd.server.contract import Peer
-from raycons.etcd.server.exchange import Opener, Session
+from raycons.etcd.server.exchange import ExchangeOpener, HttpSession
 from raycons.etcd.server.frames import PREFACE
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.http2 import Http2
-from raycons.etcd.server.limits import Limits
-from raycons.etcd.server.tls import Channel
+from raycons.etcd.server.limits import ServerLimits
+from raycons.etcd.server.tls import TlsChannel
 from raycons.system.sockets import keep_alive
 
 log = logging.getLogger(__name__)
@@ -31,7 +31,9 @@ _LARGE_READ_BYTES = 128 << 10
 class Connections:
     """The connections of one server."""
 
-    def __init__(self, opener: Opener, limits: Limits, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, opener: ExchangeOpener, limits: ServerLimits, tls: ssl.SSLContext | None
+    ) -> None:
         self.opener = opener
         self.limits = limits
         self.tls = tls
@@ -120,8 +122,8 @@ class Connection(asyncio.Protocol):
         self.held_bytes = 0  # as last counted
         self._connections = connections
         self._loop = connections.loop
-        self._session: Session | None = None
-        self._channel: Channel | None = None
+        self._session: HttpSession | None = None
+        self._channel: TlsChannel | None = None
         self._first_bytes = b""
         self._since = self._loop.time()  # the start, and later the end of the server's half
         self._discarded_bytes = 0
@@ -150,7 +152,7 @@ class Connection(asyncio.Protocol):
             self._yielding = True
             self._wake()
         if connections.tls is not None:
-            self._channel = self._channel or Channel(connections.tls)
+            self._channel = self._channel or TlsChannel(connections.tls)
             data = self._channel.decrypt(data)
             self._wake()
         if self._session is not None:
@@ -187,13 +189,13 @@ class Connection(asyncio.Protocol):
 
     @property
     def busy(self) -> bool:
-        """See `Session`."""
+        """See `HttpSession`."""
         session = self._session
         return session is not None and (session.busy or self._transport.get_write_buffer_size() > 0)
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         return self._session.largest_reply_bytes if self._session is not None else 0
 
     def close(self) -> None:
@@ -283,7 +285,7 @@ class Connection(asyncio.Protocol):
         self._transport.abort()
         self.connection_lost(None)  # now, because a limit waits for it; a second call does nothing
 
-    def _account(self, session: Session | None) -> None:
+    def _account(self, session: HttpSession | None) -> None:
         """Count this connection's memory, and read only if the session wants more."""
         if self._gone or self._transport.is_closing():
             return

@@ -98,7 +98,7 @@ class Call(Protocol):
         """Undo `pause`."""
 
 
-class Listener(Protocol):
+class RequestListener(Protocol):
     """Receives the stream of requests of one call."""
 
     def received(self, message: bytes) -> None:
@@ -108,7 +108,7 @@ class Listener(Protocol):
         """The client sends no more requests, but still reads responses."""
 
 
-class Page(NamedTuple):
+class HttpPage(NamedTuple):
     """The answer to a GET."""
 
     status: int
@@ -121,6 +121,6 @@ class Routes(NamedTuple):
 
     # By the gRPC path of a method of `schema.METHODS`:
     single: Mapping[str, Callable[[Call, bytes], None]]  # those with one request
-    streaming: Mapping[str, Callable[[Call], Listener]]  # those with a stream of requests
+    streaming: Mapping[str, Callable[[Call], RequestListener]]  # those with a stream of requests
     # By path, such as "/health"; the argument is the query, without its "?".
-    pages: Mapping[str, Callable[[str], Awaitable[Page]]]
+    pages: Mapping[str, Callable[[str], Awaitable[HttpPage]]]

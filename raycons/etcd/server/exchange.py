@@ -17,7 +17,7 @@ from raycons.etcd.server.contract import Peer
 CONGESTED_BYTES = 128 << 10  # so much of a response may wait before its call is congested
 
 
-class Head(NamedTuple):
+class RequestHead(NamedTuple):
     """The method, path and header fields of a request. Requests may share it."""
 
     method: str
@@ -27,7 +27,7 @@ class Head(NamedTuple):
     held_bytes: int  # about the memory of an open call with this head
 
 
-class Response(NamedTuple):
+class ResponseHead(NamedTuple):
     """The status and header fields of a response."""
 
     status: int
@@ -35,7 +35,7 @@ class Response(NamedTuple):
     block: bytes  # the same in HPACK
 
 
-class Reader(Protocol):
+class BodyReader(Protocol):
     """Receives the body of a request, and answers through the exchange."""
 
     serving: bool  # the request has reached a handler
@@ -53,7 +53,7 @@ class Reader(Protocol):
         """End the exchange if its request takes too long to arrive."""
 
 
-class Exchange(Protocol):
+class HttpExchange(Protocol):
     """Sends a response: by `answer`, or by `begin`, `write` and `finish`.
 
     The reader is not called after `answer` or `finish`, and calls nothing after `abandon`.
@@ -61,12 +61,12 @@ class Exchange(Protocol):
     """
 
     peer: Peer
-    reader: Reader | None
+    reader: BodyReader | None
 
-    def answer(self, response: Response, body: bytes, trailers: bytes = b"") -> None:
+    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
         """Send a whole response."""
 
-    def begin(self, response: Response) -> None:
+    def begin(self, response: ResponseHead) -> None:
         """Send the head of a response of unknown length."""
 
     def write(self, data: bytes) -> None:
@@ -84,10 +84,10 @@ class Exchange(Protocol):
 
 
 # Gives an exchange its reader. The last argument is grpc-timeout as a string of HPACK, or empty.
-Opener = Callable[[Exchange, Head, bytes], None]
+ExchangeOpener = Callable[[HttpExchange, RequestHead, bytes], None]
 
 
-class Session(Protocol):
+class HttpSession(Protocol):
     """One connection's protocol. It calls `wake` when `take` has something to do."""
 
     greeted: bool  # the client has shown that it speaks the protocol

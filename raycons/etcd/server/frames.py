@@ -35,7 +35,7 @@ class Setting(enum.IntEnum):
     MAX_HEADER_LIST_SIZE = 6
 
 
-class Error(enum.IntEnum):
+class ErrorCode(enum.IntEnum):
     """The reasons for RST_STREAM and GOAWAY."""
 
     NO_ERROR = 0
@@ -50,18 +50,18 @@ class Error(enum.IntEnum):
     ENHANCE_YOUR_CALM = 11  # gRPC's clients report it as RESOURCE_EXHAUSTED
 
 
-class Violation(Exception):
+class ProtocolViolation(Exception):
     """The client has broken a rule or a limit, and loses its connection."""
 
-    def __init__(self, error: Error, text: str) -> None:
+    def __init__(self, error: ErrorCode, text: str) -> None:
         super().__init__(text)
         self.error = error
 
 
-def frame(kind: int, flags: int, stream_id: int, payload: bytes | bytearray = b"") -> bytes:
+def encode_frame(kind: int, flags: int, stream_id: int, payload: bytes | bytearray = b"") -> bytes:
     """One frame, as it is sent.
 
-    >>> frame(SETTINGS, ACK, 0).hex()
+    >>> encode_frame(SETTINGS, ACK, 0).hex()
     '000000040100000000'
     """
     return FRAME_HEADER.pack(len(payload) << 8 | kind, flags, stream_id) + payload
@@ -74,7 +74,7 @@ def without_padding(payload: bytes) -> bytes:
     b'abc'
     """
     if not payload or payload[0] >= len(payload):
-        raise Violation(Error.PROTOCOL_ERROR, "the padding is longer than its frame")
+        raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "the padding is longer than its frame")
     return payload[1 : len(payload) - payload[0]]
 
 
@@ -84,14 +84,18 @@ def initial_window(settings: bytes, present: int) -> int:
     No other setting concerns a server that sends small frames, never pushes and never indexes.
     """
     if len(settings) % SETTING.size:
-        raise Violation(Error.FRAME_SIZE_ERROR, "SETTINGS ends within a setting")
+        raise ProtocolViolation(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS ends within a setting")
     for setting, value in SETTING.iter_unpack(settings):
         if setting == Setting.INITIAL_WINDOW_SIZE:
             if value > MAX_31_BITS:
-                raise Violation(Error.FLOW_CONTROL_ERROR, "the initial window is too large")
+                raise ProtocolViolation(
+                    ErrorCode.FLOW_CONTROL_ERROR, "the initial window is too large"
+                )
             present = value
         elif (setting == Setting.ENABLE_PUSH and value > 1) or (
             setting == Setting.MAX_FRAME_SIZE and not FRAME_BYTES <= value < 1 << 24
         ):
-            raise Violation(Error.PROTOCOL_ERROR, f"{Setting(setting).name} cannot be {value}")
+            raise ProtocolViolation(
+                ErrorCode.PROTOCOL_ERROR, f"{Setting(setting).name} cannot be {value}"
+            )
     return present

@@ -6,12 +6,12 @@ import functools
 import struct
 import urllib.parse
 
-from raycons.etcd.server.calls import BaseCall, too_large
+from raycons.etcd.server.calls import BaseCall, too_large_status
 from raycons.etcd.server.contract import OK, Code, Status, StatusError
-from raycons.etcd.server.headers import encode, response
+from raycons.etcd.server.headers import encode, response_head
 
 _PREFIX = struct.Struct(">BI")
-_RESPONSE = response(200, ("content-type", "application/grpc"))
+_RESPONSE = response_head(200, ("content-type", "application/grpc"))
 _UNESCAPED = bytes(range(0x20, 0x7F)).replace(b"%", b"")
 _TEXT_BYTES = 2000  # escaped, still less than the 8 KiB of trailers that every client accepts
 
@@ -33,7 +33,7 @@ class GrpcCall(BaseCall):
     __slots__ = ()
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         size = len(data) - 5
         if (
             last
@@ -82,7 +82,7 @@ class GrpcCall(BaseCall):
             return None
         compressed, size = _PREFIX.unpack_from(buffer)
         if size > limit_bytes:
-            raise too_large(size, limit_bytes)
+            raise too_large_status(size, limit_bytes)
         if compressed:
             raise StatusError(self._no_compression())
         if len(buffer) < 5 + size:

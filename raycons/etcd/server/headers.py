@@ -20,8 +20,8 @@ from hpack.hpack import encode_integer
 from hpack.huffman_table import decode_huffman
 from hpack.table import HeaderTable
 
-from raycons.etcd.server.exchange import Head, Response
-from raycons.etcd.server.frames import Error, Violation
+from raycons.etcd.server.exchange import RequestHead, ResponseHead
+from raycons.etcd.server.frames import ErrorCode, ProtocolViolation
 
 Field = tuple[bytes, bytes]
 
@@ -40,18 +40,18 @@ _GRPC = re.compile(r"application/grpc($|\+proto|;)")
 _short_huffman = functools.lru_cache(maxsize=1024)(decode_huffman)
 
 
-class Decoder:
+class HpackDecoder:
     """Decodes the header blocks of one connection, in their order."""
 
     def __init__(self, limit_bytes: int) -> None:
         self.held_bytes = 0  # by the caches
         self._limit_bytes = limit_bytes
         self._table = HeaderTable()
-        self._whole: dict[bytes, tuple[Head | None, bytes]] = {}
-        self._around_timeout: dict[tuple[bytes, bytes], Head | None] = {}
+        self._whole: dict[bytes, tuple[RequestHead | None, bytes]] = {}
+        self._around_timeout: dict[tuple[bytes, bytes], RequestHead | None] = {}
         self._timeout_name = b""  # as this client encodes it
 
-    def decode(self, block: bytes) -> tuple[Head | None, bytes]:
+    def decode(self, block: bytes) -> tuple[RequestHead | None, bytes]:
         """The head of a request, or None if it is malformed; and its timeout for `timeout_s`."""
         known = self._whole.get(block)
         if known is not None:
@@ -67,9 +67,11 @@ class Decoder:
         try:
             return self._parse(block)
         except (HPACKError, IndexError) as error:
-            raise Violation(Error.COMPRESSION_ERROR, "a header block is not valid HPACK") from error
+            raise ProtocolViolation(
+                ErrorCode.COMPRESSION_ERROR, "a header block is not valid HPACK"
+            ) from error
 
-    def _parse(self, block: bytes) -> tuple[Head | None, bytes]:
+    def _parse(self, block: bytes) -> tuple[RequestHead | None, bytes]:
         table, fields = self._table, list[Field]()
         position = size = 0
         changed = False
@@ -102,9 +104,9 @@ class Decoder:
             fields.append((name, value))
             size += len(name) + len(value) + 32
             if size > self._limit_bytes:
-                raise Violation(Error.ENHANCE_YOUR_CALM, "the headers are too large")
+                raise ProtocolViolation(ErrorCode.ENHANCE_YOUR_CALM, "the headers are too large")
         head = _request(fields)
-        timeout = timeout_of(fields)
+        timeout = timeout_field(fields)
         if changed or self.held_bytes > _CACHE_BYTES:
             self._whole.clear()
             self._around_timeout.clear()
@@ -117,7 +119,9 @@ class Decoder:
                 self._whole[block] = head, timeout
         return head, timeout
 
-    def _remember_around(self, block: bytes, head: Head, start: int, value: int, end: int) -> None:
+    def _remember_around(
+        self, block: bytes, head: RequestHead, start: int, value: int, end: int
+    ) -> None:
         if block[start:value] != self._timeout_name:
             self._timeout_name = block[start:value]
             self._around_timeout.clear()
@@ -148,7 +152,7 @@ def _string(block: bytes, position: int) -> tuple[bytes, int]:
     return text, start + length
 
 
-def _request(fields: list[Field]) -> Head | None:
+def _request(fields: list[Field]) -> RequestHead | None:
     pseudo, regular = dict[bytes, bytes](), list[Field]()
     for name, value in fields:
         if _NOT_IN_VALUES.search(value):
@@ -161,22 +165,22 @@ def _request(fields: list[Field]) -> Head | None:
             return None
     if not all(pseudo.get(name) for name in (b":method", b":scheme", b":path")):
         return None
-    head = head_of(pseudo[b":method"], pseudo[b":path"], regular)
+    head = request_head(pseudo[b":method"], pseudo[b":path"], regular)
     grpc = head.method == "POST" and _GRPC.match(head.fields.get("content-type", ""))
     return head._replace(grpc=True) if grpc and "origin" not in head.fields else head
 
 
-def head_of(method: bytes, path: bytes, fields: Iterable[Field]) -> Head:
+def request_head(method: bytes, path: bytes, fields: Iterable[Field]) -> RequestHead:
     """The head of a request that is not gRPC."""
     first, size = dict[str, str](), _CALL_BYTES + len(path)
     for name, value in fields:
         if name != b"grpc-timeout":
             first.setdefault(name.decode("latin-1"), value.decode("latin-1"))
             size += _FIELD_BYTES + len(name) + len(value)
-    return Head(method.decode("latin-1"), path.decode("latin-1"), first, False, size)
+    return RequestHead(method.decode("latin-1"), path.decode("latin-1"), first, False, size)
 
 
-def timeout_of(fields: Iterable[Field]) -> bytes:
+def timeout_field(fields: Iterable[Field]) -> bytes:
     """The field grpc-timeout as a string of HPACK, or nothing."""
     return next((_literal(value[:15]) for name, value in fields if name == b"grpc-timeout"), b"")
 
@@ -206,11 +210,11 @@ def encode(*fields: tuple[str, str]) -> bytes:
 
 
 @functools.lru_cache(maxsize=128)
-def response(status: int, *fields: tuple[str, str]) -> Response:
+def response_head(status: int, *fields: tuple[str, str]) -> ResponseHead:
     """The head of a response.
 
     Its block starts by setting the table's size to 0, which satisfies every limit that a client may
     announce at any time (RFC 7541, section 4.2).
     """
     first = b"\x88" if status == 200 else encode((":status", str(status)))
-    return Response(status, fields, b"\x20" + first + encode(*fields))
+    return ResponseHead(status, fields, b"\x20" + first + encode(*fields))

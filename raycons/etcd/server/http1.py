@@ -9,9 +9,9 @@ from collections.abc import Callable
 import h11
 
 from raycons.etcd.server.contract import Peer
-from raycons.etcd.server.exchange import CONGESTED_BYTES, Opener, Reader, Response
-from raycons.etcd.server.headers import head_of, response, timeout_of
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.exchange import CONGESTED_BYTES, BodyReader, ExchangeOpener, ResponseHead
+from raycons.etcd.server.headers import request_head, response_head, timeout_field
+from raycons.etcd.server.limits import ServerLimits
 
 _UNPARSED_BYTES = 64 << 10  # above it, the socket is not read until the parser has caught up
 _TURN_BYTES = 256 << 10
@@ -20,14 +20,14 @@ _PHRASES = {status.value: status.phrase for status in http.HTTPStatus}
 
 
 class Http1:
-    """A `Session`, and the `Exchange` of its current request."""
+    """A `HttpSession`, and the `HttpExchange` of its current request."""
 
     def __init__(
-        self, opener: Opener, limits: Limits, peer: Peer, wake: Callable[[], object]
+        self, opener: ExchangeOpener, limits: ServerLimits, peer: Peer, wake: Callable[[], object]
     ) -> None:
         self.greeted = self.closed = False
         self.peer = peer
-        self.reader: Reader | None = None
+        self.reader: BodyReader | None = None
         self._opener = opener
         self._limits = limits
         self._wake = wake
@@ -41,14 +41,14 @@ class Http1:
         self._incomplete_since: float | None = None
 
     def receive(self, data: bytes) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         if data and not self.closed:
             self._parser.receive_data(data)
             self._unparsed_bytes += len(data)
             self._parse()
 
     def take(self) -> bytes:
-        """See `Session`."""
+        """See `HttpSession`."""
         self._parse()
         parts, size = list[bytes | memoryview](), 0
         while self._output and (self.closed or (size < _TURN_BYTES and not self._blocked)):
@@ -68,18 +68,18 @@ class Http1:
         return b"".join(parts)
 
     def set_blocked(self, blocked: bool) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         self._blocked = blocked
         self._wake()
 
     def close(self) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         self.closed = True
         self._abandon()
         self._wake()
 
     def sweep(self, now: float) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         if self.reader is not None:
             self.reader.sweep(now)
         elif self._in_head and self._incomplete_since is None:
@@ -89,39 +89,39 @@ class Http1:
                 self.close()
 
     def shed(self, size_bytes: int, spared_bytes: int) -> int:
-        """See `Session`. An exchange cannot end early without its connection."""
+        """See `HttpSession`. An exchange cannot end early without its connection."""
         return 0
 
     @property
     def held_bytes(self) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         head_bytes = self._limits.header_bytes if self._in_head else self._head_bytes
         return head_bytes + self._kept_bytes + self._unparsed_bytes + self._output_bytes
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         return self._output_bytes if self.reader is None else 0
 
     @property
     def busy(self) -> bool:
-        """See `Session`."""
+        """See `HttpSession`."""
         return bool(self._output) or (self.reader is not None and self.reader.serving)
 
     @property
     def wants_input(self) -> bool:
-        """See `Session`."""
+        """See `HttpSession`."""
         return self._unparsed_bytes <= _UNPARSED_BYTES
 
-    def answer(self, response: Response, body: bytes, trailers: bytes = b"") -> None:
-        """See `Exchange`."""
+    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
+        """See `HttpExchange`."""
         length = "content-length", str(len(body))
         self.begin(response._replace(fields=(*response.fields, length)))
         self.write(body)
         self.finish()
 
-    def begin(self, response: Response) -> None:
-        """See `Exchange`."""
+    def begin(self, response: ResponseHead) -> None:
+        """See `HttpExchange`."""
         status, fields = response.status, [(name.title(), text) for name, text in response.fields]
         if status != 200 and self._parser.their_state in (h11.SEND_BODY, h11.ERROR):
             fields.append(("Connection", "close"))  # the rest of the request will not be read
@@ -130,12 +130,12 @@ class Http1:
         )
 
     def write(self, data: bytes) -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         if data and not self._head_only:
             self._send(h11.Data(data=data))
 
     def finish(self, trailers: bytes = b"") -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         self.reader = None
         self._head_bytes = self._kept_bytes = 0
         self._paused = False
@@ -143,11 +143,11 @@ class Http1:
 
     @property
     def congested(self) -> bool:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         return self._output_bytes >= CONGESTED_BYTES
 
     def hold(self, size_bytes: int, paused: bool) -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         if self._paused and not paused:
             self._wake()
         self._kept_bytes, self._paused = size_bytes, paused
@@ -191,16 +191,16 @@ class Http1:
         if size > self._limits.header_bytes:  # h11 limits only a head that is incomplete
             self._refuse(431)
             return
-        head = head_of(request.method, request.target, fields)
+        head = request_head(request.method, request.target, fields)
         self._head_bytes = head.held_bytes
-        self._opener(self, head, timeout_of(fields))
+        self._opener(self, head, timeout_field(fields))
         if self._parser.they_are_waiting_for_100_continue:
             self._send(h11.InformationalResponse(status_code=100, headers=[], reason="Continue"))
 
     def _refuse(self, status: int) -> None:
         self._abandon()
         if self._parser.our_state in (h11.IDLE, h11.SEND_RESPONSE):
-            head = response(status, ("content-type", "text/plain; charset=utf-8"))
+            head = response_head(status, ("content-type", "text/plain; charset=utf-8"))
             self.answer(head, f"{status} {_PHRASES[status]}\n".encode())
         self.close()
 

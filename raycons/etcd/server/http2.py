@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raycons.etcd.server.contract import Peer
-from raycons.etcd.server.exchange import Opener
+from raycons.etcd.server.exchange import ExchangeOpener
 from raycons.etcd.server.frames import (
     ACK,
     CONTINUATION,
@@ -37,15 +37,15 @@ from raycons.etcd.server.frames import (
     SETTING,
     SETTINGS,
     WINDOW_UPDATE,
-    Error,
+    ErrorCode,
+    ProtocolViolation,
     Setting,
-    Violation,
-    frame,
+    encode_frame,
     initial_window,
     without_padding,
 )
-from raycons.etcd.server.headers import Decoder
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.headers import HpackDecoder
+from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.streams import STREAM_WINDOW, TURN_BYTES, Stream, Streams
 
 CONNECTION_WINDOW = 16 << 20
@@ -60,18 +60,18 @@ _unpack = FRAME_HEADER.unpack_from
 
 
 class Http2:
-    """A `Session` that starts after the client's 24 bytes of preface."""
+    """A `HttpSession` that starts after the client's 24 bytes of preface."""
 
     wants_input = True  # flow control slows the client down
 
     def __init__(
-        self, opener: Opener, limits: Limits, peer: Peer, wake: Callable[[], object]
+        self, opener: ExchangeOpener, limits: ServerLimits, peer: Peer, wake: Callable[[], object]
     ) -> None:
         self.greeted = self.closed = False
         self._opener = opener
         self._limits = limits
         self._streams = Streams(peer, wake)
-        self._decoder = Decoder(limits.header_bytes)
+        self._decoder = HpackDecoder(limits.header_bytes)
         self._rest = b""  # the start of a frame
         self._expected: int | None = SETTINGS  # the only type that the next frame may have
         self._fragments: list[bytes] = []  # of a header block that continues
@@ -90,11 +90,11 @@ class Http2:
             Setting.MAX_HEADER_LIST_SIZE: limits.header_bytes,
         }
         payload = b"".join(SETTING.pack(*setting) for setting in settings.items())
-        self._streams.emit(frame(SETTINGS, 0, 0, payload))
+        self._streams.emit(encode_frame(SETTINGS, 0, 0, payload))
         self._grant(CONNECTION_WINDOW - DEFAULT_WINDOW)
 
     def receive(self, data: bytes) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         if self.closed:
             return
         if self._rest:
@@ -105,7 +105,7 @@ class Http2:
                 word, flags, stream_id = _unpack(data, position)
                 kind, size = word & 0xFF, word >> 8
                 if size > FRAME_BYTES:
-                    raise Violation(Error.FRAME_SIZE_ERROR, f"a frame has {size} bytes")
+                    raise ProtocolViolation(ErrorCode.FRAME_SIZE_ERROR, f"a frame has {size} bytes")
                 end = position + 9 + size
                 if end > length:
                     break
@@ -118,7 +118,7 @@ class Http2:
                     self._headers(flags, stream_id & MAX_31_BITS, payload)
                 else:
                     self._control(kind, flags, stream_id & MAX_31_BITS, payload)
-        except Violation as violation:
+        except ProtocolViolation as violation:
             self._go_away(violation.error, str(violation))
             return
         self._rest = data[position:]
@@ -126,13 +126,13 @@ class Http2:
             self._incomplete_since = None
 
     def take(self) -> bytes:
-        """See `Session`."""
+        """See `HttpSession`."""
         streams = self._streams
         streams.send_waiting()
         if self._blocked:
             self._unread_bytes += sum(map(len, streams.frames))
             if self._unread_bytes > UNREAD_BYTES:
-                self._go_away(Error.ENHANCE_YOUR_CALM, "the client does not read")
+                self._go_away(ErrorCode.ENHANCE_YOUR_CALM, "the client does not read")
         elif streams.room < TURN_BYTES:
             streams.room, self._idle_frames = TURN_BYTES, 0
             if streams.waiting and streams.window > 0:
@@ -142,18 +142,18 @@ class Http2:
         return data
 
     def set_blocked(self, blocked: bool) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         self._blocked, self._unread_bytes = blocked, 0
         self._streams.room = 0 if blocked else TURN_BYTES
         self._streams.wake()
 
     def close(self) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         self._streams.send_waiting()
-        self._go_away(Error.NO_ERROR, "")
+        self._go_away(ErrorCode.NO_ERROR, "")
 
     def sweep(self, now: float) -> None:
-        """See `Session`."""
+        """See `HttpSession`."""
         self._idle_frames = 0
         self._cancellations = max(0, self._cancellations - self._limits.streams)
         for stream in list(self._streams.open.values()):
@@ -163,10 +163,10 @@ class Http2:
             if self._incomplete_since is None:
                 self._incomplete_since = now
             elif now - self._incomplete_since > self._limits.request_s:
-                self._go_away(Error.ENHANCE_YOUR_CALM, "a frame takes too long to arrive")
+                self._go_away(ErrorCode.ENHANCE_YOUR_CALM, "a frame takes too long to arrive")
 
     def shed(self, size_bytes: int, spared_bytes: int) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         before = self._streams.held_bytes
         for stream in sorted(self._streams.open.values(), key=lambda each: -each.held_bytes):
             if before - self._streams.held_bytes >= size_bytes:
@@ -174,24 +174,24 @@ class Http2:
             if stream.is_complete and stream.held_bytes == spared_bytes:
                 spared_bytes = 0
             else:
-                stream.abandon(Error.ENHANCE_YOUR_CALM)
+                stream.abandon(ErrorCode.ENHANCE_YOUR_CALM)
         return before - self._streams.held_bytes
 
     @property
     def held_bytes(self) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         held = self._streams.held_bytes + self._decoder.held_bytes + len(self._rest)
         return held + self._limits.header_bytes if self._fragments else held
 
     @property
     def largest_reply_bytes(self) -> int:
-        """See `Session`."""
+        """See `HttpSession`."""
         streams = self._streams.open.values()
         return max((stream.held_bytes for stream in streams if stream.is_complete), default=0)
 
     @property
     def busy(self) -> bool:
-        """See `Session`."""
+        """See `HttpSession`."""
         return any(
             each.reader is None or each.reader.serving for each in self._streams.open.values()
         )
@@ -210,10 +210,12 @@ class Http2:
             self._count_idle(1)
             return
         if not stream.receiving:
-            raise Violation(Error.STREAM_CLOSED, "DATA follows the end of its stream")
+            raise ProtocolViolation(ErrorCode.STREAM_CLOSED, "DATA follows the end of its stream")
         stream.unacknowledged += size
         if stream.unacknowledged > STREAM_WINDOW:
-            raise Violation(Error.FLOW_CONTROL_ERROR, "DATA exceeds the window of its stream")
+            raise ProtocolViolation(
+                ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the window of its stream"
+            )
         if flags & END_STREAM:
             stream.receiving = False
         elif not payload:
@@ -226,10 +228,14 @@ class Http2:
             block = without_padding(block)
         if flags & PRIORITIZED:
             if len(block) < 5:
-                raise Violation(Error.FRAME_SIZE_ERROR, "HEADERS ends within its priority")
+                raise ProtocolViolation(
+                    ErrorCode.FRAME_SIZE_ERROR, "HEADERS ends within its priority"
+                )
             block = block[5:]
         if not stream_id & 1:
-            raise Violation(Error.PROTOCOL_ERROR, "the streams of a client have odd numbers")
+            raise ProtocolViolation(
+                ErrorCode.PROTOCOL_ERROR, "the streams of a client have odd numbers"
+            )
         if not flags & END_HEADERS:
             self._expected, self._fragments = CONTINUATION, [block]
             self._continued = stream_id, flags & END_STREAM | END_HEADERS
@@ -241,7 +247,9 @@ class Http2:
             return
         self._last_stream_id = stream_id
         if head is None or len(streams.open) >= self._limits.streams:
-            streams.reset(stream_id, Error.PROTOCOL_ERROR if head is None else Error.REFUSED_STREAM)
+            streams.reset(
+                stream_id, ErrorCode.PROTOCOL_ERROR if head is None else ErrorCode.REFUSED_STREAM
+            )
             self._count_idle(1)
             return
         stream = Stream(streams, stream_id, head.held_bytes)
@@ -254,22 +262,24 @@ class Http2:
 
     def _trailers(self, flags: int, stream_id: int) -> None:
         if stream_id in self._streams.open and not flags & END_STREAM:
-            raise Violation(Error.PROTOCOL_ERROR, "trailers must end their stream")
+            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "trailers must end their stream")
         self._data(END_STREAM, stream_id, b"")
 
     def _expected_frame(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
         if not self.greeted:
             if kind != SETTINGS or flags & ACK:
-                raise Violation(Error.PROTOCOL_ERROR, "the preface must end with SETTINGS")
+                raise ProtocolViolation(
+                    ErrorCode.PROTOCOL_ERROR, "the preface must end with SETTINGS"
+                )
             self.greeted, self._expected = True, None
             self._control(kind, flags, stream_id, payload)
             return
         if kind != CONTINUATION or stream_id != self._continued[0]:
-            raise Violation(Error.PROTOCOL_ERROR, "a header block is interrupted")
+            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "a header block is interrupted")
         self._fragments.append(payload)
         size = sum(map(len, self._fragments))
         if size > self._limits.header_bytes or len(self._fragments) > _CONTINUATIONS:
-            raise Violation(Error.ENHANCE_YOUR_CALM, "the headers are too large")
+            raise ProtocolViolation(ErrorCode.ENHANCE_YOUR_CALM, "the headers are too large")
         if flags & END_HEADERS:
             block, self._fragments, self._expected = b"".join(self._fragments), [], None
             self._headers(self._continued[1], stream_id, block)
@@ -277,27 +287,33 @@ class Http2:
     def _control(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
         size = len(payload)
         if size != _PAYLOAD_BYTES.get(kind, size) or (kind == GOAWAY and size < 8):
-            raise Violation(Error.FRAME_SIZE_ERROR, f"a frame of type {kind} has {size} bytes")
+            raise ProtocolViolation(
+                ErrorCode.FRAME_SIZE_ERROR, f"a frame of type {kind} has {size} bytes"
+            )
         misplaced = (SETTINGS, PING, GOAWAY) if stream_id else (PRIORITY, RST_STREAM)
         if kind in misplaced or kind in (PUSH_PROMISE, CONTINUATION):
-            raise Violation(Error.PROTOCOL_ERROR, f"a frame of type {kind} on stream {stream_id}")
+            raise ProtocolViolation(
+                ErrorCode.PROTOCOL_ERROR, f"a frame of type {kind} on stream {stream_id}"
+            )
         self._count_idle(1)
         if kind == WINDOW_UPDATE:
             self._window_update(stream_id, int.from_bytes(payload) & MAX_31_BITS)
         elif kind == PING and not flags & ACK:
-            self._streams.emit(frame(PING, ACK, 0, payload))
+            self._streams.emit(encode_frame(PING, ACK, 0, payload))
         elif kind == RST_STREAM:
             self._cancel(stream_id)
         elif kind == SETTINGS and not flags & ACK:
             self._settings(payload)
         elif kind == SETTINGS and payload:
-            raise Violation(Error.FRAME_SIZE_ERROR, "the acknowledgement of SETTINGS has content")
+            raise ProtocolViolation(
+                ErrorCode.FRAME_SIZE_ERROR, "the acknowledgement of SETTINGS has content"
+            )
         # After its GOAWAY, a client still waits for its open calls, and closes the connection.
 
     def _window_update(self, stream_id: int, increment: int) -> None:
         streams = self._streams
         if not increment:
-            raise Violation(Error.PROTOCOL_ERROR, "WINDOW_UPDATE adds nothing")
+            raise ProtocolViolation(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE adds nothing")
         if not stream_id:
             streams.window += increment
             _check_window(streams.window)
@@ -317,7 +333,7 @@ class Http2:
         for stream in streams.open.values():
             _check_window(streams.initial_window + stream.credit)
             stream.wait_in_line()
-        streams.emit(frame(SETTINGS, ACK, 0))
+        streams.emit(encode_frame(SETTINGS, ACK, 0))
 
     def _cancel(self, stream_id: int) -> None:
         stream = self._streams.open.get(stream_id)
@@ -330,30 +346,36 @@ class Http2:
         if not stream.responded:
             self._cancellations += 1
             if self._cancellations > 2 * self._limits.streams:
-                raise Violation(Error.ENHANCE_YOUR_CALM, "too many calls were cancelled")
+                raise ProtocolViolation(
+                    ErrorCode.ENHANCE_YOUR_CALM, "too many calls were cancelled"
+                )
 
     def _require_used(self, stream_id: int) -> None:
         if stream_id > self._last_stream_id or not stream_id & 1:
-            raise Violation(Error.PROTOCOL_ERROR, f"stream {stream_id} was never opened")
+            raise ProtocolViolation(
+                ErrorCode.PROTOCOL_ERROR, f"stream {stream_id} was never opened"
+            )
 
     def _count_idle(self, frames: int) -> None:
         self._idle_frames += frames
         if self._idle_frames > IDLE_FRAMES:
-            raise Violation(Error.ENHANCE_YOUR_CALM, "too many frames without a request")
+            raise ProtocolViolation(
+                ErrorCode.ENHANCE_YOUR_CALM, "too many frames without a request"
+            )
 
     def _grant(self, size_bytes: int) -> None:
-        self._streams.emit(frame(WINDOW_UPDATE, 0, 0, size_bytes.to_bytes(4)))
+        self._streams.emit(encode_frame(WINDOW_UPDATE, 0, 0, size_bytes.to_bytes(4)))
 
-    def _go_away(self, error: Error, text: str) -> None:
+    def _go_away(self, error: ErrorCode, text: str) -> None:
         if self.closed:
             return
         self.closed, self._rest, self._fragments = True, b"", []
         for stream in list(self._streams.open.values()):
             stream.abandon()
         payload = self._last_stream_id.to_bytes(4) + error.to_bytes(4) + text.encode()
-        self._streams.emit(frame(GOAWAY, 0, 0, payload))
+        self._streams.emit(encode_frame(GOAWAY, 0, 0, payload))
 
 
 def _check_window(window: int) -> None:
     if window > MAX_31_BITS:
-        raise Violation(Error.FLOW_CONTROL_ERROR, "a window has grown too large")
+        raise ProtocolViolation(ErrorCode.FLOW_CONTROL_ERROR, "a window has grown too large")

@@ -5,12 +5,12 @@ from __future__ import annotations
 import http
 import re
 
-from raycons.etcd.schema import Method
-from raycons.etcd.server.calls import BaseCall, Calls, too_large
+from raycons.etcd.schema import RpcMethod
+from raycons.etcd.server.calls import BaseCall, CallContext, too_large_status
 from raycons.etcd.server.contract import Code, Status, StatusError
-from raycons.etcd.server.exchange import Exchange, Head, Response
-from raycons.etcd.server.headers import response, timeout_s
-from raycons.etcd.server.json_messages import BadJson, Splitter, dumps, from_json, to_json
+from raycons.etcd.server.exchange import HttpExchange, RequestHead, ResponseHead
+from raycons.etcd.server.headers import response_head, timeout_s
+from raycons.etcd.server.json_messages import BadJson, JsonStreamSplitter, dumps, from_json, to_json
 
 _HTTP_STATUS = {  # 500 for the others
     Code.OK: 200,
@@ -32,8 +32,8 @@ _METADATA = "grpc-metadata-"
 _LENGTH = re.compile("[0-9]{1,20}")
 
 
-def _response(status: int) -> Response:
-    return response(status, ("content-type", "application/json"))
+def _response(status: int) -> ResponseHead:
+    return response_head(status, ("content-type", "application/json"))
 
 
 class JsonCall(BaseCall):
@@ -51,7 +51,12 @@ class JsonCall(BaseCall):
     )
 
     def __init__(
-        self, calls: Calls, exchange: Exchange, head: Head, timeout: bytes, method: Method
+        self,
+        calls: CallContext,
+        exchange: HttpExchange,
+        head: RequestHead,
+        timeout: bytes,
+        method: RpcMethod,
     ) -> None:
         metadata = {
             name.removeprefix(_METADATA): value
@@ -60,7 +65,7 @@ class JsonCall(BaseCall):
         }
         super().__init__(calls, exchange, metadata, timeout)
         self._method = method
-        self._splitter = Splitter()
+        self._splitter = JsonStreamSplitter()
         self._requests = 0
         self._unreadable = False  # a request of a stream was bad
         self._in_chunks = method.responses_stream  # unless the request is refused as no call
@@ -82,7 +87,7 @@ class JsonCall(BaseCall):
             super().start(path)
 
     def feed(self, data: bytes, last: bool) -> None:
-        """See `Reader`."""
+        """See `BodyReader`."""
         if self._unreadable:
             self._exchange.hold(0, False)
         else:
@@ -137,7 +142,7 @@ class JsonCall(BaseCall):
             return None
         self._requests += 1
         if len(message) > self._calls.limits.message_bytes:
-            raise too_large(len(message), self._calls.limits.message_bytes)
+            raise too_large_status(len(message), self._calls.limits.message_bytes)
         return message
 
     def _next_text(self) -> bytearray | None:
@@ -155,4 +160,4 @@ class JsonCall(BaseCall):
         """Refuse a text that is too long for any message, which grows by a third in base64."""
         limit_bytes = self._calls.limits.message_bytes
         if size_bytes > 2 * limit_bytes + 4096:
-            raise too_large(size_bytes, limit_bytes)
+            raise too_large_status(size_bytes, limit_bytes)

@@ -87,7 +87,7 @@ def _check_field(field: Any, item: Any) -> None:
             raise BadJson(f"unknown value {json.dumps(item)[:100]} for enum {field.name}")
 
 
-class Splitter:
+class JsonStreamSplitter:
     """Finds the ends of objects that follow each other, and looks at each byte once."""
 
     def __init__(self) -> None:
@@ -97,7 +97,7 @@ class Splitter:
     def take(self, buffer: bytearray) -> bytearray | None:
         """Remove the first object from a buffer that only grows otherwise, if it is complete.
 
-        >>> Splitter().take(bytearray(b' {"a": "}"}{"b"'))
+        >>> JsonStreamSplitter().take(bytearray(b' {"a": "}"}{"b"'))
         bytearray(b'{"a": "}"}')
         """
         if not self._position:

@@ -8,7 +8,7 @@ from raycons.errors import BadArgument
 
 
 @dataclasses.dataclass(frozen=True)
-class Limits:
+class ServerLimits:
     """The bounds on a server's memory, descriptors and patience."""
 
     # Of one request: etcd's 1.5 MiB, and the 512 KiB that it allows for gRPC.

@@ -8,14 +8,14 @@ import dataclasses
 import functools
 import resource
 
-from raycons.etcd.server.calls import Calls
+from raycons.etcd.server.calls import CallContext
 from raycons.etcd.server.connections import Connection, Connections
 from raycons.etcd.server.contract import Routes
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.routing import route
-from raycons.etcd.server.tls import Tls, server_context
+from raycons.etcd.server.tls import TlsFiles, server_context
 
-__all__ = ["Limits", "Server", "Tls", "listen"]
+__all__ = ["Server", "ServerLimits", "TlsFiles", "listen"]
 
 _TICK_S = 0.1  # one timer serves the deadlines of all calls
 _CLOSING_S = 1.0  # for clients to read their last responses
@@ -24,7 +24,9 @@ _CLOSING_S = 1.0  # for clients to read their last responses
 class Server:
     """A port that `listen` has opened."""
 
-    def __init__(self, listener: asyncio.Server, calls: Calls, connections: Connections) -> None:
+    def __init__(
+        self, listener: asyncio.Server, calls: CallContext, connections: Connections
+    ) -> None:
         self.port: int = listener.sockets[0].getsockname()[1]
         self._listener = listener
         self._calls = calls
@@ -69,8 +71,8 @@ async def listen(
     host: str,
     port: int,
     *,
-    tls: Tls | None = None,
-    limits: Limits = Limits(),  # noqa: B008 (frozen)
+    tls: TlsFiles | None = None,
+    limits: ServerLimits = ServerLimits(),  # noqa: B008 (frozen)
 ) -> Server:
     """Serve routes on the running event loop; port 0 chooses a free port.
 
@@ -85,7 +87,7 @@ async def listen(
     limits = dataclasses.replace(limits, connections=min(limits.connections, descriptors // 2))
     backlog = min(1024, descriptors // 12)
     loop = asyncio.get_running_loop()
-    calls = Calls(routes, limits, loop.call_soon)
+    calls = CallContext(routes, limits, loop.call_soon)
     connections = Connections(functools.partial(route, calls), limits, context)
     listener = await loop.create_server(
         lambda: Connection(connections), host, port, backlog=backlog

@@ -8,11 +8,11 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from raycons.etcd.schema import METHODS
-from raycons.etcd.server.calls import Calls
-from raycons.etcd.server.contract import Page
-from raycons.etcd.server.exchange import Exchange, Head
+from raycons.etcd.server.calls import CallContext
+from raycons.etcd.server.contract import HttpPage
+from raycons.etcd.server.exchange import HttpExchange, RequestHead
 from raycons.etcd.server.grpc_calls import GrpcCall
-from raycons.etcd.server.headers import response
+from raycons.etcd.server.headers import response_head
 from raycons.etcd.server.json_calls import JsonCall
 
 log = logging.getLogger(__name__)
@@ -27,14 +27,14 @@ _TEXT = "text/plain; charset=utf-8"
 _IGNORED_BYTES = 64 << 10
 
 
-def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
-    """An `Opener`, once it has its first argument."""
+def route(calls: CallContext, exchange: HttpExchange, head: RequestHead, timeout: bytes) -> None:
+    """An `ExchangeOpener`, once it has its first argument."""
     if head.grpc:
         GrpcCall(calls, exchange, head.fields, timeout).start(head.path)
         return
     path, _, query = head.path.partition("?")
     method, page = _JSON_METHODS.get(path), calls.routes.pages.get(path)
-    refuse = functools.partial(_Refusal, calls, exchange, head)
+    refuse = functools.partial(_ErrorResponse, calls, exchange, head)
     if "websocket" in head.fields.get("upgrade", "").lower():
         refuse(501, "raycons: WebSockets are not supported; use gRPC, or POST the JSON over HTTP")
     elif "origin" in head.fields:
@@ -54,9 +54,13 @@ def route(calls: Calls, exchange: Exchange, head: Head, timeout: bytes) -> None:
 
 
 class _BodyIgnored:
-    """A `Reader` that waits for the end of a small body, so that the connection stays usable."""
+    """A `BodyReader` that waits for the end of a small body, so that the connection stays
+    usable.
+    """
 
-    def __init__(self, calls: Calls, exchange: Exchange, respond: Callable[[], None]) -> None:
+    def __init__(
+        self, calls: CallContext, exchange: HttpExchange, respond: Callable[[], None]
+    ) -> None:
         self.serving = False
         self._limit_s = calls.limits.request_s
         self._respond: Callable[[], None] | None = respond
@@ -83,24 +87,24 @@ class _BodyIgnored:
             self.feed(b"", True)
 
 
-class _Refusal(_BodyIgnored):
+class _ErrorResponse(_BodyIgnored):
     def __init__(
         self,
-        calls: Calls,
-        exchange: Exchange,
-        request: Head,
+        calls: CallContext,
+        exchange: HttpExchange,
+        request: RequestHead,
         status: int,
         text: str,
         *fields: tuple[str, str],
     ) -> None:
-        head = response(status, ("content-type", _TEXT), *fields)
+        head = response_head(status, ("content-type", _TEXT), *fields)
         body = b"" if request.method == "HEAD" else f"{text}\n".encode()
         super().__init__(calls, exchange, lambda: exchange.answer(head, body))
 
 
 class _PageRequest(_BodyIgnored):
     def __init__(
-        self, calls: Calls, exchange: Exchange, make: Callable[[], Awaitable[Page]]
+        self, calls: CallContext, exchange: HttpExchange, make: Callable[[], Awaitable[HttpPage]]
     ) -> None:
         super().__init__(calls, exchange, self._start)
         self._exchange = exchange
@@ -120,7 +124,7 @@ class _PageRequest(_BodyIgnored):
             page = await self._make()
         except Exception:
             log.exception("A page of the gateway has failed")
-            page = Page(500, _TEXT, b"Internal Server Error\n")
+            page = HttpPage(500, _TEXT, b"Internal Server Error\n")
         if self._exchange.reader is self:
-            head = response(page.status, ("content-type", page.content_type))
+            head = response_head(page.status, ("content-type", page.content_type))
             self._exchange.answer(head, page.body)

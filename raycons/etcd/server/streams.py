@@ -6,7 +6,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 
 from raycons.etcd.server.contract import Peer
-from raycons.etcd.server.exchange import CONGESTED_BYTES, Reader, Response
+from raycons.etcd.server.exchange import CONGESTED_BYTES, BodyReader, ResponseHead
 from raycons.etcd.server.frames import (
     DATA,
     DEFAULT_WINDOW,
@@ -17,8 +17,8 @@ from raycons.etcd.server.frames import (
     HEADERS,
     RST_STREAM,
     WINDOW_UPDATE,
-    Error,
-    frame,
+    ErrorCode,
+    encode_frame,
 )
 
 STREAM_WINDOW = 1 << 20  # what a client may send to a paused call
@@ -51,9 +51,9 @@ class Streams:
             self.wake()
         self.frames.append(frames)
 
-    def reset(self, stream_id: int, error: Error) -> None:
+    def reset(self, stream_id: int, error: ErrorCode) -> None:
         """Send RST_STREAM."""
-        self.emit(frame(RST_STREAM, 0, stream_id, error.to_bytes(4)))
+        self.emit(encode_frame(RST_STREAM, 0, stream_id, error.to_bytes(4)))
 
     def send_waiting(self) -> None:
         """Send as much waiting data as the windows and this turn allow."""
@@ -82,7 +82,7 @@ class Stream:
 
     def __init__(self, streams: Streams, stream_id: int, held_bytes: int) -> None:
         self.peer = streams.peer
-        self.reader: Reader | None = None
+        self.reader: BodyReader | None = None
         self.receiving = True  # the client has not ended its half
         self.responded = False
         self.credit = 0  # the window, less the initial one, which the client may change
@@ -97,11 +97,11 @@ class Stream:
         streams.open[stream_id] = self
         streams.held_bytes += held_bytes
 
-    def answer(self, response: Response, body: bytes, trailers: bytes = b"") -> None:
-        """See `Exchange`."""
+    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
+        """See `HttpExchange`."""
         streams, size, stream_id, block = self._streams, len(body), self._id, response.block
         if not body and not trailers:
-            streams.emit(frame(HEADERS, END_HEADERS | END_STREAM, stream_id, block))
+            streams.emit(encode_frame(HEADERS, END_HEADERS | END_STREAM, stream_id, block))
             self._complete()
         elif trailers and self._spend(size):
             frames = streams.frames
@@ -121,13 +121,13 @@ class Stream:
             self.write(body)
             self.finish(trailers)
 
-    def begin(self, response: Response) -> None:
-        """See `Exchange`."""
+    def begin(self, response: ResponseHead) -> None:
+        """See `HttpExchange`."""
         self.responded = True
-        self._streams.emit(frame(HEADERS, END_HEADERS, self._id, response.block))
+        self._streams.emit(encode_frame(HEADERS, END_HEADERS, self._id, response.block))
 
     def write(self, data: bytes) -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         if self._queue:
             self._queue += data
         elif self._spend(len(data)):
@@ -140,29 +140,31 @@ class Stream:
         self._streams.wake()
 
     def finish(self, trailers: bytes = b"") -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         self.reader = None
         if self._queue:
             self._trailers = trailers
             self.hold(0, True)
             return
         if trailers:
-            self._streams.emit(frame(HEADERS, END_HEADERS | END_STREAM, self._id, trailers))
+            self._streams.emit(encode_frame(HEADERS, END_HEADERS | END_STREAM, self._id, trailers))
         else:
-            self._streams.emit(frame(DATA, END_STREAM, self._id))
+            self._streams.emit(encode_frame(DATA, END_STREAM, self._id))
         self._complete()
 
     @property
     def congested(self) -> bool:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         return self._queue is not None and len(self._queue) >= CONGESTED_BYTES
 
     def hold(self, size_bytes: int, paused: bool) -> None:
-        """See `Exchange`."""
+        """See `HttpExchange`."""
         self._count(size_bytes - self._kept_bytes)
         self._kept_bytes, self._paused = size_bytes, paused
         if self.unacknowledged >= STREAM_WINDOW // 4 and self.receiving and not paused:
-            self._streams.emit(frame(WINDOW_UPDATE, 0, self._id, self.unacknowledged.to_bytes(4)))
+            self._streams.emit(
+                encode_frame(WINDOW_UPDATE, 0, self._id, self.unacknowledged.to_bytes(4))
+            )
             self.unacknowledged = 0
 
     @property
@@ -182,7 +184,7 @@ class Stream:
         size = min(len(queue), FRAME_BYTES, streams.window, streams.initial_window + self.credit)
         if size <= 0:  # SETTINGS has shrunk the window
             return
-        streams.frames.append(frame(DATA, 0, self._id, queue[:size]))
+        streams.frames.append(encode_frame(DATA, 0, self._id, queue[:size]))
         del queue[:size]
         streams.window -= size
         streams.room -= size
@@ -194,7 +196,7 @@ class Stream:
         elif self.reader is not None and len(queue) < CONGESTED_BYTES:
             self.reader.relieved()
 
-    def abandon(self, error: Error | None = None) -> None:
+    def abandon(self, error: ErrorCode | None = None) -> None:
         """End the stream before its response, with RST_STREAM if there is an error to report."""
         if self._id not in self._streams.open:
             return
@@ -232,4 +234,4 @@ class Stream:
         del streams.open[self._id]
         streams.held_bytes -= self.held_bytes
         if self.receiving:  # RFC 9113, section 8.1: the rest of the request is not needed
-            streams.reset(self._id, Error.NO_ERROR)
+            streams.reset(self._id, ErrorCode.NO_ERROR)

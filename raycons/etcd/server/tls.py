@@ -15,7 +15,7 @@ from raycons.errors import BadArgument
 _PART_BYTES = 16384  # a `MemoryBIO` keeps the most memory that it ever needed
 
 
-class Tls(NamedTuple):
+class TlsFiles(NamedTuple):
     """The paths of the PEM files of a server."""
 
     certificate: str
@@ -24,7 +24,7 @@ class Tls(NamedTuple):
     client_authority: str | None = None
 
 
-def server_context(tls: Tls) -> ssl.SSLContext:
+def server_context(tls: TlsFiles) -> ssl.SSLContext:
     """Load the files. Raises `BadArgument` if they cannot be used."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -50,7 +50,7 @@ def server_context(tls: Tls) -> ssl.SSLContext:
     return context
 
 
-class Channel:
+class TlsChannel:
     """The encryption of one connection."""
 
     def __init__(self, context: ssl.SSLContext) -> None:

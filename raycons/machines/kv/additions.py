@@ -9,7 +9,7 @@ class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass
 
 
-class Resume(_Wire, tag=40, frozen=True):
+class ResumeClaim(_Wire, tag=40, frozen=True):
     """Claim again what was granted under `token`, and ended with its lease, `former`.
 
     This fails if anybody else has claimed the same since. The answer is that to `Claim`. The former
@@ -22,7 +22,7 @@ class Resume(_Wire, tag=40, frozen=True):
     token: int
 
 
-class TakeBeside(_Wire, tag=41, frozen=True):
+class TakeAnother(_Wire, tag=41, frozen=True):
     """Claim another item of the queue `name`, beside that of the claim `beside`, without waiting.
 
     The answer is that to `Take`. An item that was returned before is never with others, so that a
@@ -37,7 +37,7 @@ class TakeBeside(_Wire, tag=41, frozen=True):
     at_most_us: int = 0
 
 
-class PushOnce(_Wire, tag=42, frozen=True):
+class PushDeduplicated(_Wire, tag=42, frozen=True):
     """Append an item to the queue `name`, unless it knows the `key`.
 
     It knows the key of each of its items, and for a time those of items that are done.

@@ -19,19 +19,19 @@ from typing import NamedTuple
 from raycons.machines.contract import State, Table
 
 _CURRENT = Table.CURRENT
-_BOND = b"\x04"
+_ATTACHMENT = b"\x04"
 _INDEX = b"\x05"
 
-_BOND_RECORD = struct.Struct(">QQ")
-_pack = _BOND_RECORD.pack
-_unpack = _BOND_RECORD.unpack_from
-_PREFIX_BYTES = len(_INDEX) + _BOND_RECORD.size
+_ATTACHMENT_RECORD = struct.Struct(">QQ")
+_pack = _ATTACHMENT_RECORD.pack
+_unpack = _ATTACHMENT_RECORD.unpack_from
+_PREFIX_BYTES = len(_INDEX) + _ATTACHMENT_RECORD.size
 
 NEVER_US = 2**63
 
 
-class Bond(NamedTuple):
-    """The arguments of `Bonds.tie`."""
+class Attachment(NamedTuple):
+    """The arguments of `Attachments.tie`."""
 
     key: bytes
     lease: int
@@ -39,7 +39,7 @@ class Bond(NamedTuple):
     name: int
 
 
-class Bonds:
+class Attachments:
     """The bonds of all keys."""
 
     __slots__ = ("_state", "any", "outlast_changes")
@@ -51,47 +51,51 @@ class Bonds:
 
     def load(self) -> None:
         """Check whether there are any bonds."""
-        first = next(iter(self._state.scan(_CURRENT, _BOND, _INDEX)), None)
+        first = next(iter(self._state.scan(_CURRENT, _ATTACHMENT, _INDEX)), None)
         self.any = first is not None
 
     def tie(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
         """Delete `key`, which has no bond, when the lease ends or at a replicated time."""
         bond = _pack(lease, ends_us)
         named = name.to_bytes(8, signed=True) if name else b""
-        self._state.put(_CURRENT, _BOND + key, bond + named)
+        self._state.put(_CURRENT, _ATTACHMENT + key, bond + named)
         self._state.put(_CURRENT, _INDEX + bond + key, b"")
         self.any = True
 
-    def kept(self, key: bytes) -> Bond | None:
+    def kept(self, key: bytes) -> Attachment | None:
         """The bond of `key`, if it remains when the value of the key changes."""
-        bond = self._state.get(_CURRENT, _BOND + key) if self.any and self.outlast_changes else None
+        bond = (
+            self._state.get(_CURRENT, _ATTACHMENT + key)
+            if self.any and self.outlast_changes
+            else None
+        )
         if bond is None:
             return None
         lease, ends_us = _unpack(bond)
-        return Bond(key, lease, ends_us, _given_name(bond))
+        return Attachment(key, lease, ends_us, _given_name(bond))
 
     def cut(self, key: bytes) -> int:
         """Remove the bond of `key`, which is set or deleted; returns what `name` did."""
-        bond = self._state.get(_CURRENT, _BOND + key)
+        bond = self._state.get(_CURRENT, _ATTACHMENT + key)
         if bond is None:
             return 0
-        self._state.delete(_CURRENT, _BOND + key)
-        self._state.delete(_CURRENT, _INDEX + bond[: _BOND_RECORD.size] + key)
+        self._state.delete(_CURRENT, _ATTACHMENT + key)
+        self._state.delete(_CURRENT, _INDEX + bond[: _ATTACHMENT_RECORD.size] + key)
         return _name(bond)
 
     def name(self, key: bytes) -> int:
         """The name of the lease of `key`, or else its id; 0: the key has no lease."""
-        bond = self._state.get(_CURRENT, _BOND + key) if self.any else None
+        bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
         return 0 if bond is None else _name(bond)
 
     def lease(self, key: bytes) -> int:
         """The lease of `key`; 0: it has none."""
-        bond = self._state.get(_CURRENT, _BOND + key)
+        bond = self._state.get(_CURRENT, _ATTACHMENT + key)
         return 0 if bond is None else int(_unpack(bond)[0])
 
     def end(self, key: bytes) -> tuple[int, int]:
         """The lease of `key`, and the replicated time at which it expires; 0: it has none."""
-        bond = self._state.get(_CURRENT, _BOND + key) if self.any else None
+        bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
         return (0, 0) if bond is None else _unpack(bond)
 
     def of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
@@ -128,7 +132,7 @@ class Bonds:
 
 
 def _given_name(bond: bytes) -> int:
-    return int.from_bytes(bond[_BOND_RECORD.size :], signed=True)
+    return int.from_bytes(bond[_ATTACHMENT_RECORD.size :], signed=True)
 
 
 def _name(bond: bytes) -> int:

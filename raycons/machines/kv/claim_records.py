@@ -3,7 +3,7 @@
     CURRENT  0A token (8)        a claim that ended with its lease, as msgpack
 
 Its owner may live, and finish its work when it reaches the cluster again. The work counts if nobody
-has claimed the same name, or the same item of a queue, since (`additions.Resume`).
+has claimed the same name, or the same item of a queue, since (`additions.ResumeClaim`).
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from sortedcontainers import SortedDict
 from raycons.machines.contract import State, Table
 
 _CURRENT = Table.CURRENT
-_LAPSED = b"\x0a"
-_AFTER_LAPSED = b"\x0b"
+_EXPIRED = b"\x0a"
+_AFTER_EXPIRED = b"\x0b"
 
-_MOST_LAPSED = 4096  # the newest claims are kept. Part of the log's format
+_MAX_EXPIRED = 4096  # the newest claims are kept. Part of the log's format
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Held(msgspec.Struct, array_like=True, gc=False):
+class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     """A claim in its stored form."""
 
     name: bytes
@@ -42,12 +42,12 @@ class Held(msgspec.Struct, array_like=True, gc=False):
         return _encode(self if self.delays_us else astuple(self)[:-1])
 
 
-class Lapsed:
+class ExpiredClaims:
     """Granted claims that ended with their lease, until somebody else claims the same."""
 
     def __init__(self, state: State) -> None:
         self._state = state
-        self._claims: SortedDict[int, Held] = SortedDict()  # by token
+        self._claims: SortedDict[int, StoredClaim] = SortedDict()  # by token
         self._tokens: dict[tuple[bytes, int], set[int]] = {}  # by name and item
 
     def __len__(self) -> int:
@@ -56,20 +56,20 @@ class Lapsed:
     def load(self) -> None:
         """Read them from the state."""
         self._claims, self._tokens = SortedDict(), {}
-        decode = msgspec.msgpack.Decoder(Held).decode
-        for _, stored in self._state.scan(_CURRENT, _LAPSED, _AFTER_LAPSED):
+        decode = msgspec.msgpack.Decoder(StoredClaim).decode
+        for _, stored in self._state.scan(_CURRENT, _EXPIRED, _AFTER_EXPIRED):
             self._index(decode(stored))
 
-    def add(self, held: Held) -> None:
+    def add(self, held: StoredClaim) -> None:
         """A granted claim ended with its lease."""
         self._index(held)
         self._state.put(_CURRENT, _key(held.token), held.stored())
-        if len(self._claims) > _MOST_LAPSED:
+        if len(self._claims) > _MAX_EXPIRED:
             self.take(self._claims.peekitem(0)[0])
 
-    def take(self, token: int) -> Held | None:
+    def take(self, token: int) -> StoredClaim | None:
         """Remove the claim with this token, and return it; None if it cannot be resumed."""
-        held: Held | None = self._claims.pop(token, None)
+        held: StoredClaim | None = self._claims.pop(token, None)
         if held is not None:
             subject = held.name, held.item
             self._tokens[subject].remove(token)
@@ -78,15 +78,15 @@ class Lapsed:
             self._state.delete(_CURRENT, _key(token))
         return held
 
-    def claimed(self, held: Held) -> None:
+    def claimed(self, held: StoredClaim) -> None:
         """Somebody was granted a new claim, so earlier ones on the same cannot be resumed."""
         for token in sorted(self._tokens.get((held.name, held.item), ())):
             self.take(token)
 
-    def _index(self, held: Held) -> None:
+    def _index(self, held: StoredClaim) -> None:
         self._claims[held.token] = held
         self._tokens.setdefault((held.name, held.item), set()).add(held.token)
 
 
 def _key(token: int) -> bytes:
-    return _LAPSED + token.to_bytes(8)
+    return _EXPIRED + token.to_bytes(8)

@@ -7,53 +7,57 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from raycons.machines.kv.additions import Resume, TakeBeside
-from raycons.machines.kv.claim_records import Held
+from raycons.machines.kv.additions import ResumeClaim, TakeAnother
+from raycons.machines.kv.claim_records import StoredClaim
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import (
+    CancelTake,
     Claim,
-    Claimant,
-    Claimants,
-    Claimed,
-    Decline,
-    Ended,
+    ClaimRow,
+    ClaimsListed,
+    ClaimState,
+    GetClaimState,
     Item,
-    PlainItem,
+    ItemV2,
+    ItemV4,
+    ListClaims,
     Release,
-    Standing,
+    Revoked,
     Take,
-    TickedItem,
-    Who,
 )
-from raycons.machines.kv.leases import MOST_LAPSED, Leases, lease_ended
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.leases import MAX_EXPIRED, LeaseTable, lease_ended_failure
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.queues.messages import (
-    LONGEST_US,
-    MOST_DELAYS,
-    MOST_ERROR_LENGTH,
-    MOST_ITEMS,
+    MAX_DELAYS,
+    MAX_ERROR_LENGTH,
+    MAX_ITEMS,
+    MAX_US,
     ClaimedMany,
-    Ending,
-    Finish,
-    Finished,
-    Reject,
+    Disposition,
+    FinishItems,
+    ItemsFinished,
+    RejectItems,
     TakeMany,
 )
-from raycons.machines.kv.queues.supply import too_many
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+from raycons.machines.kv.queues.supply import too_many_failure
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure, validate_name
 
-AnyClaim = Claim | Take | TakeBeside | Resume
+AnyClaim = Claim | Take | TakeAnother | ResumeClaim
 
 _LAST_NUMBER = 2**63  # of a `TakeMany`, so that the numbers after it can be stored
 
 
-class Claiming:
+class ClaimOperations:
     """Makes and ends the claims of a group."""
 
     def __init__(
-        self, versions: Versions, leases: Leases, queues: Queues, settings: KeyValueSettings
+        self,
+        versions: MvccStore,
+        leases: LeaseTable,
+        queues: QueueTable,
+        settings: KeyValueSettings,
     ) -> None:
         self._versions = versions
         self._leases = leases
@@ -63,7 +67,7 @@ class Claiming:
 
     # --- making -----------------------------------------------------------------------------------
 
-    def claim(self, asked: Claim | Take, place: int, time_us: int) -> Claimed | Failed:
+    def claim(self, asked: Claim | Take, place: int, time_us: int) -> ClaimState | Failed:
         """Make a claim; returns its state, also if it exists already."""
         present = self._present(asked)
         if present is not None:
@@ -72,17 +76,17 @@ class Claiming:
         if refused is not None:
             return refused
         if self._is_released(asked):
-            return Claimed(0, False)
+            return ClaimState(0, False)
         if self._claims.abandoned and not self._is_free(asked, time_us):
-            self._leases.end_with_lease(self._claims.abandoned_on(asked.name, MOST_LAPSED), time_us)
+            self._leases.end_with_lease(self._claims.abandoned_on(asked.name, MAX_EXPIRED), time_us)
         if not asked.waits and not self._is_free(asked, time_us):
-            return Claimed(0, False)
+            return ClaimState(0, False)
         if isinstance(asked, Take):
-            held = Held(asked.name, 1, 0, asked.at_most_us, place)
+            held = StoredClaim(asked.name, 1, 0, asked.at_most_us, place)
             held.most_deliveries = asked.most_deliveries
             held.delays_us = asked.delays_us if isinstance(asked, TakeMany) else ()
         else:
-            held = Held(asked.name, asked.units, asked.capacity, asked.at_most_us, place)
+            held = StoredClaim(asked.name, asked.units, asked.capacity, asked.at_most_us, place)
         return self._make(asked, held, time_us)
 
     def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
@@ -93,23 +97,23 @@ class Claiming:
             return self._queues.first_free(asked.name, time_us) is not None
         return self._claims.free(asked.name, asked.units)
 
-    def take_beside(self, asked: TakeBeside, place: int, time_us: int) -> Claimed | Failed:
+    def take_beside(self, asked: TakeAnother, place: int, time_us: int) -> ClaimState | Failed:
         """Claim another item beside the one that the same program has taken just before."""
         present = self._present(asked)
         if present is not None:
             return present
         first, name = self._claims.get((asked.lease, asked.beside)), asked.name
         if first is None or not first.item or first.name != name or self._is_released(asked):
-            return Claimed(0, False)
+            return ClaimState(0, False)
         free = self._queues.first_free(name, time_us)
         if free is None or free[1].deliveries or self._queues.held(name, first.item).deliveries:
-            return Claimed(0, False)
+            return ClaimState(0, False)
         self._claims.set_most_deliveries((asked.lease, asked.beside), 0)
-        return self._make(asked, Held(name, 1, 0, asked.at_most_us, place), time_us)
+        return self._make(asked, StoredClaim(name, 1, 0, asked.at_most_us, place), time_us)
 
-    def take_many(self, asked: TakeMany, place: int, time_us: int) -> Claimed | Failed:
+    def take_many(self, asked: TakeMany, place: int, time_us: int) -> ClaimState | Failed:
         """Claim several items; a repeated request gets those that it has taken before."""
-        refused = _refused_many(asked)
+        refused = _validate_take_many(asked)
         if refused is not None:
             return refused
         id = asked.lease, asked.number
@@ -153,47 +157,49 @@ class Claiming:
             items.append(self._item(held))
         return items
 
-    def resume(self, asked: Resume, place: int, time_us: int) -> Claimed | Failed:
+    def resume(self, asked: ResumeClaim, place: int, time_us: int) -> ClaimState | Failed:
         """Grant again what ended with another lease; the answer is that to `claim`."""
         present = self._present(asked)
         if present is not None:
             return present
         if self._is_released(asked):
-            return Claimed(0, False)
+            return ClaimState(0, False)
         if asked.former == asked.lease and self._claims.is_fourth:
-            return invalid("a claim is resumed under another lease than its former one")
+            return invalid_failure("a claim is resumed under another lease than its former one")
         self._leases.end_for_resume(asked.former, asked.token, time_us)
         held = self._claims.resume((asked.lease, asked.number), asked.token, place, time_us)
         if held is None:
-            return Claimed(0, False)
+            return ClaimState(0, False)
         self._leases.note_claims(asked.lease, (asked.number,))
         return self._answer(held)
 
-    def _present(self, asked: AnyClaim) -> Claimed | Failed | None:
+    def _present(self, asked: AnyClaim) -> ClaimState | Failed | None:
         """The answer if the lease has ended, or if the claim exists; None: it has to be made."""
         if asked.lease not in self._leases:
-            return lease_ended(asked.lease)
+            return lease_ended_failure(asked.lease)
         held = self._claims.get((asked.lease, asked.number))
         return None if held is None else self._answer(held)
 
     def _is_released(self, asked: AnyClaim) -> bool:
         return asked.number in self._leases[asked.lease].released
 
-    def _make(self, asked: Claim | Take | TakeBeside, held: Held, time_us: int) -> Claimed:
+    def _make(
+        self, asked: Claim | Take | TakeAnother, held: StoredClaim, time_us: int
+    ) -> ClaimState:
         self._leases.note_claims(asked.lease, (asked.number,))
         self._claims.make((asked.lease, asked.number), held, time_us)
         return self._answer(held)
 
     def _refused(self, asked: Claim | Take) -> Failed | None:
-        refused = refused_name(self._settings, asked.name)
+        refused = validate_name(self._settings, asked.name)
         if refused is not None:
             return refused
         if asked.number < 1:
-            return invalid(f"claims are numbered from 1, not {asked.number}")
+            return invalid_failure(f"claims are numbered from 1, not {asked.number}")
         if isinstance(asked, Claim) and not 0 < asked.units <= asked.capacity:
-            return invalid(f"{asked.units} units of {asked.capacity} cannot be claimed")
+            return invalid_failure(f"{asked.units} units of {asked.capacity} cannot be claimed")
         if asked.at_most_us < 0:
-            return invalid("a claim cannot be held for less than no time")
+            return invalid_failure("a claim cannot be held for less than no time")
         capacity = self._claims.capacity(asked.name)
         wanted = asked.capacity if isinstance(asked, Claim) else 0
         if capacity not in (None, wanted):
@@ -201,52 +207,52 @@ class Claiming:
                 f"{asked.name[:64]!r} has a capacity of {capacity}, not {wanted}, as long "
                 "as anybody holds it or waits for it"
             )
-            return Failed(Failure.CAPACITY, capacity or 0, message)
+            return Failed(FailureCode.CAPACITY, capacity or 0, message)
         return None
 
     # --- ending -----------------------------------------------------------------------------------
 
-    def release(self, asked: Release, time_us: int) -> Ended:
+    def release(self, asked: Release, time_us: int) -> Revoked:
         """End a claim; a late copy of its command does not make it again."""
         id = (asked.lease, asked.number)
         found = asked.lease in self._leases and self._claims.get(id) is not None
         if found:
-            if isinstance(asked, Decline):
+            if isinstance(asked, CancelTake):
                 self._claims.decline(id)
             self._end([id], time_us, {} if asked.done else None)
         if asked.late:
             self._leases.note_released(asked.lease, (asked.number,), asked.settled)
-        return Ended(self._versions.revision, found)
+        return Revoked(self._versions.revision, found)
 
-    def finish(self, asked: Finish, time_us: int) -> Finished:
+    def finish(self, asked: FinishItems, time_us: int) -> ItemsFinished:
         """As `release`, for several claims, if `refused_finish` has no objection."""
         lease, get = asked.lease, self._claims.get
         ids = [(lease, number) for number in asked.numbers]
         found = [id for id in ids if get(id) is not None] if lease in self._leases else []
-        if asked.ending is Ending.DECLINED:
+        if asked.ending is Disposition.DECLINED:
             for id in found:
                 self._claims.decline(id)
-        if isinstance(asked, Reject):
+        if isinstance(asked, RejectItems):
             for id in found:
                 self._claims.set_most_deliveries(id, 1)
         results = dict(zip(ids, asked.results, strict=False))
-        done = asked.ending is Ending.DONE
-        self._end(found, time_us, results if done else None, asked.error[:MOST_ERROR_LENGTH])
+        done = asked.ending is Disposition.DONE
+        self._end(found, time_us, results if done else None, asked.error[:MAX_ERROR_LENGTH])
         self._leases.note_released(lease, asked.late, asked.settled)
         missing = {*ids}.difference(found) if len(found) < len(ids) else ()
-        return Finished(tuple(sorted(number for _, number in missing)))
+        return ItemsFinished(tuple(sorted(number for _, number in missing)))
 
-    def refused_finish(self, asked: Finish) -> Failed | None:
+    def refused_finish(self, asked: FinishItems) -> Failed | None:
         """The reason why the operation is invalid, or None."""
-        if max(len(asked.numbers), len(asked.late)) > MOST_ITEMS:
-            return too_many()
+        if max(len(asked.numbers), len(asked.late)) > MAX_ITEMS:
+            return too_many_failure()
         if len({*asked.numbers}) < len(asked.numbers):
-            return invalid("an item is finished twice")
+            return invalid_failure("an item is finished twice")
         if asked.results and len(asked.results) != len(asked.numbers):
-            return invalid("either each item has a result, or none")
+            return invalid_failure("either each item has a result, or none")
         most_bytes = self._settings.max_value_bytes
         if any(len(result or b"") > most_bytes for result in asked.results):
-            return invalid(f"the result of an item has more than {most_bytes} bytes")
+            return invalid_failure(f"the result of an item has more than {most_bytes} bytes")
         return None
 
     def _end(
@@ -261,14 +267,14 @@ class Claiming:
 
     # --- the state of claims ----------------------------------------------------------------------
 
-    def standing(self, asked: Standing) -> Claimed | Failed:
+    def standing(self, asked: GetClaimState) -> ClaimState | Failed:
         """The current state of a claim."""
         if asked.lease not in self._leases:
-            return lease_ended(asked.lease)
+            return lease_ended_failure(asked.lease)
         held = self._claims.get((asked.lease, asked.number))
-        return Claimed(0, False) if held is None else self._claimed_as(held)
+        return ClaimState(0, False) if held is None else self._claimed_as(held)
 
-    def who(self, asked: Who) -> Claimants:
+    def who(self, asked: ListClaims) -> ClaimsListed:
         """The claims on names with a prefix."""
         of_living = (
             (lease, held)
@@ -276,7 +282,7 @@ class Claiming:
             if lease in self._leases
         )
         claims = (
-            Claimant(
+            ClaimRow(
                 held.name,
                 held.units,
                 held.capacity,
@@ -286,7 +292,7 @@ class Claiming:
             )
             for lease, held in islice(of_living, asked.limit or None)
         )
-        return Claimants(self._leases.time_us, tuple(claims))
+        return ClaimsListed(self._leases.time_us, tuple(claims))
 
     def refuse_unheld(self, ids: tuple[ClaimId, ...]) -> Failed | None:
         """The reason to refuse a write that depends on these claims, or None."""
@@ -294,10 +300,10 @@ class Claiming:
             held = self._claims.get(id)
             if held is None or not held.token or id[0] not in self._leases:
                 message = "the claim is not held any more; nothing was written"
-                return Failed(Failure.NOT_HELD, id[1], message)
+                return Failed(FailureCode.NOT_HELD, id[1], message)
         return None
 
-    def _answer(self, held: Held) -> Claimed:
+    def _answer(self, held: StoredClaim) -> ClaimState:
         """The state of a claim, in the format of the command. Sessions store these bytes."""
         claimed = self._claimed_as(held)
         if claimed.item is None or self._versions.command_format >= 5:
@@ -308,23 +314,25 @@ class Claiming:
         """An item without the fields that the command's format, 4 or earlier, does not have."""
         plain = item.place, item.deliveries, item.value
         if self._claims.is_fourth:
-            return cast(Item, TickedItem(*plain, item.tick_us))
-        return cast(Item, PlainItem(*plain))
+            return cast(Item, ItemV4(*plain, item.tick_us))
+        return cast(Item, ItemV2(*plain))
 
-    def _claimed_as(self, held: Held) -> Claimed:
-        return Claimed(held.token, not held.token, self._item(held) if held.item else None)
+    def _claimed_as(self, held: StoredClaim) -> ClaimState:
+        return ClaimState(held.token, not held.token, self._item(held) if held.item else None)
 
-    def _item(self, held: Held) -> Item:
+    def _item(self, held: StoredClaim) -> Item:
         item = self._queues.held(held.name, held.item)
         return Item(held.item, item.deliveries, item.value, item.tick_us, item.keep_us > 0)
 
 
-def _refused_many(asked: TakeMany) -> Failed | None:
-    if not 0 < asked.most <= MOST_ITEMS or asked.number > _LAST_NUMBER:
-        return invalid(f"1 to {MOST_ITEMS} items are taken at once, under numbers of 63 bits")
+def _validate_take_many(asked: TakeMany) -> Failed | None:
+    if not 0 < asked.most <= MAX_ITEMS or asked.number > _LAST_NUMBER:
+        return invalid_failure(
+            f"1 to {MAX_ITEMS} items are taken at once, under numbers of 63 bits"
+        )
     delays_us = asked.delays_us
-    if delays_us and (
-        len(delays_us) > MOST_DELAYS or min(delays_us) < 0 or max(delays_us) > LONGEST_US
-    ):
-        return invalid(f"there are {MOST_DELAYS} delays at most, of 0 to {LONGEST_US} microseconds")
+    if delays_us and (len(delays_us) > MAX_DELAYS or min(delays_us) < 0 or max(delays_us) > MAX_US):
+        return invalid_failure(
+            f"there are {MAX_DELAYS} delays at most, of 0 to {MAX_US} microseconds"
+        )
     return None

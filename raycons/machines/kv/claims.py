@@ -24,8 +24,8 @@ import msgspec
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.attachments import NEVER_US
-from raycons.machines.kv.claim_records import Held, Lapsed
-from raycons.machines.kv.queues.table import Queues
+from raycons.machines.kv.claim_records import ExpiredClaims, StoredClaim
+from raycons.machines.kv.queues.table import QueueTable
 
 ClaimId = tuple[int, int]  # the lease, and the claim's number in it
 
@@ -39,7 +39,7 @@ LOST = "the program that had taken it ended, or could not be reached"
 OVERDUE = "the program that had taken it exceeded at_most"
 
 
-class _Name:
+class _ClaimQueue:
     """The claims on one name."""
 
     __slots__ = ("capacity", "granted", "taken", "waiting")
@@ -47,36 +47,36 @@ class _Name:
     def __init__(self, capacity: int) -> None:
         self.capacity = capacity
         self.taken = 0
-        self.granted: dict[ClaimId, Held] = {}
-        self.waiting: OrderedDict[ClaimId, Held] = OrderedDict()
+        self.granted: dict[ClaimId, StoredClaim] = {}
+        self.waiting: OrderedDict[ClaimId, StoredClaim] = OrderedDict()
 
 
-class Claims:
+class ClaimTable:
     """All claims of a group."""
 
-    def __init__(self, state: State, queues: Queues, next_revision: Callable[[], int]) -> None:
+    def __init__(self, state: State, queues: QueueTable, next_revision: Callable[[], int]) -> None:
         self._state = state
         self._queues = queues
         self._next_revision = next_revision
         self.moved: list[ClaimId] = []  # granted or ended by this command
-        self.remembers = False  # whether the command's format has `Lapsed`
+        self.remembers = False  # whether the command's format has `ExpiredClaims`
         self.is_fourth = False  # whether that format has the errors and ticks of items
         self.abandoned: set[int] = set()  # leases that have ended, but not all their claims
-        self._lapsed = Lapsed(state)
-        self._names: dict[bytes, _Name] = {}
-        self._claims: dict[ClaimId, Held] = {}
+        self._lapsed = ExpiredClaims(state)
+        self._names: dict[bytes, _ClaimQueue] = {}
+        self._claims: dict[ClaimId, StoredClaim] = {}
         self._limited: dict[ClaimId, int] = {}  # the end of each claim with a time limit
 
     def load(self) -> None:
         """Rebuild the queues from the state."""
         self._lapsed.load()
         self._names, self._claims, self._limited = {}, {}, {}
-        decode = msgspec.msgpack.Decoder(Held).decode
+        decode = msgspec.msgpack.Decoder(StoredClaim).decode
         for key, stored in self._state.scan(_CURRENT, _CLAIM, _AFTER_CLAIMS):
             _, lease, number = _KEY.unpack(key)
             self._claims[lease, number] = decode(stored)
         for id, held in sorted(self._claims.items(), key=lambda item: item[1].place):
-            name = self._names.setdefault(held.name, _Name(held.capacity))
+            name = self._names.setdefault(held.name, _ClaimQueue(held.capacity))
             if held.token:
                 self._take(id, held, name)
                 if held.item:
@@ -88,7 +88,7 @@ class Claims:
         """The ids of all claims."""
         return self._claims.keys()
 
-    def get(self, id: ClaimId) -> Held | None:
+    def get(self, id: ClaimId) -> StoredClaim | None:
         """The claim, if it exists."""
         return self._claims.get(id)
 
@@ -97,12 +97,12 @@ class Claims:
         claimed = self._names.get(name)
         return None if claimed is None else claimed.capacity
 
-    def beginning_with(self, prefix: bytes) -> Iterator[tuple[ClaimId, Held]]:
+    def beginning_with(self, prefix: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
         """All claims on names with this prefix, by name and then in the order of the queue."""
         for label in sorted(name for name in self._names if name.startswith(prefix)):
             yield from self.on(label)
 
-    def on(self, name: bytes) -> Iterator[tuple[ClaimId, Held]]:
+    def on(self, name: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
         """The claims on a name, in the order of the queue."""
         if claimed := self._names.get(name):
             yield from claimed.granted.items()
@@ -131,11 +131,11 @@ class Claims:
         if claimed is not None:
             self._grant(claimed, time_us)
 
-    def make(self, id: ClaimId, held: Held, time_us: int) -> None:
+    def make(self, id: ClaimId, held: StoredClaim, time_us: int) -> None:
         """Append a new claim to the queue of its name."""
         held.since_us = time_us
         self._claims[id] = held
-        name = self._names.setdefault(held.name, _Name(held.capacity))
+        name = self._names.setdefault(held.name, _ClaimQueue(held.capacity))
         name.waiting[id] = held
         self._grant(name, time_us)
         if not held.token:
@@ -150,7 +150,7 @@ class Claims:
         label, place = model.name, model.place
         at_most_us, limit, delays_us = model.at_most_us, model.most_deliveries, model.delays_us
         made = {
-            (lease, number + step): Held(
+            (lease, number + step): StoredClaim(
                 label, 1, 0, at_most_us, place + step, token, time_us, item, limit, delays_us
             )
             for step, (token, item) in enumerate(zip(tokens, items, strict=True), 1)
@@ -186,12 +186,12 @@ class Claims:
             self._queues.put_back(held.name, held.item)
             held.item = 0
 
-    def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> Held | None:
+    def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> StoredClaim | None:
         """Grant again what ended with its lease, unless somebody has claimed the same since."""
         former = self._lapsed.take(token)
         if former is None:
             return None
-        name = self._names.get(former.name, _Name(former.capacity))
+        name = self._names.get(former.name, _ClaimQueue(former.capacity))
         if name.capacity and name.taken + former.units > name.capacity:
             return None
         if former.item and not self._queues.take_back(former.name, former.item):
@@ -216,7 +216,7 @@ class Claims:
         `lapse`: the claims end with their lease.
         """
         error = (LOST if lapse else error) if self.is_fourth else ""
-        touched: dict[bytes, _Name] = {}
+        touched: dict[bytes, _ClaimQueue] = {}
         for id in ids:
             held = self._claims.pop(id)
             self.moved.append(id)
@@ -250,7 +250,7 @@ class Claims:
         """The earliest replicated time after which a claim exceeds its time limit."""
         return min(self._limited.values(), default=NEVER_US)
 
-    def _grant(self, name: _Name, time_us: int) -> None:
+    def _grant(self, name: _ClaimQueue, time_us: int) -> None:
         while name.waiting:
             id, held = next(iter(name.waiting.items()))
             if id[0] in self.abandoned:
@@ -266,18 +266,18 @@ class Claims:
             self._lapsed.claimed(held)
             self._granted(id, held, name, time_us)
 
-    def _granted(self, id: ClaimId, held: Held, name: _Name, time_us: int) -> None:
+    def _granted(self, id: ClaimId, held: StoredClaim, name: _ClaimQueue, time_us: int) -> None:
         held.token = self._next_revision()
         held.since_us = time_us
         self.moved.append(id)
         self._take(id, held, name)
         self._save(id, held)
 
-    def _take(self, id: ClaimId, held: Held, name: _Name) -> None:
+    def _take(self, id: ClaimId, held: StoredClaim, name: _ClaimQueue) -> None:
         name.granted[id] = held
         name.taken += held.units
         if held.at_most_us:
             self._limited[id] = held.since_us + held.at_most_us
 
-    def _save(self, id: ClaimId, held: Held) -> None:
+    def _save(self, id: ClaimId, held: StoredClaim) -> None:
         self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), held.stored())

@@ -52,7 +52,7 @@ class Range(_Wire, tag=3, frozen=True):
     partial: bool = False
 
 
-class Swap(_Wire, tag=4, frozen=True):
+class CompareAndSwap(_Wire, tag=4, frozen=True):
     """Set `key` to `value` if its value is `expect` (None: if it is absent)."""
 
     key: bytes
@@ -121,7 +121,7 @@ class Sweep(_Wire, tag=7, frozen=True):
     records: int
 
 
-Operation = Put | Append | Delete | Range | Swap | Txn | Compact | Sweep
+Operation = Put | Append | Delete | Range | CompareAndSwap | Txn | Compact | Sweep
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -150,10 +150,10 @@ class DeleteDone(_Wire, tag=2, frozen=True):
     deleted: int
 
 
-class Erasing(_Wire, tag=21, frozen=True):
+class DeleteDeferred(_Wire, tag=21, frozen=True):
     """In place of a `DeleteDone`: all keys in the range are deleted, but not counted yet.
 
-    `Erased` asks for their number.
+    `GetDeletedCount` asks for their number.
     """
 
     revision: int
@@ -195,7 +195,7 @@ class TxnDone(_Wire, tag=5, frozen=True):
 
     revision: int
     succeeded: bool
-    results: tuple[PutDone | DeleteDone | Erasing | RangeDone, ...]
+    results: tuple[PutDone | DeleteDone | DeleteDeferred | RangeDone, ...]
 
 
 class CompactDone(_Wire, tag=6, frozen=True):
@@ -205,7 +205,7 @@ class CompactDone(_Wire, tag=6, frozen=True):
     compacted: int
 
 
-class Failure(enum.StrEnum):
+class FailureCode(enum.StrEnum):
     """The reason for refusing an operation."""
 
     COMPACTED = "compacted"  # `bound` is the oldest revision that can be read
@@ -234,14 +234,14 @@ class Failed(_Wire, tag=7, frozen=True):
     must produce the same text, and its wording is part of the state machine's version.
     """
 
-    reason: Failure
+    reason: FailureCode
     bound: int
     message: str
 
 
-FORGOTTEN = Failed(Failure.FORGOTTEN, 0, "its session is not remembered")
+FORGOTTEN = Failed(FailureCode.FORGOTTEN, 0, "its session is not remembered")
 # As FORGOTTEN, but this attempt itself may have succeeded, too.
-DOUBTFUL = Failed(Failure.FORGOTTEN, 1, "its session is not remembered any more")
+DOUBTFUL = Failed(FailureCode.FORGOTTEN, 1, "its session is not remembered any more")
 
 
 class SweepDone(_Wire, tag=8, frozen=True):
@@ -254,7 +254,7 @@ class SweepDone(_Wire, tag=8, frozen=True):
 Result = (
     PutDone
     | DeleteDone
-    | Erasing
+    | DeleteDeferred
     | RangeDone
     | RangePart
     | SwapDone

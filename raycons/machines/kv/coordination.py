@@ -15,9 +15,9 @@ import msgspec
 
 from raycons.machines.kv.commands import (
     Append,
+    CompareAndSwap,
     Delete,
     Put,
-    Swap,
     Txn,
 )
 
@@ -29,20 +29,20 @@ class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
 # --- operations -----------------------------------------------------------------------------------
 
 
-class Grant(_Wire, tag=9, frozen=True):
+class GrantLease(_Wire, tag=9, frozen=True):
     """Grant a lease that ends after `ttl_us` of replicated time without a renewal."""
 
     ttl_us: int
     owner: bytes = b""  # a description of the program, for listings
 
 
-class Renew(_Wire, tag=10, frozen=True):
+class RenewLeases(_Wire, tag=10, frozen=True):
     """Renew these leases."""
 
     leases: tuple[int, ...]
 
 
-class End(_Wire, tag=11, frozen=True):
+class RevokeLease(_Wire, tag=11, frozen=True):
     """End the lease now, with its keys and claims.
 
     A leader that saw the owner die adds the number of `renewals` that it has seen. If there were
@@ -53,7 +53,7 @@ class End(_Wire, tag=11, frozen=True):
     renewals: int | None = None
 
 
-class Lapse(_Wire, tag=12, frozen=True):
+class ExpireDue(_Wire, tag=12, frozen=True):
     """End everything that has expired: leases, keys with a time to live, and claims with a limit.
 
     The replicated time of the entry decides what has expired.
@@ -92,14 +92,14 @@ class Release(_Wire, tag=14, frozen=True):
     done: bool = False
 
 
-class Decline(Release, tag=43, frozen=True):
+class CancelTake(Release, tag=43, frozen=True):
     """End a `Take` whose program has stopped waiting, and so has not seen the item, if it got one.
 
     That item returns to its place, and this does not count as a delivery.
     """
 
 
-class Attach(_Wire, tag=15, frozen=True):
+class PutAttached(_Wire, tag=15, frozen=True):
     """Set a key. It is deleted when the lease ends, or after `ttl_us`, unless it is set again."""
 
     put: Put
@@ -107,27 +107,28 @@ class Attach(_Wire, tag=15, frozen=True):
     ttl_us: int = 0
 
 
-class Add(_Wire, tag=16, frozen=True):
+class Increment(_Wire, tag=16, frozen=True):
     """Add `amount` to the decimal number at `key`; an absent key counts as 0."""
 
     key: bytes
     amount: int
 
 
-class Holding(_Wire, tag=17, frozen=True):
+class FencedWrite(_Wire, tag=17, frozen=True):
     """Carry out `operation` if all of these claims are granted: (lease, number) of each."""
 
     claims: tuple[tuple[int, int], ...]
-    operation: Put | Append | Delete | Swap | Txn | Attach | Add
+    operation: Put | Append | Delete | CompareAndSwap | Txn | PutAttached | Increment
 
 
-class Expiring(_Wire, tag=50, frozen=True):
+class WriteWithTtl(_Wire, tag=50, frozen=True):
     """Change a value, if all `claims` are granted. Its key is then deleted after `ttl_us`.
 
-    A lease or time to live that the key has already remains instead, except after a `Swap`.
+    A lease or time to live that the key has already remains instead, except after a
+    `CompareAndSwap`.
     """
 
-    operation: Add | Append | Swap
+    operation: Increment | Append | CompareAndSwap
     ttl_us: int
     claims: tuple[tuple[int, int], ...] = ()
 
@@ -153,7 +154,7 @@ class Take(_Wire, tag=23, frozen=True):
     most_deliveries: int = 0
 
 
-class Settle(_Wire, tag=24, frozen=True):
+class RetryOrDiscardAll(_Wire, tag=24, frozen=True):
     """Return the items that were set aside to their old places in the queue, or delete them.
 
     One entry handles a limited number of them. The answer has this number; 0: there are no more.
@@ -163,19 +164,19 @@ class Settle(_Wire, tag=24, frozen=True):
     retry: bool
 
 
-class Deferring(_Wire, tag=30, frozen=True):
+class DeferredWrite(_Wire, tag=30, frozen=True):
     """Carry out `operation`, but leave for later what takes long: ranges to delete, and many puts.
 
-    Everybody sees their effect at once. The result of such a deletion is `Erasing`.
+    Everybody sees their effect at once. The result of such a deletion is `DeleteDeferred`.
     """
 
-    operation: Delete | Txn | Holding
+    operation: Delete | Txn | FencedWrite
 
 
-class CarryOn(_Wire, tag=31, frozen=True):
+class ApplyDeferred(_Wire, tag=31, frozen=True):
     """Carry out about `records` of the changes that earlier commands have left for later.
 
-    The leader proposes it. Nobody sees its effect, except in the answer to `Erased`.
+    The leader proposes it. Nobody sees its effect, except in the answer to `GetDeletedCount`.
     """
 
     records: int
@@ -184,7 +185,7 @@ class CarryOn(_Wire, tag=31, frozen=True):
 # --- questions ------------------------------------------------------------------------------------
 
 
-class Changes(_Wire, tag=18, frozen=True):
+class GetChanges(_Wire, tag=18, frozen=True):
     """The changes after revision `after`, of one key or a range of keys as in `Range`.
 
     A client that sets `parts` also accepts a `ChangesPart`. Its next question has the `up_to` and
@@ -199,7 +200,7 @@ class Changes(_Wire, tag=18, frozen=True):
     place: bytes = b""
 
 
-class Standing(_Wire, tag=19, frozen=True):
+class GetClaimState(_Wire, tag=19, frozen=True):
     """The state of a claim; the answer is the same as for `Claim`.
 
     A client that waits for a change of the state sends the `token` that it has: 0 before the grant.
@@ -210,14 +211,14 @@ class Standing(_Wire, tag=19, frozen=True):
     token: int = 0
 
 
-class Who(_Wire, tag=21, frozen=True):
+class ListClaims(_Wire, tag=21, frozen=True):
     """All claims on names with this prefix, by name and then in the order of the queue."""
 
     prefix: bytes
     limit: int = 0  # the maximum number of claims; 0: all
 
 
-class Alive(_Wire, tag=20, frozen=True):
+class WaitForLeaseEnd(_Wire, tag=20, frozen=True):
     """A question that stays open until the lease has ended, and shows that its owner is connected.
 
     If the connection ends, and the owner does not ask again within `grace_us`, the leader proposes
@@ -228,20 +229,20 @@ class Alive(_Wire, tag=20, frozen=True):
     grace_us: int
 
 
-class Lengths(_Wire, tag=25, frozen=True):
+class GetQueueLengths(_Wire, tag=25, frozen=True):
     """The lengths of the queues with this prefix."""
 
     prefix: bytes
 
 
-class Aside(_Wire, tag=26, frozen=True):
+class ListDeadLetters(_Wire, tag=26, frozen=True):
     """The next items that the queue `name` has set aside, in places above `after`."""
 
     name: bytes
     after: int = 0
 
 
-class Erased(_Wire, tag=32, frozen=True):
+class GetDeletedCount(_Wire, tag=32, frozen=True):
     """A question that stays open until all keys of an erasure are counted."""
 
     erasure: int
@@ -250,26 +251,26 @@ class Erased(_Wire, tag=32, frozen=True):
 # --- results --------------------------------------------------------------------------------------
 
 
-class Granted(_Wire, tag=9, frozen=True):
+class LeaseGranted(_Wire, tag=9, frozen=True):
     """The new lease's id, which the group never uses again."""
 
     lease: int
 
 
-class Renewed(_Wire, tag=10, frozen=True):
-    """The answer to `Renew` and `Alive`: which of the leases have ended."""
+class LeasesRenewed(_Wire, tag=10, frozen=True):
+    """The answer to `RenewLeases` and `WaitForLeaseEnd`: which of the leases have ended."""
 
     ended: tuple[int, ...]
 
 
-class Ended(_Wire, tag=11, frozen=True):
+class Revoked(_Wire, tag=11, frozen=True):
     """Whether the lease or claim existed; `revision` is the store's afterwards."""
 
     revision: int
     ended: bool
 
 
-class PlainItem(_Wire, frozen=True):
+class ItemV2(_Wire, frozen=True):
     """An item of a queue, in answers to commands of formats 2 and 3."""
 
     place: int  # unique for all time in the group
@@ -277,19 +278,19 @@ class PlainItem(_Wire, frozen=True):
     value: bytes
 
 
-class TickedItem(PlainItem, frozen=True):
+class ItemV4(ItemV2, frozen=True):
     """An item of a queue, in answers to commands of format 4."""
 
     tick_us: int = 0  # the tick that has put it
 
 
-class Item(TickedItem, frozen=True):
+class Item(ItemV4, frozen=True):
     """An item of a queue; clients read the earlier forms as this one."""
 
     keeps_result: bool = True
 
 
-class Claimed(_Wire, tag=12, frozen=True):
+class ClaimState(_Wire, tag=12, frozen=True):
     """The claim is granted, with `token`, or waits in the queue.
 
     Neither is the case if it has ended, or if it could not be granted at once and must not wait.
@@ -300,7 +301,7 @@ class Claimed(_Wire, tag=12, frozen=True):
     item: Item | None = None  # the item for a `Take`
 
 
-class Added(_Wire, tag=13, frozen=True):
+class Incremented(_Wire, tag=13, frozen=True):
     """The sum."""
 
     revision: int
@@ -313,7 +314,7 @@ class Pushed(_Wire, tag=16, frozen=True):
     place: int
 
 
-class Settled(_Wire, tag=17, frozen=True):
+class RetriedOrDiscarded(_Wire, tag=17, frozen=True):
     """The number of items that were returned or deleted."""
 
     items: int
@@ -348,7 +349,7 @@ class ChangesPart(_Wire, tag=23, frozen=True):
     place: bytes
 
 
-class Claimant(_Wire, frozen=True):
+class ClaimRow(_Wire, frozen=True):
     """A claim and its owner."""
 
     name: bytes
@@ -359,14 +360,14 @@ class Claimant(_Wire, frozen=True):
     owner: bytes  # the description from its lease
 
 
-class Claimants(_Wire, tag=15, frozen=True):
+class ClaimsListed(_Wire, tag=15, frozen=True):
     """The requested claims at replicated time `time_us`."""
 
     time_us: int
-    claims: tuple[Claimant, ...]
+    claims: tuple[ClaimRow, ...]
 
 
-class Length(_Wire, frozen=True):
+class QueueLength(_Wire, frozen=True):
     """How many items a queue has."""
 
     name: bytes
@@ -376,19 +377,19 @@ class Length(_Wire, frozen=True):
     delayed: int = 0
 
 
-class LengthsDone(_Wire, tag=18, frozen=True):
+class QueueLengths(_Wire, tag=18, frozen=True):
     """The queues that have items, by name."""
 
-    queues: tuple[Length, ...]
+    queues: tuple[QueueLength, ...]
 
 
-class AsideDone(_Wire, tag=19, frozen=True):
+class DeadLetters(_Wire, tag=19, frozen=True):
     """Items that were set aside, by place; empty: there are no more."""
 
     items: tuple[Item, ...]
 
 
-class ErasedDone(_Wire, tag=22, frozen=True):
+class DeletedCount(_Wire, tag=22, frozen=True):
     """How many keys the erasure has deleted, and whether these are all."""
 
     deleted: int

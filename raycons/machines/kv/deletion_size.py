@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Delete, Txn
-from raycons.machines.kv.coordination import Deferring, Holding
-from raycons.machines.kv.etcd.messages import Remove, Step, Transact
+from raycons.machines.kv.coordination import DeferredWrite, FencedWrite
+from raycons.machines.kv.etcd.messages import EtcdDelete, EtcdTxn, Step
 from raycons.machines.kv.formats import AnyOperation
 from raycons.machines.kv.keys import PAIR, current_bounds
 from raycons.machines.kv.mvcc.versions import AT_ONCE_BYTES
-from raycons.machines.kv.queues.messages import Together
+from raycons.machines.kv.queues.messages import QueueTransaction
 
 
 def deleted_bytes(state: State, operations: Iterable[AnyOperation], enough: int) -> int:
@@ -51,11 +51,11 @@ def _deletions(
         match operation:
             case Delete():
                 yield operation, defers
-            case Remove(key, end):
+            case EtcdDelete(key, end):
                 yield Delete(key, end), True
-            case Txn(_, then, otherwise) | Transact(_, then, otherwise):
+            case Txn(_, then, otherwise) | EtcdTxn(_, then, otherwise):
                 yield from _deletions((*then, *otherwise), defers)
-            case Holding(_, inner) | Together(inner):
+            case FencedWrite(_, inner) | QueueTransaction(inner):
                 yield from _deletions((inner,), defers)
-            case Deferring(inner):
+            case DeferredWrite(inner):
                 yield from _deletions((inner,), defers=True)

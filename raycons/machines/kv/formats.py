@@ -24,128 +24,169 @@ from __future__ import annotations
 from typing import Any, get_args
 
 from raycons.machines.contract import VERSION
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
+from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.commands import Failed, Operation, Operations, Range, Result
 from raycons.machines.kv.coordination import (
-    Add,
-    Added,
-    Alive,
-    Aside,
-    AsideDone,
-    Attach,
-    CarryOn,
-    Changes,
+    ApplyDeferred,
+    CancelTake,
     ChangesDone,
     ChangesPart,
     Claim,
-    Claimants,
-    Claimed,
-    Decline,
-    Deferring,
-    End,
-    Ended,
-    Erased,
-    ErasedDone,
-    Expiring,
-    Grant,
-    Granted,
-    Holding,
-    Lapse,
-    Lengths,
-    LengthsDone,
+    ClaimsListed,
+    ClaimState,
+    DeadLetters,
+    DeferredWrite,
+    DeletedCount,
+    ExpireDue,
+    FencedWrite,
+    GetChanges,
+    GetClaimState,
+    GetDeletedCount,
+    GetQueueLengths,
+    GrantLease,
+    Increment,
+    Incremented,
+    LeaseGranted,
+    LeasesRenewed,
+    ListClaims,
+    ListDeadLetters,
     Push,
     Pushed,
+    PutAttached,
+    QueueLengths,
     Release,
-    Renew,
-    Renewed,
-    Settle,
-    Settled,
-    Standing,
+    RenewLeases,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+    Revoked,
+    RevokeLease,
     Take,
-    Who,
+    WaitForLeaseEnd,
+    WriteWithTtl,
 )
 from raycons.machines.kv.etcd.messages import (
-    Begin,
-    EndNamed,
+    EtcdCompact,
+    EtcdLeaseGrant,
+    EtcdLeaseInspect,
+    EtcdLeaseList,
+    EtcdLeaseRenew,
+    EtcdLeaseRevoke,
     EtcdOperation,
+    EtcdRange,
     EtcdResult,
-    Events,
+    EtcdTxn,
     EventsDone,
     EventsPart,
-    GrantNamed,
-    Hurried,
-    Hurry,
-    InspectNamed,
-    ListNames,
-    RenewNamed,
-    Retire,
-    Show,
-    Transact,
+    GetEvents,
+    InitRevision,
+    ProgressRequested,
+    RequestProgress,
 )
 from raycons.machines.kv.queues.messages import (
-    Advance,
-    Contents,
     Enqueue,
-    Finish,
+    FinishItems,
+    FireTimers,
+    GetItemState,
+    ListItems,
+    ListSchedules,
     QueueOperation,
     QueueQuestion,
     QueueReply,
     QueueResult,
-    Schedules,
+    QueueTransaction,
+    RetryOrDiscard,
     SetSchedule,
-    SettleSome,
     TakeMany,
     Tick,
-    Together,
-    Track,
     Unschedule,
 )
-from raycons.machines.kv.rate_limits.messages import Age, Draw, QuotaOperation, QuotaResult
+from raycons.machines.kv.rate_limits.messages import (
+    AdvanceClock,
+    BorrowPermits,
+    RateLimitOperation,
+    RateLimitResult,
+)
 from raycons.machines.kv.stats.messages import StatsQuestion, StatsReply
 
 COORDINATION = 2  # the first format with more than `commands`
 
-_Second = (
-    Grant | Renew | End | Lapse | Claim | Release | Attach | Add | Holding | Push | Take | Settle
+_Format2 = (
+    GrantLease
+    | RenewLeases
+    | RevokeLease
+    | ExpireDue
+    | Claim
+    | Release
+    | PutAttached
+    | Increment
+    | FencedWrite
+    | Push
+    | Take
+    | RetryOrDiscardAll
 )
-_Third = Resume | TakeBeside | Decline | PushOnce | Deferring | CarryOn | Expiring
-_FourthOfEtcd = (
-    Begin | Transact | Retire | GrantNamed | RenewNamed | EndNamed | InspectNamed | ListNames
+_Format3 = (
+    ResumeClaim
+    | TakeAnother
+    | CancelTake
+    | PushDeduplicated
+    | DeferredWrite
+    | ApplyDeferred
+    | WriteWithTtl
 )
-_FourthOfQueues = (
-    Enqueue | Finish | SettleSome | TakeMany | Advance | Together | SetSchedule | Unschedule | Tick
+_Format4Etcd = (
+    InitRevision
+    | EtcdTxn
+    | EtcdCompact
+    | EtcdLeaseGrant
+    | EtcdLeaseRenew
+    | EtcdLeaseRevoke
+    | EtcdLeaseInspect
+    | EtcdLeaseList
 )
-_Fourth = _FourthOfEtcd | Draw | Age | _FourthOfQueues
+_Format4Queues = (
+    Enqueue
+    | FinishItems
+    | RetryOrDiscard
+    | TakeMany
+    | FireTimers
+    | QueueTransaction
+    | SetSchedule
+    | Unschedule
+    | Tick
+)
+_Format4 = _Format4Etcd | BorrowPermits | AdvanceClock | _Format4Queues
 
-Coordination = _Second | _Third | EtcdOperation | QuotaOperation | QueueOperation
+Coordination = _Format2 | _Format3 | EtcdOperation | RateLimitOperation | QueueOperation
 AnyOperation = Operation | Coordination
-_SecondResult = Granted | Renewed | Ended | Claimed | Added | Pushed | Settled
-AnyResult = Result | _SecondResult | EtcdResult | QuotaResult | QueueResult
+_Format2Result = (
+    LeaseGranted | LeasesRenewed | Revoked | ClaimState | Incremented | Pushed | RetriedOrDiscarded
+)
+AnyResult = Result | _Format2Result | EtcdResult | RateLimitResult | QueueResult
 Question = (
-    Changes
-    | Standing
-    | Who
-    | Alive
-    | Lengths
-    | Aside
-    | Erased
-    | Events
-    | Hurry
+    GetChanges
+    | GetClaimState
+    | ListClaims
+    | WaitForLeaseEnd
+    | GetQueueLengths
+    | ListDeadLetters
+    | GetDeletedCount
+    | GetEvents
+    | RequestProgress
     | QueueQuestion
     | StatsQuestion
 )
 Reply = (
     ChangesDone
     | ChangesPart
-    | Claimed
-    | Claimants
-    | Renewed
-    | LengthsDone
-    | AsideDone
-    | ErasedDone
+    | ClaimState
+    | ClaimsListed
+    | LeasesRenewed
+    | QueueLengths
+    | DeadLetters
+    | DeletedCount
     | EventsDone
     | EventsPart
-    | Hurried
+    | ProgressRequested
     | QueueReply
     | StatsReply
     | Failed
@@ -153,7 +194,7 @@ Reply = (
 
 # The bodies of entries, queries and their answers.
 AnyOperations = tuple[AnyOperation, ...]
-AnyQueries = tuple[Range | Show, ...]
+AnyQueries = tuple[Range | EtcdRange, ...]
 AnyResults = tuple[AnyResult, ...]
 Replies = tuple[Reply, ...]
 
@@ -161,22 +202,27 @@ Replies = tuple[Reply, ...]
 # they were to the releases that wrote these.
 OPERATIONS: dict[int, Any] = {
     1: Operations,
-    2: tuple[Operation | _Second, ...],
-    3: tuple[Operation | _Second | _Third, ...],
-    4: tuple[Operation | _Second | _Third | _Fourth, ...],
+    2: tuple[Operation | _Format2, ...],
+    3: tuple[Operation | _Format2 | _Format3, ...],
+    4: tuple[Operation | _Format2 | _Format3 | _Format4, ...],
     5: AnyOperations,
 }
 
 # of the operations and questions of released formats
 _FIRST_FORMATS: dict[type, int] = {
-    **dict.fromkeys(get_args(Operation | _Second), COORDINATION),
-    **dict.fromkeys((Changes, Standing, Who, Alive, Lengths, Aside), COORDINATION),
-    **dict.fromkeys((*get_args(_Third), Erased), 3),
-    **dict.fromkeys((*get_args(_Fourth), Events, Hurry, Track, Contents, Schedules), 4),
+    **dict.fromkeys(get_args(Operation | _Format2), COORDINATION),
+    **dict.fromkeys(
+        (GetChanges, GetClaimState, ListClaims, WaitForLeaseEnd, GetQueueLengths, ListDeadLetters),
+        COORDINATION,
+    ),
+    **dict.fromkeys((*get_args(_Format3), GetDeletedCount), 3),
+    **dict.fromkeys(
+        (*get_args(_Format4), GetEvents, RequestProgress, GetItemState, ListItems, ListSchedules), 4
+    ),
 }
 
 
 def first_format(asked: Coordination | Question) -> int:
     """The first format of commands with this operation or question."""
-    kind = type(asked.operation) if isinstance(asked, Holding) else type(asked)
+    kind = type(asked.operation) if isinstance(asked, FencedWrite) else type(asked)
     return _FIRST_FORMATS.get(kind, VERSION)

@@ -19,47 +19,47 @@ from heapq import nsmallest
 import msgspec
 
 from raycons.machines.contract import Client, State, Table
-from raycons.machines.kv.attachments import NEVER_US, Bonds
-from raycons.machines.kv.claims import OVERDUE, ClaimId, Claims
+from raycons.machines.kv.attachments import NEVER_US, Attachments
+from raycons.machines.kv.claims import OVERDUE, ClaimId, ClaimTable
 from raycons.machines.kv.commands import (
     Compare,
     Delete,
     Failed,
-    Failure,
+    FailureCode,
     Relation,
     Target,
     Txn,
 )
 from raycons.machines.kv.coordination import (
-    Alive,
-    Attach,
-    End,
-    Ended,
-    Grant,
-    Granted,
-    Lapse,
-    Renew,
-    Renewed,
+    ExpireDue,
+    GrantLease,
+    LeaseGranted,
+    LeasesRenewed,
+    PutAttached,
+    RenewLeases,
+    Revoked,
+    RevokeLease,
+    WaitForLeaseEnd,
 )
 from raycons.machines.kv.etcd.names import LeaseNames
-from raycons.machines.kv.mvcc.versions import Versions
-from raycons.machines.kv.owners import Owners
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.settings import KeyValueSettings, invalid
+from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.owners import LeaseOwners
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure
 
 _CURRENT = Table.CURRENT
 _LEASE = b"\x06"
 _AFTER_LEASES = b"\x07"
 
 # Limit the work of one entry. Part of the log's format.
-MOST_LAPSED = 256  # leases, and claims
-_MOST_KEYS_LAPSED = 1024
+MAX_EXPIRED = 256  # leases, and claims
+_MAX_KEYS_EXPIRED = 1024
 
 _MAX_OWNER_BYTES = 1024
-_MOST_SUSTAINED = 1000  # leases that one command renews
+_MAX_SUSTAINED = 1000  # leases that one command renews
 
 
-class Lease(msgspec.Struct, array_like=True):
+class StoredLease(msgspec.Struct, array_like=True):
     """A lease in its stored form."""
 
     ttl_us: int
@@ -79,32 +79,32 @@ class Lease(msgspec.Struct, array_like=True):
         return self.active_us + self.ttl_us * 2 // 3
 
 
-class Leases:
+class LeaseTable:
     """All leases of a group, with the claims made under them (`claiming`)."""
 
     def __init__(
-        self, versions: Versions, state: State, queues: Queues, settings: KeyValueSettings
+        self, versions: MvccStore, state: State, queues: QueueTable, settings: KeyValueSettings
     ) -> None:
         self._versions = versions
-        self._bonds: Bonds = versions.bonds
+        self._bonds: Attachments = versions.bonds
         self._state = state
         self._settings = settings
         self._encode = msgspec.msgpack.Encoder().encode
-        self.claims = Claims(state, queues, self._next_revision)
+        self.claims = ClaimTable(state, queues, self._next_revision)
         self.ended: list[int] = []  # ended by this command
-        self._leases: dict[int, Lease] = {}
-        self.owners = Owners()
+        self._leases: dict[int, StoredLease] = {}
+        self.owners = LeaseOwners()
         self.names = LeaseNames(state)
         self._claimed: dict[int, set[int]] = {}  # the numbers of each lease's claims
         self._first_end_us = 0  # no lease ends before this
         self.first_overdue_us = 0  # and none is overdue before this, unless it was at the last look
         self.time_us = 0  # of the last command
-        self._defers = False  # whether the command's format has `Orphans`
+        self._defers = False  # whether the command's format has `OrphanedKeys`
         self._at_once = 0  # how many keys and claims of leases the command may still end itself
 
     def load(self) -> None:
         """Read the leases and claims from the state."""
-        decode = msgspec.msgpack.Decoder(Lease).decode
+        decode = msgspec.msgpack.Decoder(StoredLease).decode
         rows = self._state.scan(_CURRENT, _LEASE, _AFTER_LEASES)
         self._leases = {int.from_bytes(key[len(_LEASE) :]): decode(row) for key, row in rows}
         self.names.load()
@@ -129,7 +129,7 @@ class Leases:
 
     # --- leases -----------------------------------------------------------------------------------
 
-    def __getitem__(self, id: int) -> Lease:
+    def __getitem__(self, id: int) -> StoredLease:
         return self._leases[id]
 
     def __contains__(self, id: int) -> bool:
@@ -144,19 +144,23 @@ class Leases:
         """The ids of all leases, in rising order."""
         return iter(self._leases)
 
-    def grant(self, asked: Grant, id: int, time_us: int) -> Granted | Failed:
+    def grant(self, asked: GrantLease, id: int, time_us: int) -> LeaseGranted | Failed:
         """Grant a lease."""
         if asked.ttl_us <= 0:
-            return invalid(f"a time to live is more than 0, not {asked.ttl_us} microseconds")
+            return invalid_failure(
+                f"a time to live is more than 0, not {asked.ttl_us} microseconds"
+            )
         if len(asked.owner) > _MAX_OWNER_BYTES:
-            return invalid(f"the owner's description has more than {_MAX_OWNER_BYTES} bytes")
-        lease = self._leases[id] = Lease(asked.ttl_us, time_us, 0, asked.owner, ())
+            return invalid_failure(
+                f"the owner's description has more than {_MAX_OWNER_BYTES} bytes"
+            )
+        lease = self._leases[id] = StoredLease(asked.ttl_us, time_us, 0, asked.owner, ())
         self._first_end_us = min(self._first_end_us, lease.ends_us)
         self.first_overdue_us = min(self.first_overdue_us, lease.overdue_us)
         self._save(id)
-        return Granted(id)
+        return LeaseGranted(id)
 
-    def renew(self, asked: Renew, time_us: int) -> Renewed:
+    def renew(self, asked: RenewLeases, time_us: int) -> LeasesRenewed:
         """Restart the time to live of these leases."""
         ended = []
         for id in asked.leases:
@@ -167,44 +171,48 @@ class Leases:
             lease.active_us = time_us
             lease.renewals += 1
             self._save(id)
-        return Renewed(tuple(ended))
+        return LeasesRenewed(tuple(ended))
 
-    def end(self, asked: End, time_us: int) -> Ended:
+    def end(self, asked: RevokeLease, time_us: int) -> Revoked:
         """End a lease, unless it has more renewals than `asked` has seen."""
         lease = self._leases.get(asked.lease)
         if lease is None or (asked.renewals is not None and asked.renewals != lease.renewals):
-            return Ended(self._versions.revision, False)
+            return Revoked(self._versions.revision, False)
         self._end(asked.lease, time_us)
-        return Ended(self._versions.revision, True)
+        return Revoked(self._versions.revision, True)
 
-    def refuse_bond(self, asked: Attach) -> Failed | None:
+    def refuse_bond(self, asked: PutAttached) -> Failed | None:
         """The reason to refuse the attachment of a key, or None."""
         if asked.ttl_us < 0 or bool(asked.ttl_us) == bool(asked.lease):
-            return invalid("a key is attached to a lease, or has a time to live above 0")
-        return lease_ended(asked.lease) if asked.lease and asked.lease not in self._leases else None
+            return invalid_failure("a key is attached to a lease, or has a time to live above 0")
+        return (
+            lease_ended_failure(asked.lease)
+            if asked.lease and asked.lease not in self._leases
+            else None
+        )
 
-    def alive(self, asked: Alive) -> Renewed:
+    def alive(self, asked: WaitForLeaseEnd) -> LeasesRenewed:
         """Whether the lease has ended; this does not renew it."""
-        return Renewed(() if asked.lease in self._leases else (asked.lease,))
+        return LeasesRenewed(() if asked.lease in self._leases else (asked.lease,))
 
-    def death(self, lease: int) -> End | None:
+    def death(self, lease: int) -> RevokeLease | None:
         """A command that ends the lease unless its owner renews it first."""
         known = self._leases.get(lease)
-        return None if known is None else End(lease, known.renewals)
+        return None if known is None else RevokeLease(lease, known.renewals)
 
-    def lapse(self, time_us: int) -> Ended:
+    def lapse(self, time_us: int) -> Revoked:
         """End expired leases and claims, and delete expired keys: a limited number at a time."""
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
-        for id in over[:MOST_LAPSED]:
+        for id in over[:MAX_EXPIRED]:
             self._end(id, time_us)
-        overdue = self.claims.overdue(time_us)[:MOST_LAPSED]
+        overdue = self.claims.overdue(time_us)[:MAX_EXPIRED]
         self.forget_claims(overdue)
         self.claims.end(overdue, time_us, error=OVERDUE)
-        keys = self._bonds.ended(time_us, _MOST_KEYS_LAPSED)
+        keys = self._bonds.ended(time_us, _MAX_KEYS_EXPIRED)
         self._delete(keys)
-        return Ended(self._versions.revision, bool(over or overdue or keys))
+        return Revoked(self._versions.revision, bool(over or overdue or keys))
 
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> Renew | None:
+    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> RenewLeases | None:
         """A renewal for owners that are connected but have been silent for long, if any.
 
         Their interpreter may be busy: a process that has ended, or whose host is out of reach, is
@@ -220,23 +228,25 @@ class Leases:
                 overdue.append(id)
         # If there are any, look again soon, because the renewal may not be committed.
         self.first_overdue_us = time_us if overdue else later_us
-        return Renew(tuple(overdue[:_MOST_SUSTAINED])) if overdue else None
+        return RenewLeases(tuple(overdue[:_MAX_SUSTAINED])) if overdue else None
 
-    def due(self, time_us: int, may_delete: Callable[[int], bool]) -> tuple[Lapse | End | Txn, ...]:
+    def due(
+        self, time_us: int, may_delete: Callable[[int], bool]
+    ) -> tuple[ExpireDue | RevokeLease | Txn, ...]:
         """The operations that the leader should propose at this time.
 
         `may_delete` is whether the disks have room to delete values of this size. If there is none
-        for all keys of a `Lapse`, the leader ends leases and deletes some keys one by one. Each of
-        these operations has no effect if the lease was renewed, or the key set again.
+        for all keys of a `ExpireDue`, the leader ends leases and deletes some keys one by one. Each
+        of these operations has no effect if the lease was renewed, or the key set again.
         """
         if time_us <= self.next_end_us(time_us):
             return ()
-        if may_delete(_MOST_KEYS_LAPSED * self._settings.max_value_bytes):
-            return (Lapse(),)
+        if may_delete(_MAX_KEYS_EXPIRED * self._settings.max_value_bytes):
+            return (ExpireDue(),)
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
-        ends = [End(id, self._leases[id].renewals) for id in over[:MOST_LAPSED]]
+        ends = [RevokeLease(id, self._leases[id].renewals) for id in over[:MAX_EXPIRED]]
         deletions: list[Txn] = []
-        for key in self._bonds.ended(time_us, _MOST_KEYS_LAPSED):
+        for key in self._bonds.ended(time_us, _MAX_KEYS_EXPIRED):
             pair = self._versions.get(key)
             if pair is None:
                 continue
@@ -244,7 +254,7 @@ class Leases:
                 return (*ends, *deletions)
             unchanged = Compare(key, Target.MOD_REVISION, Relation.EQUAL, pair.mod_revision)
             deletions.append(Txn((unchanged,), (Delete(key),), ()))
-        return (Lapse(),)
+        return (ExpireDue(),)
 
     def next_end_us(self, time_us: int) -> int:
         """A replicated time after `time_us` before which nothing expires."""
@@ -357,6 +367,6 @@ class Leases:
         self._state.put(_CURRENT, _LEASE + id.to_bytes(8), self._encode(self._leases[id]))
 
 
-def lease_ended(lease: int) -> Failed:
+def lease_ended_failure(lease: int) -> Failed:
     """The answer to an operation with an ended lease."""
-    return Failed(Failure.LEASE_ENDED, lease, "the lease has ended; nothing was done")
+    return Failed(FailureCode.LEASE_ENDED, lease, "the lease has ended; nothing was done")

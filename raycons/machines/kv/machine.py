@@ -13,14 +13,15 @@ from typing import TypeGuard, cast, get_args
 
 import msgspec
 
-from raycons.machines.contract import Client, Command, Live, State, Table, Tell, Ticket
-from raycons.machines.kv.additions import PushOnce, Resume, TakeBeside
+from raycons.machines.contract import Client, Command, Live, Notify, State, Table, Ticket
+from raycons.machines.kv.additions import PushDeduplicated, ResumeClaim, TakeAnother
 from raycons.machines.kv.attachments import NEVER_US
 from raycons.machines.kv.checkpoints import TimeCheckpoints
-from raycons.machines.kv.claiming import Claiming
+from raycons.machines.kv.claiming import ClaimOperations
 from raycons.machines.kv.commands import (
     Append,
     Compact,
+    CompareAndSwap,
     Delete,
     Failed,
     KeyValue,
@@ -28,59 +29,58 @@ from raycons.machines.kv.commands import (
     PutDone,
     Range,
     RangeDone,
-    Swap,
     Sweep,
     SweepDone,
     Txn,
 )
 from raycons.machines.kv.coordination import (
-    Add,
-    Attach,
-    CarryOn,
+    ApplyDeferred,
     Claim,
-    Deferring,
-    End,
-    Expiring,
-    Grant,
-    Holding,
-    Lapse,
+    DeferredWrite,
+    ExpireDue,
+    FencedWrite,
+    GrantLease,
+    Increment,
     Push,
+    PutAttached,
     Release,
-    Renew,
-    Settle,
+    RenewLeases,
+    RetryOrDiscardAll,
+    RevokeLease,
     Take,
+    WriteWithTtl,
 )
-from raycons.machines.kv.etcd.messages import EtcdOperation, Show
+from raycons.machines.kv.etcd.messages import EtcdOperation, EtcdRange
 from raycons.machines.kv.etcd.operations import EtcdOperations
-from raycons.machines.kv.etcd.views import Views
+from raycons.machines.kv.etcd.views import EtcdReads
 from raycons.machines.kv.formats import AnyOperation, AnyOperations, AnyQueries, AnyResult
 from raycons.machines.kv.keys import PAIR
-from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.leases import LeaseTable
 from raycons.machines.kv.mvcc.compaction import Compaction
-from raycons.machines.kv.mvcc.ranges import pairs_bytes, read_range, refused_range
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.ranges import pairs_bytes, read_range, validate_range
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.owners import LeaseIds
-from raycons.machines.kv.questions import Questions
-from raycons.machines.kv.queues.messages import Advance, QueueOperation, ids_needed
+from raycons.machines.kv.questions import LongPolls
+from raycons.machines.kv.queues.messages import FireTimers, QueueOperation, ids_needed
 from raycons.machines.kv.queues.operations import QueueOperations, items_bytes
-from raycons.machines.kv.queues.schedules import Timetable
-from raycons.machines.kv.queues.supply import Supply
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.rate_limits.messages import QuotaOperation
-from raycons.machines.kv.rate_limits.table import Quotas
-from raycons.machines.kv.reading import MALFORMED, MOST_AT_ONCE, Reader
+from raycons.machines.kv.queues.schedules import ScheduleTable
+from raycons.machines.kv.queues.supply import ProducerOperations
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.rate_limits.messages import RateLimitOperation
+from raycons.machines.kv.rate_limits.table import RateLimitTable
+from raycons.machines.kv.reading import MALFORMED, MAX_PER_BATCH, CommandDecoder
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
 from raycons.machines.kv.settings import (
     KeyValueSettings,
-    invalid,
+    invalid_failure,
 )
 from raycons.machines.kv.stats.statistics import Statistics
-from raycons.machines.kv.transactions import transact
-from raycons.machines.kv.writes import Writes
+from raycons.machines.kv.transactions import apply_txn
+from raycons.machines.kv.writes import WriteOperations
 
-# The most that one `CarryOn` changes. Part of the log's format.
-_MOST_CARRIED = 4096
-_MOST_CARRIED_BYTES = 1024 * 1024
+# The most that one `ApplyDeferred` changes. Part of the log's format.
+_MAX_APPLIED = 4096
+_MAX_APPLIED_BYTES = 1024 * 1024
 
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
 _SOON_US = 1_100_000  # more than the time between two calls of `due`
@@ -102,26 +102,26 @@ class KeyValueMachine:
         self._settings = settings or KeyValueSettings()
         self._state = state
         self._may_delete = may_delete
-        self._versions = Versions(state, self._settings.recent_bytes, self._settings.bucket_bytes)
+        self._versions = MvccStore(state, self._settings.recent_bytes, self._settings.bucket_bytes)
         self._compaction = Compaction(self._versions, state, self._settings)
-        self._queues = Queues(state)
-        self._leases = Leases(self._versions, state, self._queues, self._settings)
-        self._supply = Supply(self._queues, self._leases.claims, self._settings)
-        self._claiming = Claiming(self._versions, self._leases, self._queues, self._settings)
-        self._writes = Writes(self._versions, self._leases, self._claiming, self._settings)
-        self._timetable = Timetable(state, self._supply)
+        self._queues = QueueTable(state)
+        self._leases = LeaseTable(self._versions, state, self._queues, self._settings)
+        self._supply = ProducerOperations(self._queues, self._leases.claims, self._settings)
+        self._claiming = ClaimOperations(self._versions, self._leases, self._queues, self._settings)
+        self._writes = WriteOperations(self._versions, self._leases, self._claiming, self._settings)
+        self._timetable = ScheduleTable(state, self._supply)
         self._queue_operations = QueueOperations(
             self._versions, self._supply, self._claiming, self._timetable, self._carry_out
         )
-        self._quotas = Quotas(state, self._settings)
-        self._views = Views(self._versions, state, self._settings)
+        self._quotas = RateLimitTable(state, self._settings)
+        self._views = EtcdReads(self._versions, state, self._settings)
         self._etcd = EtcdOperations(
             self._versions, self._views, self._leases, self._compaction, self._settings
         )
         self._statistics = Statistics(
             self._queues, self._leases, self._quotas, self._versions.bonds
         )
-        self._questions = Questions(
+        self._questions = LongPolls(
             self._versions,
             self._views,
             self._leases,
@@ -133,7 +133,7 @@ class KeyValueMachine:
         )
         self._checkpoints = TimeCheckpoints()
         self._encoder = msgspec.msgpack.Encoder()
-        self._reader = Reader(self._settings)
+        self._reader = CommandDecoder(self._settings)
         self._queries = msgspec.msgpack.Decoder(AnyQueries)
         self._held = msgspec.msgpack.Decoder(LeaseIds)
 
@@ -162,10 +162,10 @@ class KeyValueMachine:
         """See Machine."""
         return self._reader.prepare(command)
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """Carry out the encoded `Operations` in order; returns their encoded `Results`.
 
-        If the operations read more than `max_queries_bytes`, or are about more than `MOST_AT_ONCE`
+        If the operations read more than `max_queries_bytes`, or are about more than `MAX_PER_BATCH`
         items of queues, the last ones are not carried out and have no result. Valid puts cannot
         fail, so their answer is sent before the work begins.
         """
@@ -174,7 +174,7 @@ class KeyValueMachine:
         except MALFORMED:
             # Leave out the decoder's message: it differs between releases, and all replicas may
             # have to store the same answer.
-            return self._encoder.encode((invalid("these bytes are no operations"),))
+            return self._encoder.encode((invalid_failure("these bytes are no operations"),))
         versions = self._versions
         versions.bonds.outlast_changes = command.version >= 3
         versions.command_format = command.version
@@ -220,7 +220,7 @@ class KeyValueMachine:
         queries have no result: send them again.
         """
         try:
-            queries = self._queries.decode(data)[:MOST_AT_ONCE]
+            queries = self._queries.decode(data)[:MAX_PER_BATCH]
         except MALFORMED as error:
             return self._questions.reply_all(data, error)
         revision = self._versions.revision
@@ -249,7 +249,7 @@ class KeyValueMachine:
                     append(RangeDone(revision, (pair,), 1, False))
                     continue
             read_before = undo.read_bytes
-            result = self._views.show(asked) if isinstance(asked, Show) else self._range(asked)
+            result = self._views.show(asked) if isinstance(asked, EtcdRange) else self._range(asked)
             append(result)
             room_bytes -= undo.read_bytes - read_before
             room_bytes -= pairs_bytes(result)
@@ -301,9 +301,9 @@ class KeyValueMachine:
         timer_us = self._queues.timers.next_us(time_us)
         is_quiet = self._checkpoints.is_due(self._leases.time_us, time_us)
         if timer_us <= time_us or (is_quiet and timer_us < NEVER_US):
-            operations += (Advance(),)  # beside these, so that none starves
+            operations += (FireTimers(),)  # beside these, so that none starves
         elif is_quiet and not operations and self._leases.any_expires:
-            operations = (Renew(()),)  # it only records the time, and is as old as leases
+            operations = (RenewLeases(()),)  # it only records the time, and is as old as leases
         return self._encoder.encode(operations) if operations else None
 
     @property
@@ -329,8 +329,8 @@ class KeyValueMachine:
     def _carry_out_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
         results: list[AnyResult] = []
         room_bytes = self._settings.max_queries_bytes
-        id = command.index * MOST_AT_ONCE  # so that ids are never used twice
-        last_id = id + MOST_AT_ONCE
+        id = command.index * MAX_PER_BATCH  # so that ids are never used twice
+        last_id = id + MAX_PER_BATCH
         for operation in operations:
             of_queues = type(operation) in _QUEUE_OPERATIONS
             next_id = id + (ids_needed(operation) if of_queues else 1)
@@ -348,7 +348,7 @@ class KeyValueMachine:
         match operation:
             case Put(key, value):
                 return self._writes.put(key, value)
-            case Append() | Swap() | Add():
+            case Append() | CompareAndSwap() | Increment():
                 return self._writes.change(operation)
             case Delete():
                 return self._writes.delete(operation)
@@ -356,34 +356,34 @@ class KeyValueMachine:
                 return self._range(operation)
             case Txn():
                 refused = self._reader.refused(operation)
-                return refused or transact(self._versions, self._settings, operation)
+                return refused or apply_txn(self._versions, self._settings, operation)
             case Compact():
                 return self._compaction.compact(operation)
             case Sweep():
                 return self._compaction.sweep(operation)
-            case Grant():
+            case GrantLease():
                 return self._leases.grant(operation, id, time_us)
-            case Renew():
+            case RenewLeases():
                 return self._leases.renew(operation, time_us)
-            case End():
+            case RevokeLease():
                 return self._leases.end(operation, time_us)
-            case Lapse():
+            case ExpireDue():
                 return self._leases.lapse(time_us)
             case Claim() | Take():
                 return self._claiming.claim(operation, id, time_us)
-            case TakeBeside():
+            case TakeAnother():
                 return self._claiming.take_beside(operation, id, time_us)
-            case Resume():
+            case ResumeClaim():
                 return self._claiming.resume(operation, id, time_us)
             case Release():
                 return self._claiming.release(operation, time_us)
-            case Push() | PushOnce():
+            case Push() | PushDeduplicated():
                 return self._supply.push(operation, id, time_us)
-            case Settle():
+            case RetryOrDiscardAll():
                 return self._supply.settle(operation, time_us)
-            case Attach():
+            case PutAttached():
                 return self._writes.attach(operation, time_us)
-            case Deferring(inner):
+            case DeferredWrite(inner):
                 versions, limits = self._versions, self._settings
                 versions.deletes_at_once, versions.puts_at_once = (
                     limits.short_range,
@@ -392,43 +392,41 @@ class KeyValueMachine:
                 result = self._carry_out(inner, id, time_us)
                 versions.deletes_at_once = versions.puts_at_once = 0
                 return result
-            case CarryOn(records):
+            case ApplyDeferred(records):
                 return self._carry_on(records, time_us)
-            case Expiring():
+            case WriteWithTtl():
                 return self._writes.change_for(operation, time_us)
-            case Holding(claims, inner):
+            case FencedWrite(claims, inner):
                 return self._claiming.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
-            case _ if isinstance(operation, QuotaOperation):
+            case _ if isinstance(operation, RateLimitOperation):
                 return self._quotas.carry_out(operation, time_us)
             case _:
                 return self._etcd.carry_out(cast(EtcdOperation, operation), id, time_us)
 
     def _carry_on(self, records: int, time_us: int) -> SweepDone | Failed:
         if records < 1:
-            return invalid("this changes 1 record or more")
+            return invalid_failure("this changes 1 record or more")
         versions = self._versions
         if self._leases.claims.abandoned:  # first, because others may wait for the same
-            return SweepDone(
-                self._leases.end_abandoned(min(records, _MOST_CARRIED), time_us), False
-            )
+            return SweepDone(self._leases.end_abandoned(min(records, _MAX_APPLIED), time_us), False)
         if not versions.unfinished:
             return SweepDone(0, True)
-        changed = versions.carry_on(min(records, _MOST_CARRIED), _MOST_CARRIED_BYTES)
+        changed = versions.carry_on(min(records, _MAX_APPLIED), _MAX_APPLIED_BYTES)
         return SweepDone(changed, not versions.unfinished)
 
-    def _unfinished_due(self) -> CarryOn | None:
+    def _unfinished_due(self) -> ApplyDeferred | None:
         """A command for the next changes that were left for later, if the disks have room."""
         if self._leases.claims.abandoned:
-            return CarryOn(self._settings.carried_records)
+            return ApplyDeferred(self._settings.carried_records)
         if not self._versions.unfinished:
             return None
         size_bytes = self._versions.next_erased_bytes()
-        if not size_bytes or self._may_delete(size_bytes + _MOST_CARRIED_BYTES):
-            return CarryOn(self._settings.carried_records)
-        return CarryOn(1) if self._may_delete(size_bytes) else None
+        if not size_bytes or self._may_delete(size_bytes + _MAX_APPLIED_BYTES):
+            return ApplyDeferred(self._settings.carried_records)
+        return ApplyDeferred(1) if self._may_delete(size_bytes) else None
 
     def _range(self, asked: Range) -> RangeDone | Failed:
-        refused = refused_range(self._versions, asked)
+        refused = validate_range(self._versions, asked)
         if refused is not None:
             return refused
         return read_range(self._versions, self._settings, asked, self._versions.revision)

@@ -1,7 +1,7 @@
 """The connected clients of one replica, and the leases that they hold; not replicated.
 
 A client whose interpreter is busy, as in a long call into C code, sends no renewals. Its open
-connection shows that it lives, so the leader renews for it (`Leases.sustain`).
+connection shows that it lives, so the leader renews for it (`LeaseTable.sustain`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raycons.machines.contract import Client
 LeaseIds = tuple[int, ...]
 
 
-class Owners:
+class LeaseOwners:
     """The owners of leases, as far as they are connected to this replica."""
 
     def __init__(self) -> None:

@@ -12,52 +12,58 @@ import msgspec
 from msgspec.structs import replace
 
 from raycons.machines.contract import Ticket
-from raycons.machines.kv.claiming import Claiming
+from raycons.machines.kv.claiming import ClaimOperations
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
-    Alive,
-    Aside,
-    AsideDone,
-    Changes,
     ChangesDone,
     ChangesPart,
-    Claimed,
-    Erased,
-    ErasedDone,
+    ClaimState,
+    DeadLetters,
+    DeletedCount,
+    GetChanges,
+    GetClaimState,
+    GetDeletedCount,
+    GetQueueLengths,
     Item,
-    Lengths,
-    Standing,
-    Who,
+    ListClaims,
+    ListDeadLetters,
+    WaitForLeaseEnd,
 )
-from raycons.machines.kv.etcd.messages import Events, Hurried, Hurry
-from raycons.machines.kv.etcd.views import Views
+from raycons.machines.kv.etcd.messages import GetEvents, ProgressRequested, RequestProgress
+from raycons.machines.kv.etcd.views import EtcdReads
 from raycons.machines.kv.formats import Question, Reply
-from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.mvcc.changes import answered, refused_changes
-from raycons.machines.kv.mvcc.versions import Versions
-from raycons.machines.kv.queues.messages import Contents, ContentsDone, Schedules, Track, Tracked
-from raycons.machines.kv.queues.schedules import Timetable
-from raycons.machines.kv.queues.supply import Supply
-from raycons.machines.kv.settings import KeyValueSettings, invalid
-from raycons.machines.kv.stats.messages import ListHolders, ListLimits, ListQueues, TimesToLive
+from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.mvcc.changes import read_changes, validate_changes
+from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.queues.messages import (
+    GetItemState,
+    ItemsListed,
+    ItemStatus,
+    ListItems,
+    ListSchedules,
+)
+from raycons.machines.kv.queues.schedules import ScheduleTable
+from raycons.machines.kv.queues.supply import ProducerOperations
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure
+from raycons.machines.kv.stats.messages import GetTtls, ListHolders, ListLimits, ListQueues
 from raycons.machines.kv.stats.statistics import Statistics
-from raycons.machines.kv.waiting import Waiting, is_news
+from raycons.machines.kv.waiting import Waiters, ends_wait
 
 # msgspec raises these for invalid bytes; RecursionError is for deep nesting.
 _MALFORMED = (msgspec.DecodeError, RecursionError)
 
 
-class Questions:
+class LongPolls:
     """The questions at one replica; this state is not replicated."""
 
     def __init__(
         self,
-        versions: Versions,
-        views: Views,
-        leases: Leases,
-        claiming: Claiming,
-        supply: Supply,
-        timetable: Timetable,
+        versions: MvccStore,
+        views: EtcdReads,
+        leases: LeaseTable,
+        claiming: ClaimOperations,
+        supply: ProducerOperations,
+        timetable: ScheduleTable,
         statistics: Statistics,
         settings: KeyValueSettings,
     ) -> None:
@@ -69,7 +75,7 @@ class Questions:
         self._leases = leases
         self._claiming = claiming
         self._settings = settings
-        self._waiting = Waiting()
+        self._waiting = Waiters()
         self._compacted = 0  # when the last command ended
         # A question that was withdrawn at this revision, and had no answer until then.
         self._quiet: Question | None = None
@@ -116,7 +122,7 @@ class Questions:
         try:
             questions = self._decode(data)
         except _MALFORMED:
-            return self._encode((invalid(f"these bytes are no ranges: {error}"),))
+            return self._encode((invalid_failure(f"these bytes are no ranges: {error}"),))
         replies: list[Reply] = []
         room_bytes = self._settings.max_queries_bytes
         for asked in questions:
@@ -129,48 +135,48 @@ class Questions:
 
     def _reply(self, asked: Question, room_bytes: int) -> Reply:
         match asked:
-            case Events():
+            case GetEvents():
                 found = self._changes(asked, room_bytes)
                 return found if isinstance(found, Failed) else self._views.events(found)
-            case Hurry():
-                return Hurried()
-            case Changes():
+            case RequestProgress():
+                return ProgressRequested()
+            case GetChanges():
                 return self._changes(asked, room_bytes)
-            case Standing():
+            case GetClaimState():
                 return self._claiming.standing(asked)
-            case Who():
+            case ListClaims():
                 return self._claiming.who(asked)
-            case Alive():
+            case WaitForLeaseEnd():
                 return self._leases.alive(asked)
-            case Lengths():
+            case GetQueueLengths():
                 return self._supply.lengths(asked)
-            case Aside():
+            case ListDeadLetters():
                 return self._supply.aside(asked)
-            case Contents():
+            case ListItems():
                 return self._supply.contents(asked)
-            case Track():
+            case GetItemState():
                 return self._supply.track(asked)
-            case Schedules():
+            case ListSchedules():
                 return self._timetable.listing()
-            case ListQueues() | ListHolders() | ListLimits() | TimesToLive():
+            case ListQueues() | ListHolders() | ListLimits() | GetTtls():
                 return self._statistics.reply(asked)
-            case Erased():
+            case GetDeletedCount():
                 return self._erased(asked)
 
-    def _changes(self, asked: Changes, room_bytes: int) -> ChangesDone | ChangesPart | Failed:
+    def _changes(self, asked: GetChanges, room_bytes: int) -> ChangesDone | ChangesPart | Failed:
         versions = self._versions
         if asked == self._quiet:
             return ChangesDone(versions.revision, (), False)
-        follows = isinstance(asked, Events) and asked.follows and not asked.place
+        follows = isinstance(asked, GetEvents) and asked.follows and not asked.place
         oldest = 0 if follows and versions.recent.has(asked) else versions.compacted
-        refused = refused_changes(asked, versions.revision, oldest)
-        return refused or answered(versions, asked, room_bytes, self._settings.part_work)
+        refused = validate_changes(asked, versions.revision, oldest)
+        return refused or read_changes(versions, asked, room_bytes, self._settings.part_work)
 
-    def _erased(self, asked: Erased) -> ErasedDone | Failed:
+    def _erased(self, asked: GetDeletedCount) -> DeletedCount | Failed:
         deleted = self._versions.erasures.deleted(asked.erasure)
         if deleted is None:
-            return invalid(f"there is no erasure {asked.erasure}, or it was long ago")
-        return ErasedDone(*deleted)
+            return invalid_failure(f"there is no erasure {asked.erasure}, or it was long ago")
+        return DeletedCount(*deleted)
 
     # --- later answers ----------------------------------------------------------------------------
 
@@ -182,15 +188,15 @@ class Questions:
         try:
             (asked,) = self._decode(data)
         except (*_MALFORMED, ValueError):
-            return self._encode((invalid("these bytes are no question"),))
-        if isinstance(asked, Hurry):
+            return self._encode((invalid_failure("these bytes are no question"),))
+        if isinstance(asked, RequestProgress):
             self._waiting.hurry(asked.asker)
         since = asked
-        if isinstance(asked, Changes) and asked == waited and asked.after < quiet_until:
+        if isinstance(asked, GetChanges) and asked == waited and asked.after < quiet_until:
             # Earlier changes are not about it. By now they may be compacted.
             since = replace(asked, after=quiet_until)
         reply = self._reply(since, self._settings.max_queries_bytes)
-        if is_hurried or is_news(reply, asked):
+        if is_hurried or ends_wait(reply, asked):
             return self._encode((reply,))
         self._waiting.add(ticket, asked)
         return None
@@ -202,10 +208,10 @@ class Questions:
         self._waiting.remove(ticket)
 
     def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
-        """See Machine: if the client asked `Alive`, the command ends its lease."""
+        """See Machine: if the client asked `WaitForLeaseEnd`, the command ends its lease."""
         asked = self._waiting.get(ticket)
         self._waiting.remove(ticket)
-        if not isinstance(asked, Alive):
+        if not isinstance(asked, WaitForLeaseEnd):
             return None
         end = self._leases.death(asked.lease)
         return None if end is None else (asked.grace_us, self._encode((end,)))
@@ -220,11 +226,11 @@ def _values_bytes(reply: Reply) -> int:
     match reply:
         case ChangesDone(_, changes) | ChangesPart(_, changes):
             return sum(len(each.key) + len(each.value or b"") for each in changes)
-        case Claimed(_, _, Item(_, _, value)):
+        case ClaimState(_, _, Item(_, _, value)):
             return len(value)
-        case Tracked(_, result):
+        case ItemStatus(_, result):
             return len(result or b"")
-        case AsideDone(items) | ContentsDone(items):
+        case DeadLetters(items) | ItemsListed(items):
             return sum(len(each.value) for each in items)
         case _:
             return 0

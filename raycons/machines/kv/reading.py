@@ -10,19 +10,19 @@ import msgspec
 
 from raycons.machines.contract import VERSION, Command
 from raycons.machines.kv.commands import Failed, Txn
-from raycons.machines.kv.coordination import Deferring, Holding
+from raycons.machines.kv.coordination import DeferredWrite, FencedWrite
 from raycons.machines.kv.formats import OPERATIONS, AnyOperations
 from raycons.machines.kv.settings import KeyValueSettings
-from raycons.machines.kv.transactions import refused_txn
+from raycons.machines.kv.transactions import validate_txn
 
 # The maximum number of operations, or queries, in one answer. Part of the log's format.
-MOST_AT_ONCE = 4096
+MAX_PER_BATCH = 4096
 
 # msgspec raises these for invalid bytes, for deep nesting, and for a text that is not UTF-8.
 MALFORMED = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
 
 
-class Reader:
+class CommandDecoder:
     """Reads the commands of a group."""
 
     def __init__(self, settings: KeyValueSettings) -> None:
@@ -45,7 +45,7 @@ class Reader:
         txn = _long_txn(self._ahead[1])
         if txn is None or self._checked is not None:
             return False
-        self._checked = txn, refused_txn(self._settings, txn)
+        self._checked = txn, validate_txn(self._settings, txn)
         return True
 
     def read(self, command: Command) -> AnyOperations:
@@ -58,20 +58,20 @@ class Reader:
         return self._decode(command)
 
     def refused(self, txn: Txn) -> Failed | None:
-        """As `refused_txn`, for a transaction of the command that was read last."""
+        """As `validate_txn`, for a transaction of the command that was read last."""
         checked, self._checked = self._checked, None
         if checked is not None and checked[0] is txn:
             return checked[1]
-        return refused_txn(self._settings, txn)
+        return validate_txn(self._settings, txn)
 
     def _decode(self, command: Command) -> AnyOperations:
         decoder = self._operations[min(command.version, VERSION)]
-        return decoder.decode(command.data)[:MOST_AT_ONCE]
+        return decoder.decode(command.data)[:MAX_PER_BATCH]
 
 
 def _long_txn(operations: AnyOperations) -> Txn | None:
     """The transaction of a command that has nothing else."""
     operation = operations[0] if len(operations) == 1 else None
-    while isinstance(operation, Deferring | Holding):
+    while isinstance(operation, DeferredWrite | FencedWrite):
         operation = operation.operation
     return operation if isinstance(operation, Txn) else None

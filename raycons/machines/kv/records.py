@@ -35,7 +35,7 @@ def is_milestone(record: bytes) -> bool:
     return bool(version % MILESTONE == 0)
 
 
-def pair(key: bytes, record: bytes) -> KeyValue:
+def decode_pair(key: bytes, record: bytes) -> KeyValue:
     """The key with the content of its record."""
     mod, create, version = unpack_numbers(record)
     return KeyValue(key, record[HEADER_BYTES:], create, mod, version)

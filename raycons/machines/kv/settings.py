@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from raycons.machines.kv.commands import Append, Failed, Failure
-from raycons.machines.kv.coordination import Add
+from raycons.machines.kv.commands import Append, Failed, FailureCode
+from raycons.machines.kv.coordination import Increment
 
 KIB = 1024
 MIB = 1024 * 1024
@@ -40,50 +40,52 @@ class KeyValueSettings(msgspec.Struct, frozen=True):
     sweep_records: int = 2048  # superseded values that one sweep deletes, rounded up to a page
 
 
-def invalid(message: str) -> Failed:
+def invalid_failure(message: str) -> Failed:
     """The answer to an invalid operation."""
-    return Failed(Failure.INVALID, 0, message)
+    return Failed(FailureCode.INVALID, 0, message)
 
 
-def refused_pair(settings: KeyValueSettings, key: bytes, value: bytes) -> Failed | None:
+def validate_pair(settings: KeyValueSettings, key: bytes, value: bytes) -> Failed | None:
     """The reason to refuse this key or value, or None."""
     if not key:
-        return invalid("the key is empty; a key has at least one byte")
+        return invalid_failure("the key is empty; a key has at least one byte")
     if len(key) > settings.max_key_bytes:
-        return invalid(
+        return invalid_failure(
             f"the key has {len(key)} bytes; at most {settings.max_key_bytes} are allowed"
         )
     if len(value) > settings.max_value_bytes:
-        return invalid(
+        return invalid_failure(
             f"the value of {key[:64]!r} has {len(value)} bytes; "
             f"at most {settings.max_value_bytes} are allowed"
         )
     return None
 
 
-def refused_name(settings: KeyValueSettings, name: bytes) -> Failed | None:
+def validate_name(settings: KeyValueSettings, name: bytes) -> Failed | None:
     """The reason to refuse `name` for a claim or a queue, or None."""
     if not 0 < len(name) <= settings.max_key_bytes:
-        return invalid(f"a name has 1 to {settings.max_key_bytes} bytes")
+        return invalid_failure(f"a name has 1 to {settings.max_key_bytes} bytes")
     return None
 
 
-def joined(settings: KeyValueSettings, append: Append, held: bytes | None) -> bytes | Failed:
+def appended_value(
+    settings: KeyValueSettings, append: Append, held: bytes | None
+) -> bytes | Failed:
     """The value after `append`, from the value `held` (None: absent), or the reason to refuse.
 
-    >>> joined(KeyValueSettings(), Append(b"log", b", two"), b"one")
+    >>> appended_value(KeyValueSettings(), Append(b"log", b", two"), b"one")
     b'one, two'
     """
     held = held or b""
     if len(held) + len(append.value) > settings.max_value_bytes:
-        return too_large(append, len(held), settings.max_value_bytes)
+        return too_large_failure(append, len(held), settings.max_value_bytes)
     return held + append.value
 
 
-def added(add: Add, held: bytes | None) -> int | Failed:
+def incremented_value(add: Increment, held: bytes | None) -> int | Failed:
     """The value after `add`, from the value `held` (None: absent), or the reason to refuse.
 
-    >>> added(Add(b"counter", -2), b"40")
+    >>> incremented_value(Increment(b"counter", -2), b"40")
     38
     """
     # Accept only the format that `add` writes; int() also accepts spaces, underscores and other
@@ -94,21 +96,21 @@ def added(add: Add, held: bytes | None) -> int | Failed:
         if abs(total) < 10**_MAX_DIGITS:
             return total
     message = f"{add.key[:64]!r} holds no number of at most {_MAX_DIGITS} digits, or would not"
-    return Failed(Failure.NOT_A_NUMBER, 0, f"{message}; nothing was added")
+    return Failed(FailureCode.NOT_A_NUMBER, 0, f"{message}; nothing was added")
 
 
-def too_large(append: Append, held_bytes: int, max_value_bytes: int) -> Failed:
+def too_large_failure(append: Append, held_bytes: int, max_value_bytes: int) -> Failed:
     """The answer to an append that would exceed the limit for values."""
     message = (
         f"the value of {append.key[:64]!r} has {held_bytes} bytes, and {len(append.value)} more "
         f"would pass the {max_value_bytes} that are allowed; nothing was added: go on under "
         "another key, or put a shorter value first"
     )
-    return Failed(Failure.TOO_LARGE, max_value_bytes, message)
+    return Failed(FailureCode.TOO_LARGE, max_value_bytes, message)
 
 
-def refused_span(key: bytes, end: bytes | None) -> Failed | None:
+def validate_span(key: bytes, end: bytes | None) -> Failed | None:
     """The reason to refuse the range from `key` to `end`, or None."""
     if not key and end is None:
-        return invalid("the key is empty; to mean all keys, give an empty end too")
+        return invalid_failure("the key is empty; to mean all keys, give an empty end too")
     return None

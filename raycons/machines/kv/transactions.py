@@ -14,15 +14,15 @@ from collections.abc import Sequence
 from itertools import groupby, pairwise, repeat
 from typing import TypeGuard
 
-from raycons.machines.kv.attachments import Bond
+from raycons.machines.kv.attachments import Attachment
 from raycons.machines.kv.commands import (
     Append,
     Compare,
     Delete,
+    DeleteDeferred,
     DeleteDone,
-    Erasing,
     Failed,
-    Failure,
+    FailureCode,
     Put,
     PutDone,
     Range,
@@ -37,40 +37,40 @@ from raycons.machines.kv.mvcc.ranges import (
     PAIR_OVERHEAD_BYTES,
     pairs_bytes,
     read_range,
-    refused_range,
+    validate_range,
 )
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.settings import (
     KeyValueSettings,
-    invalid,
-    joined,
-    refused_pair,
-    refused_span,
+    appended_value,
+    invalid_failure,
+    validate_pair,
+    validate_span,
 )
 
 _RESULT_BYTES = 32  # the size of an operation's result in an answer, without pairs
 
 
-def refused_txn(settings: KeyValueSettings, txn: Txn) -> Failed | None:
+def validate_txn(settings: KeyValueSettings, txn: Txn) -> Failed | None:
     """The reason why a transaction is invalid, or None.
 
     This checks both branches, so that it does not depend on the state.
     """
     return (
-        _refused_compares(txn.compares)
-        or _refused_writes(settings, txn.then)
-        or _refused_writes(settings, txn.otherwise)
+        _validate_compares(txn.compares)
+        or _validate_writes(settings, txn.then)
+        or _validate_writes(settings, txn.otherwise)
     )
 
 
-def succeeds(versions: Versions, txn: Txn) -> bool:
+def compares_hold(versions: MvccStore, txn: Txn) -> bool:
     """Whether all comparisons of a transaction hold."""
-    return all(_holds(versions, compare) for compare in txn.compares)
+    return all(_compare_holds(versions, compare) for compare in txn.compares)
 
 
-def transact(versions: Versions, settings: KeyValueSettings, txn: Txn) -> TxnDone | Failed:
+def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnDone | Failed:
     """Carry out a valid transaction; increments `versions.revision` if it changes something."""
-    succeeded = succeeds(versions, txn)
+    succeeded = compares_hold(versions, txn)
     steps = txn.then if succeeded else txn.otherwise
     if _only_puts(steps) and _RESULT_BYTES * len(steps) <= settings.max_txn_read_bytes:
         versions.revision += 1
@@ -78,11 +78,11 @@ def transact(versions: Versions, settings: KeyValueSettings, txn: Txn) -> TxnDon
         done = PutDone(versions.revision)
         return TxnDone(versions.revision, succeeded, (done,) * len(steps))
     branch: list[Put | Delete | Range] = []
-    bonds: list[Bond | None] = []  # of the keys that are appended to
+    bonds: list[Attachment | None] = []  # of the keys that are appended to
     for operation in steps:
         if isinstance(operation, Append):
             pair = versions.get(operation.key)
-            longer = joined(settings, operation, None if pair is None else pair.value)
+            longer = appended_value(settings, operation, None if pair is None else pair.value)
             if isinstance(longer, Failed):
                 return longer
             branch.append(Put(operation.key, longer))
@@ -90,17 +90,17 @@ def transact(versions: Versions, settings: KeyValueSettings, txn: Txn) -> TxnDon
                 bonds.append(versions.bonds.kept(operation.key))
             continue
         if isinstance(operation, Range):
-            refused = refused_range(versions, operation)
+            refused = validate_range(versions, operation)
             if refused is not None:
                 return refused
         branch.append(operation)
-    room_bytes = _room_for_ranges(versions, settings, branch)
+    room_bytes = _range_budget(versions, settings, branch)
     if isinstance(room_bytes, Failed):
         return room_bytes
 
     revision = versions.revision + 1
     now = versions.revision  # the current revision for the operations of the branch
-    results: list[PutDone | DeleteDone | Erasing | RangeDone] = []
+    results: list[PutDone | DeleteDone | DeleteDeferred | RangeDone] = []
     for kind, alike in groupby(branch, type):
         if kind is Put:  # perhaps many thousands
             puts = [step for step in alike if isinstance(step, Put)]
@@ -132,8 +132,8 @@ def _only_puts(steps: Sequence[Step]) -> TypeGuard[Sequence[Put]]:
     return {*map(type, steps)} == {Put}
 
 
-def _room_for_ranges(
-    versions: Versions, settings: KeyValueSettings, branch: Sequence[Put | Delete | Range]
+def _range_budget(
+    versions: MvccStore, settings: KeyValueSettings, branch: Sequence[Put | Delete | Range]
 ) -> int | Failed:
     """The room for ranges next to the single-key reads, or the reason to refuse the transaction.
 
@@ -150,7 +150,7 @@ def _room_for_ranges(
         size_bytes += max(found, written.get(step.key, 0) + PAIR_OVERHEAD_BYTES)
     if size_bytes > bound:
         return Failed(
-            Failure.ANSWER_TOO_LARGE,
+            FailureCode.ANSWER_TOO_LARGE,
             bound,
             f"the transaction would read {size_bytes} bytes, and its answer has room for {bound}; "
             "nothing was done: read fewer keys in it, and the others by themselves",
@@ -159,21 +159,25 @@ def _room_for_ranges(
     return bound - size_bytes - settings.max_key_bytes - settings.max_value_bytes
 
 
-def _refused_compares(compares: Sequence[Compare]) -> Failed | None:
+def _validate_compares(compares: Sequence[Compare]) -> Failed | None:
     for compare in compares:
         if not compare.key:
-            return invalid("the key of a comparison is empty; a key has at least one byte")
+            return invalid_failure("the key of a comparison is empty; a key has at least one byte")
         if compare.target is Target.VALUE:
             if isinstance(compare.operand, int):
-                return invalid(f"the value of {compare.key[:64]!r} is compared with a number")
+                return invalid_failure(
+                    f"the value of {compare.key[:64]!r} is compared with a number"
+                )
         elif not isinstance(compare.operand, int):
-            return invalid(f"a number of {compare.key[:64]!r} is compared with something else")
+            return invalid_failure(
+                f"a number of {compare.key[:64]!r} is compared with something else"
+            )
     return None
 
 
-def _refused_writes(settings: KeyValueSettings, branch: Sequence[Step]) -> Failed | None:
+def _validate_writes(settings: KeyValueSettings, branch: Sequence[Step]) -> Failed | None:
     """The reason why the operations of a branch cannot share a revision, or None."""
-    if _only_puts(branch) and _are_good(settings, branch):
+    if _only_puts(branch) and _are_valid_puts(settings, branch):
         return None
     keys: list[bytes] = []
     deletes: list[Delete] = []
@@ -184,27 +188,29 @@ def _refused_writes(settings: KeyValueSettings, branch: Sequence[Step]) -> Faile
             keys.append(key)
             if 0 < len(key) <= max_key_bytes and len(operation.value) <= max_value_bytes:
                 continue
-            refused = refused_pair(settings, key, operation.value)
+            refused = validate_pair(settings, key, operation.value)
         else:
-            refused = refused_span(operation.key, operation.end)
+            refused = validate_span(operation.key, operation.end)
             if isinstance(operation, Delete):
                 deletes.append(operation)
         if refused is not None:
             return refused
     if len({*keys}) < len(keys):
         twice = next(key for key, following in pairwise(sorted(keys)) if key == following)
-        return invalid(f"the transaction sets the key {twice[:64]!r} twice")
+        return invalid_failure(f"the transaction sets the key {twice[:64]!r} twice")
     if not deletes:
         return None
     keys.sort()
     for delete in deletes:
         nearest = bisect_left(keys, delete.key)
-        if nearest < len(keys) and _reaches(delete, keys[nearest]):
-            return invalid(f"the transaction both sets and deletes the key {keys[nearest][:64]!r}")
+        if nearest < len(keys) and _covers(delete, keys[nearest]):
+            return invalid_failure(
+                f"the transaction both sets and deletes the key {keys[nearest][:64]!r}"
+            )
     return None
 
 
-def _are_good(settings: KeyValueSettings, puts: Sequence[Put]) -> bool:
+def _are_valid_puts(settings: KeyValueSettings, puts: Sequence[Put]) -> bool:
     """Whether the keys and values have valid sizes, and no key is set twice."""
     keys = [put.key for put in puts]
     sizes = [*map(len, keys)]
@@ -216,14 +222,14 @@ def _are_good(settings: KeyValueSettings, puts: Sequence[Put]) -> bool:
     )
 
 
-def _reaches(delete: Delete, key: bytes) -> bool:
+def _covers(delete: Delete, key: bytes) -> bool:
     """Whether the deletion includes `key`, which is not before its start."""
     if delete.end is None:
         return key == delete.key
     return not delete.end or key < delete.end
 
 
-def _holds(versions: Versions, compare: Compare) -> bool:
+def _compare_holds(versions: MvccStore, compare: Compare) -> bool:
     pair = versions.get(compare.key)
     actual: int | bytes | None
     match compare.target:

@@ -10,39 +10,39 @@ from collections.abc import Iterable
 
 from raycons.machines.contract import Ticket
 from raycons.machines.kv.claims import ClaimId
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.coordination import (
-    Alive,
-    AsideDone,
-    Changes,
     ChangesDone,
     ChangesPart,
-    Claimants,
-    Claimed,
-    Erased,
-    ErasedDone,
-    LengthsDone,
-    Renewed,
-    Standing,
+    ClaimsListed,
+    ClaimState,
+    DeadLetters,
+    DeletedCount,
+    GetChanges,
+    GetClaimState,
+    GetDeletedCount,
+    LeasesRenewed,
+    QueueLengths,
+    WaitForLeaseEnd,
 )
-from raycons.machines.kv.etcd.messages import Events, Hurried
+from raycons.machines.kv.etcd.messages import GetEvents, ProgressRequested
 from raycons.machines.kv.formats import Question, Reply
 from raycons.machines.kv.keys import after_prefix
-from raycons.machines.kv.mvcc.recent import overlap
+from raycons.machines.kv.mvcc.recent import overlaps_watch
 from raycons.machines.kv.queues.messages import (
-    ContentsDone,
-    Schedules,
-    SchedulesDone,
-    Stage,
-    Track,
-    Tracked,
+    GetItemState,
+    ItemsListed,
+    ItemState,
+    ItemStatus,
+    ListSchedules,
+    SchedulesListed,
 )
-from raycons.machines.kv.stats.messages import HoldersListed, LimitsListed, QueuesListed, TimesLeft
+from raycons.machines.kv.stats.messages import HoldersListed, LimitsListed, QueuesListed, Ttls
 
 _Span = tuple[bytes, bytes]
 
 
-class Waiting:
+class Waiters:
     """The tickets of all questions that wait at this replica, by subject."""
 
     def __init__(self) -> None:
@@ -69,27 +69,27 @@ class Waiting:
     def add(self, ticket: Ticket, question: Question) -> None:
         """Add a question that has no answer yet."""
         self._questions[ticket] = question
-        if isinstance(question, Events):
+        if isinstance(question, GetEvents):
             self._askers.setdefault(question.asker, {})[ticket] = None
         match question:
-            case Alive(lease):
+            case WaitForLeaseEnd(lease):
                 self._leases.setdefault(lease, {})[ticket] = None
-            case Erased(erasure):
+            case GetDeletedCount(erasure):
                 self._erasures.setdefault(erasure, {})[ticket] = None
-            case Track(_, place):
+            case GetItemState(_, place):
                 self._items.setdefault(place, {})[ticket] = None
-            case Schedules():
+            case ListSchedules():
                 self._schedules[ticket] = None
-            case Standing(lease, number):
+            case GetClaimState(lease, number):
                 self._claims.setdefault((lease, number), {})[ticket] = None
-            case Changes(key, None):
+            case GetChanges(key, None):
                 self._keys.setdefault(key, {})[ticket] = None
-            case Changes(key, end) if end == after_prefix(key):
+            case GetChanges(key, end) if end == after_prefix(key):
                 if key not in self._prefixes:
                     self._prefixes[key] = {}
                     self._lengths[len(key)] = self._lengths.get(len(key), 0) + 1
                 self._prefixes[key][ticket] = None
-            case Changes(key, end):
+            case GetChanges(key, end):
                 self._spans.setdefault((key, end or b""), {})[ticket] = None
 
     def get(self, ticket: Ticket) -> Question | None:
@@ -100,29 +100,29 @@ class Waiting:
         """Remove a question that was answered, or whose answer is no longer needed."""
         self.woken.pop(ticket, None)
         question = self._questions.pop(ticket, None)
-        if isinstance(question, Events):
+        if isinstance(question, GetEvents):
             self.hurried.discard(ticket)
-            _take(self._askers, question.asker, ticket)
+            _remove_ticket(self._askers, question.asker, ticket)
         match question:
-            case Alive(lease):
-                _take(self._leases, lease, ticket)
-            case Erased(erasure):
-                _take(self._erasures, erasure, ticket)
-            case Track(_, place):
-                _take(self._items, place, ticket)
-            case Schedules():
+            case WaitForLeaseEnd(lease):
+                _remove_ticket(self._leases, lease, ticket)
+            case GetDeletedCount(erasure):
+                _remove_ticket(self._erasures, erasure, ticket)
+            case GetItemState(_, place):
+                _remove_ticket(self._items, place, ticket)
+            case ListSchedules():
                 del self._schedules[ticket]
-            case Standing(lease, number):
-                _take(self._claims, (lease, number), ticket)
-            case Changes(key, None):
-                _take(self._keys, key, ticket)
-            case Changes(key, end) if end == after_prefix(key):
-                if _take(self._prefixes, key, ticket):
+            case GetClaimState(lease, number):
+                _remove_ticket(self._claims, (lease, number), ticket)
+            case GetChanges(key, None):
+                _remove_ticket(self._keys, key, ticket)
+            case GetChanges(key, end) if end == after_prefix(key):
+                if _remove_ticket(self._prefixes, key, ticket):
                     self._lengths[len(key)] -= 1
                     if not self._lengths[len(key)]:
                         del self._lengths[len(key)]
-            case Changes(key, end):
-                _take(self._spans, (key, end or b""), ticket)
+            case GetChanges(key, end):
+                _remove_ticket(self._spans, (key, end or b""), ticket)
 
     def wake_all(self) -> None:
         """Wake all questions, because the state was replaced."""
@@ -139,7 +139,7 @@ class Waiting:
         """The same for all that follow every change."""
         for asker, tickets in self._askers.items():
             question = self._questions[next(iter(tickets))]
-            if isinstance(question, Events) and question.follows:
+            if isinstance(question, GetEvents) and question.follows:
                 self.hurry(asker)
 
     def begin_command(self, revision: int) -> None:
@@ -161,7 +161,7 @@ class Waiting:
     def erased(self, key: bytes, end: bytes) -> None:
         """Wake the questions about any key from `key` to before `end`, which were all deleted."""
         for ticket, question in self._questions.items():
-            if isinstance(question, Changes) and overlap(question, key, end):
+            if isinstance(question, GetChanges) and overlaps_watch(question, key, end):
                 self.woken[ticket] = None
 
     def counted(self, erasures: Iterable[int]) -> None:
@@ -191,7 +191,7 @@ class Waiting:
             self.woken.update(self._leases.get(lease, ()))
 
 
-def _take(places: dict, place: object, ticket: Ticket) -> bool:  # type: ignore[type-arg]
+def _remove_ticket(places: dict, place: object, ticket: Ticket) -> bool:  # type: ignore[type-arg]
     """Remove a ticket; returns whether it was the last one of its place."""
     tickets = places[place]
     del tickets[ticket]
@@ -200,35 +200,35 @@ def _take(places: dict, place: object, ticket: Ticket) -> bool:  # type: ignore[
     return not tickets
 
 
-def is_news(reply: Reply, asked: Question) -> bool:
+def ends_wait(reply: Reply, asked: Question) -> bool:
     """Whether `reply` contains the news that the question waits for.
 
     A question about a revision that this replica has not reached yet waits: the client has seen
     that revision at another replica.
     """
-    if isinstance(asked, Events) and not asked.waits:
+    if isinstance(asked, GetEvents) and not asked.waits:
         return True
     match reply:
         case ChangesDone(_, changes, _):
-            return bool(changes) or (isinstance(asked, Changes) and bool(asked.place))
+            return bool(changes) or (isinstance(asked, GetChanges) and bool(asked.place))
         case ChangesPart():
             return True
-        case Claimed(token, waits):
-            known = asked.token if isinstance(asked, Standing) else 0
+        case ClaimState(token, waits):
+            known = asked.token if isinstance(asked, GetClaimState) else 0
             return not waits and (not token or token != known)
-        case Hurried() | Claimants() | LengthsDone() | AsideDone() | ContentsDone():
+        case ProgressRequested() | ClaimsListed() | QueueLengths() | DeadLetters() | ItemsListed():
             return True
-        case QueuesListed() | HoldersListed() | LimitsListed() | TimesLeft():
+        case QueuesListed() | HoldersListed() | LimitsListed() | Ttls():
             return True
-        case Tracked(stage):
-            waits = isinstance(asked, Track) and asked.waits
-            return not waits or stage not in (Stage.FREE, Stage.DELAYED, Stage.TAKEN)
-        case SchedulesDone(schedules):
+        case ItemStatus(stage):
+            waits = isinstance(asked, GetItemState) and asked.waits
+            return not waits or stage not in (ItemState.FREE, ItemState.DELAYED, ItemState.TAKEN)
+        case SchedulesListed(schedules):
             ids = tuple(each.id for each in schedules)
-            return not isinstance(asked, Schedules) or asked.known != ids
-        case Renewed(ended):
+            return not isinstance(asked, ListSchedules) or asked.known != ids
+        case LeasesRenewed(ended):
             return bool(ended)
-        case ErasedDone(_, finished):
+        case DeletedCount(_, finished):
             return finished
         case Failed(reason):
-            return reason is not Failure.FUTURE_REVISION
+            return reason is not FailureCode.FUTURE_REVISION

@@ -2,36 +2,40 @@
 
 from __future__ import annotations
 
-from raycons.machines.kv.claiming import Claiming
+from raycons.machines.kv.claiming import ClaimOperations
 from raycons.machines.kv.commands import (
     Append,
+    CompareAndSwap,
     Delete,
+    DeleteDeferred,
     DeleteDone,
-    Erasing,
     Failed,
     KeyValue,
     PutDone,
-    Swap,
     SwapDone,
 )
-from raycons.machines.kv.coordination import Add, Added, Attach, Expiring
-from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.coordination import Increment, Incremented, PutAttached, WriteWithTtl
+from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.settings import (
     KeyValueSettings,
-    added,
-    invalid,
-    joined,
-    refused_pair,
-    refused_span,
+    appended_value,
+    incremented_value,
+    invalid_failure,
+    validate_pair,
+    validate_span,
 )
 
 
-class Writes:
+class WriteOperations:
     """Checks and carries out such operations."""
 
     def __init__(
-        self, versions: Versions, leases: Leases, claiming: Claiming, settings: KeyValueSettings
+        self,
+        versions: MvccStore,
+        leases: LeaseTable,
+        claiming: ClaimOperations,
+        settings: KeyValueSettings,
     ) -> None:
         self._versions = versions
         self._leases = leases
@@ -40,7 +44,7 @@ class Writes:
 
     def put(self, key: bytes, value: bytes) -> PutDone | Failed:
         """Set a key."""
-        refused = refused_pair(self._settings, key, value)
+        refused = validate_pair(self._settings, key, value)
         if refused is not None:
             return refused
         versions = self._versions
@@ -57,10 +61,12 @@ class Writes:
             self._versions.bonds.tie(*bond)
         return done
 
-    def change_for(self, asked: Expiring, time_us: int) -> Added | PutDone | SwapDone | Failed:
+    def change_for(
+        self, asked: WriteWithTtl, time_us: int
+    ) -> Incremented | PutDone | SwapDone | Failed:
         """Change a key that is deleted after a time, if the claims are granted."""
         if asked.ttl_us < 1:
-            return invalid("a time to live is above 0")
+            return invalid_failure("a time to live is above 0")
         done = self._claiming.refuse_unheld(asked.claims) or self.change(asked.operation)
         bonds, key = self._versions.bonds, asked.operation.key
         failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
@@ -68,22 +74,24 @@ class Writes:
             bonds.tie(key, ends_us=time_us + asked.ttl_us)
         return done
 
-    def change(self, asked: Add | Append | Swap) -> Added | PutDone | SwapDone | Failed:
+    def change(
+        self, asked: Increment | Append | CompareAndSwap
+    ) -> Incremented | PutDone | SwapDone | Failed:
         """Give a key a value that depends on its present one."""
         match asked:
-            case Add():
+            case Increment():
                 return self._add(asked)
             case Append():
                 return self._append(asked)
-            case Swap():
+            case CompareAndSwap():
                 return self._swap(asked)
 
     def _append(self, asked: Append) -> PutDone | Failed:
         pair = self._versions.get(asked.key)
-        longer = joined(self._settings, asked, None if pair is None else pair.value)
+        longer = appended_value(self._settings, asked, None if pair is None else pair.value)
         return longer if isinstance(longer, Failed) else self._replace(asked.key, pair, longer)
 
-    def attach(self, asked: Attach, time_us: int) -> PutDone | Failed:
+    def attach(self, asked: PutAttached, time_us: int) -> PutDone | Failed:
         """Set a key that is deleted with a lease, or after a time."""
         refused = self._leases.refuse_bond(asked)
         if refused is not None:
@@ -95,17 +103,17 @@ class Writes:
             self._versions.bonds.tie(key, lease=asked.lease, ends_us=ends_us)
         return done
 
-    def _add(self, asked: Add) -> Added | Failed:
+    def _add(self, asked: Increment) -> Incremented | Failed:
         pair = self._versions.get(asked.key)
-        total = added(asked, None if pair is None else pair.value)
+        total = incremented_value(asked, None if pair is None else pair.value)
         if isinstance(total, Failed):
             return total
         done = self._replace(asked.key, pair, b"%d" % total)
-        return done if isinstance(done, Failed) else Added(done.revision, total)
+        return done if isinstance(done, Failed) else Incremented(done.revision, total)
 
-    def delete(self, asked: Delete) -> DeleteDone | Erasing | Failed:
+    def delete(self, asked: Delete) -> DeleteDone | DeleteDeferred | Failed:
         """Delete a key, or a range."""
-        refused = refused_span(asked.key, asked.end)
+        refused = validate_span(asked.key, asked.end)
         if refused is not None:
             return refused
         versions = self._versions
@@ -113,8 +121,8 @@ class Writes:
         versions.revision = done.revision
         return done
 
-    def _swap(self, asked: Swap) -> SwapDone | Failed:
-        refused = refused_pair(self._settings, asked.key, asked.value)
+    def _swap(self, asked: CompareAndSwap) -> SwapDone | Failed:
+        refused = validate_pair(self._settings, asked.key, asked.value)
         if refused is not None:
             return refused
         pair = self._versions.get(asked.key)

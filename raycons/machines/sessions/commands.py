@@ -15,14 +15,14 @@ class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
 # --- commands of a session, the data of COMMAND entries ------------------------------------------
 
 
-class Open(_Wire, tag=1, frozen=True):
+class OpenSession(_Wire, tag=1, frozen=True):
     """Register a session. A retry has the same `nonce`, and gets the session of the first try."""
 
     nonce: bytes  # 16 random bytes
     ttl_s: float
 
 
-class Do(_Wire, tag=2, frozen=True):
+class Execute(_Wire, tag=2, frozen=True):
     """Carry out `body` once, even if this command arrives several times.
 
     `number` counts the session's commands from 1, and retries have the same number. Numbers may
@@ -42,13 +42,13 @@ class KeepAlive(_Wire, tag=3, frozen=True):
     acknowledged: int
 
 
-class Close(_Wire, tag=4, frozen=True):
+class CloseSession(_Wire, tag=4, frozen=True):
     """End the session now."""
 
     session: int
 
 
-class Expire(_Wire, tag=5, frozen=True):
+class ExpireSessions(_Wire, tag=5, frozen=True):
     """End expired sessions; the replicated time of the entry decides which ones.
 
     `limit` is the maximum number of sessions, the oldest first, to limit the work of one entry; 0:
@@ -58,26 +58,26 @@ class Expire(_Wire, tag=5, frozen=True):
     limit: int = 0
 
 
-class Own(_Wire, tag=6, frozen=True):
+class InternalCommand(_Wire, tag=6, frozen=True):
     """A command of the group itself, such as a sweep, without a session."""
 
     body: msgspec.Raw
 
 
-SessionCommand = Open | Do | KeepAlive | Close | Expire | Own
+SessionCommand = OpenSession | Execute | KeepAlive | CloseSession | ExpireSessions | InternalCommand
 
 
 # --- answers --------------------------------------------------------------------------------------
 
 
-class Opened(_Wire, tag=1, frozen=True):
+class SessionOpened(_Wire, tag=1, frozen=True):
     """The session's id, which the group never uses again."""
 
     session: int
     ttl_s: float
 
 
-class Done(_Wire, tag=2, frozen=True):
+class Executed(_Wire, tag=2, frozen=True):
     """The inner machine's answer; the same bytes for every retry."""
 
     body: msgspec.Raw
@@ -89,17 +89,17 @@ class UnknownSession(_Wire, tag=3, frozen=True):
     session: int
 
 
-class Forgotten(_Wire, tag=4, frozen=True):
+class AlreadyAcknowledged(_Wire, tag=4, frozen=True):
     """The client has already acknowledged this number, so nothing was done."""
 
     number: int
 
 
-class Alive(_Wire, tag=5, frozen=True):
+class SessionOk(_Wire, tag=5, frozen=True):
     """The session was renewed or closed, or the command has no result."""
 
 
-class Crowded(_Wire, tag=6, frozen=True):
+class SessionTableFull(_Wire, tag=6, frozen=True):
     """There is no room for another answer or another session, so nothing was done.
 
     There is room again when the client has acknowledged answers, or when other sessions have ended.
@@ -109,10 +109,18 @@ class Crowded(_Wire, tag=6, frozen=True):
     message: str
 
 
-class Invalid(_Wire, tag=7, frozen=True):
+class InvalidCommand(_Wire, tag=7, frozen=True):
     """The command is invalid and changed nothing."""
 
     message: str
 
 
-SessionAnswer = Opened | Done | UnknownSession | Forgotten | Alive | Crowded | Invalid
+SessionAnswer = (
+    SessionOpened
+    | Executed
+    | UnknownSession
+    | AlreadyAcknowledged
+    | SessionOk
+    | SessionTableFull
+    | InvalidCommand
+)

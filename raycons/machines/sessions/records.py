@@ -123,7 +123,7 @@ class Session:
         self._hold(number, len(stored) - _ANSWER_HEADER.size)
 
 
-def is_of_session(key: bytes) -> bool:
+def is_session_key(key: bytes) -> bool:
     """Whether a key of CURRENT belongs to a session."""
     return _SESSION <= key < _AFTER_ANSWERS
 

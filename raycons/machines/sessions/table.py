@@ -6,8 +6,8 @@ the replicated state, so answers survive a change of the leader.
 
 A session expires after its time to live without a command. Only replicated time counts: the time in
 each entry, which leaders measure with monotonic clocks. An expired session ends when the leader's
-`Expire` entry is applied, at the same point on every replica, unless one of its commands comes
-first.
+`ExpireSessions` entry is applied, at the same point on every replica, unless one of its commands
+comes first.
 """
 
 from __future__ import annotations
@@ -18,22 +18,22 @@ from typing import assert_never
 
 import msgspec
 
-from raycons.machines.contract import Client, Command, Live, Machine, State, Tell, Ticket
+from raycons.machines.contract import Client, Command, Live, Machine, Notify, State, Ticket
 from raycons.machines.sessions.commands import (
-    Alive,
-    Close,
-    Crowded,
-    Do,
-    Done,
-    Expire,
-    Forgotten,
-    Invalid,
+    AlreadyAcknowledged,
+    CloseSession,
+    Execute,
+    Executed,
+    ExpireSessions,
+    InternalCommand,
+    InvalidCommand,
     KeepAlive,
-    Open,
-    Opened,
-    Own,
+    OpenSession,
     SessionAnswer,
     SessionCommand,
+    SessionOk,
+    SessionOpened,
+    SessionTableFull,
     UnknownSession,
 )
 from raycons.machines.sessions.records import Session, SessionSettings, load_sessions
@@ -45,7 +45,7 @@ _NEVER_US = 2**63
 _MALFORMED = (msgspec.DecodeError, RecursionError)
 
 
-class Sessions:
+class SessionTable:
     """Passes each command of a session to `inner` exactly once; a `Machine`.
 
     Its commands are encoded `SessionCommand`s, and its answers `SessionAnswer`s. Queries go to
@@ -86,9 +86,11 @@ class Sessions:
             asked = self._decoder.decode(command.data)
         except _MALFORMED:
             return False
-        return type(asked) is Do and self._inner.prepare(command._replace(data=bytes(asked.body)))
+        return type(asked) is Execute and self._inner.prepare(
+            command._replace(data=bytes(asked.body))
+        )
 
-    def apply(self, command: Command, tell: Tell | None = None) -> bytes:
+    def apply(self, command: Command, tell: Notify | None = None) -> bytes:
         """Carry out an encoded `SessionCommand`; returns the encoded `SessionAnswer`.
 
         If the inner machine answers a new command early, so does the table.
@@ -96,8 +98,10 @@ class Sessions:
         try:
             asked = self._decoder.decode(command.data)
         except _MALFORMED as error:
-            return self._encoder.encode(Invalid(f"these bytes are no session command: {error}"))
-        if type(asked) is Do:
+            return self._encoder.encode(
+                InvalidCommand(f"these bytes are no session command: {error}")
+            )
+        if type(asked) is Execute:
             return self._do(asked, command, tell)
         return self._encoder.encode(self._carry_out(asked, command))
 
@@ -136,12 +140,12 @@ class Sessions:
         return self._inner.woken()
 
     def due(self, time_us: int) -> bytes | None:
-        """An `Expire` if a session has expired, else the inner machine's command."""
+        """An `ExpireSessions` if a session has expired, else the inner machine's command."""
         if time_us > self._first_end_us:
             # This time may be too early, because activity does not update it: compute it again.
             self._first_end_us = self._earliest_end_us()
             if time_us > self._first_end_us:
-                return self._encoder.encode(Expire(self._settings.expired_at_once))
+                return self._encoder.encode(ExpireSessions(self._settings.expired_at_once))
         body = self._inner.due(time_us)
         return None if body is None else self._own(body)
 
@@ -155,22 +159,24 @@ class Sessions:
         return self._inner.next_due_us(time_us)
 
     def _own(self, body: bytes) -> bytes:
-        return self._encoder.encode(Own(msgspec.Raw(body)))
+        return self._encoder.encode(InternalCommand(msgspec.Raw(body)))
 
     def liveness(self) -> Live:
         """See Machine: all records of the table belong to the logical state."""
         return self._inner.liveness()
 
-    def _do(self, do: Do, command: Command, tell: Tell | None) -> bytes:
+    def _do(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
         session = self._sessions.get(do.session)
         if session is None:
             return self._encoder.encode(UnknownSession(do.session))
         if do.number < 1:
-            return self._encoder.encode(Invalid(f"commands are numbered from 1, not {do.number}"))
+            return self._encoder.encode(
+                InvalidCommand(f"commands are numbered from 1, not {do.number}")
+            )
         session.refresh(do.acknowledged, command.time_us)
         if do.number < session.mark:
             session.save()
-            return self._encoder.encode(Forgotten(do.number))
+            return self._encoder.encode(AlreadyAcknowledged(do.number))
         answer = session.recall(do.number)
         if answer is not None:
             session.save()
@@ -178,7 +184,7 @@ class Sessions:
         if session.held_bytes >= self._settings.max_unacknowledged_bytes:
             session.save()
             return self._encoder.encode(
-                Crowded(
+                SessionTableFull(
                     f"session {do.session} holds {session.held_bytes} bytes of answers "
                     f"from number {session.mark} on; acknowledge some first"
                 )
@@ -191,13 +197,15 @@ class Sessions:
         return answer
 
     def _done(self, body: bytes) -> bytes:
-        return self._encoder.encode(Done(msgspec.Raw(body)))
+        return self._encoder.encode(Executed(msgspec.Raw(body)))
 
     def _carry_out(
-        self, asked: Open | KeepAlive | Close | Expire | Own, command: Command
+        self,
+        asked: OpenSession | KeepAlive | CloseSession | ExpireSessions | InternalCommand,
+        command: Command,
     ) -> SessionAnswer:
         match asked:
-            case Open():
+            case OpenSession():
                 return self._open(asked, command)
             case KeepAlive(id, acknowledged):
                 session = self._sessions.get(id)
@@ -205,32 +213,36 @@ class Sessions:
                     return UnknownSession(id)
                 session.refresh(acknowledged, command.time_us)
                 session.save()
-                return Alive()
-            case Close(id):
+                return SessionOk()
+            case CloseSession(id):
                 session = self._sessions.get(id)
                 if session is not None:
                     self._end(session)
-                return Alive()
-            case Expire(limit):
+                return SessionOk()
+            case ExpireSessions(limit):
                 self._expire(limit, command.time_us)
-                return Alive()
-            case Own(body):
+                return SessionOk()
+            case InternalCommand(body):
                 inner = command._replace(data=bytes(body))
-                return Done(msgspec.Raw(self._inner.apply(inner)))
+                return Executed(msgspec.Raw(self._inner.apply(inner)))
             case _:
                 assert_never(asked)
 
-    def _open(self, asked: Open, command: Command) -> Opened | Crowded | Invalid:
+    def _open(
+        self, asked: OpenSession, command: Command
+    ) -> SessionOpened | SessionTableFull | InvalidCommand:
         if len(asked.nonce) != _NONCE_BYTES:
-            return Invalid(f"a nonce has {_NONCE_BYTES} bytes, not {len(asked.nonce)}")
+            return InvalidCommand(f"a nonce has {_NONCE_BYTES} bytes, not {len(asked.nonce)}")
         if math.isnan(asked.ttl_s) or asked.ttl_s <= 0:
-            return Invalid(f"a time to live is more than 0 s, not {asked.ttl_s}")
+            return InvalidCommand(f"a time to live is more than 0 s, not {asked.ttl_s}")
         session = self._by_nonce.get(asked.nonce)
         if session is not None:
             session.refresh(0, command.time_us)
         else:
             if len(self._sessions) >= self._settings.max_sessions:
-                return Crowded(f"{len(self._sessions)} sessions are open, which is the limit")
+                return SessionTableFull(
+                    f"{len(self._sessions)} sessions are open, which is the limit"
+                )
             ttl_s = min(max(asked.ttl_s, self._settings.min_ttl_s), self._settings.max_ttl_s)
             ttl_us = round(ttl_s * 1e6)
             session = Session(self._state, command.index, asked.nonce, ttl_us, command.time_us)
@@ -238,7 +250,7 @@ class Sessions:
             self._by_nonce[session.nonce] = session
             self._first_end_us = min(self._first_end_us, session.ends_us)
         session.save()
-        return Opened(session.id, session.ttl_us / 1e6)
+        return SessionOpened(session.id, session.ttl_us / 1e6)
 
     def _expire(self, limit: int, time_us: int) -> None:
         over = [session for session in self._sessions.values() if session.ends_us < time_us]

@@ -22,7 +22,7 @@ MAX_BUNDLE_BYTES = 2 * 1024 * 1024
 MESSAGE_BYTES = 64  # the maximum size of a message without its keys and values
 
 
-def bundles(messages: list[Message]) -> list[Bundle]:
+def pack_bundles(messages: list[Message]) -> list[Bundle]:
     """The messages in as few bundles as possible, each well below the transport's size limit."""
     if len(messages) == 1:
         return [Bundle(tuple(messages))]

@@ -43,14 +43,23 @@ from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.caspaxos.transition import Decided, GaveUp
 from raycons.consensus.quorum import QuorumSystem, ReplicaId
 from raycons.member.caspaxos.copying import RegisterCopier
-from raycons.member.caspaxos.ledger import KnownConfiguration, Ledger
+from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage
 from raycons.member.caspaxos.reconfiguring import CONFIGURATION_KEY, COPY, Reconfigure
-from raycons.member.ports import Ports
-from raycons.member.protocol import Action, Add, Code, Manage, Managed, Refused, Remove, Reserve
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import (
+    Action,
+    AddLearner,
+    ChangeMembership,
+    MembershipChanged,
+    RefusalCode,
+    Refused,
+    RemoveReplica,
+    ReserveId,
+)
 from raycons.transport.contract import ClientId
 
 
-class _Order(NamedTuple):
+class _RequestedChange(NamedTuple):
     """A change that a client requested."""
 
     client: ClientId
@@ -60,14 +69,14 @@ class _Order(NamedTuple):
     finished: Callable[[Configuration], bool]
 
 
-class Electorate:
+class ConfigurationManager:
     """The configuration known to one member, and the changes that it makes."""
 
     def __init__(
         self,
-        ledger: Ledger,
+        ledger: RegisterStorage,
         proposer: Proposer,
-        ports: Ports,
+        ports: EnginePorts,
         settings: RegisterSettings,
         random: Random,
         adopted: Callable[[KnownConfiguration], None],
@@ -81,8 +90,10 @@ class Electorate:
         self._random = random
         self._adopted = adopted
         self._effects: list[Send] = []
-        self._under_way: dict[Reconfigure, _Order] = {}
-        self._in_joint_epoch: list[_Order] = []  # chosen, but the joint epoch has not ended
+        self._under_way: dict[Reconfigure, _RequestedChange] = {}
+        self._in_joint_epoch: list[
+            _RequestedChange
+        ] = []  # chosen, but the joint epoch has not ended
         self._copier: RegisterCopier | None = None
         self._due = NEVER  # when to continue another member's change, or to restart a step
 
@@ -102,21 +113,21 @@ class Electorate:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def manage(self, client: ClientId, message: Manage, now: float) -> None:
+    def manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         """Handle a client's request for a change."""
         configuration = self.configuration
         action = message.action
-        refusal: tuple[Code, str] | None = None
-        if not isinstance(action, Reserve | Add | Remove):
+        refusal: tuple[RefusalCode, str] | None = None
+        if not isinstance(action, ReserveId | AddLearner | RemoveReplica):
             text = "members of a cluster of registers are all alike: there is no leader to choose"
-            refusal = Code.INVALID, text
+            refusal = RefusalCode.INVALID, text
         elif self._id not in configuration.ids:
-            refusal = Code.UNAVAILABLE, "this member is not part of the cluster (any more)"
+            refusal = RefusalCode.UNAVAILABLE, "this member is not part of the cluster (any more)"
         elif message.based_on != self.epoch:
             text = f"the configuration has epoch {self.epoch}, not {message.based_on}"
-            refusal = Code.CONFIGURATION_CHANGED, text
+            refusal = RefusalCode.CONFIGURATION_CHANGED, text
         elif configuration.joint or self._under_way:
-            refusal = Code.CHANGE_IN_PROGRESS, "another change has not finished"
+            refusal = RefusalCode.CHANGE_IN_PROGRESS, "another change has not finished"
         else:
             refusal = self._order(client, message.request, action, now)
         if refusal is not None:
@@ -124,20 +135,24 @@ class Electorate:
             self._ports.respond(client, Refused(message.request, code, 0, text))
 
     def _order(
-        self, client: ClientId, request: int, action: Reserve | Add | Remove, now: float
-    ) -> tuple[Code, str] | None:
+        self,
+        client: ClientId,
+        request: int,
+        action: ReserveId | AddLearner | RemoveReplica,
+        now: float,
+    ) -> tuple[RefusalCode, str] | None:
         configuration = self.configuration
         try:
-            successor = successor_of(configuration, action)
+            successor = next_configuration(configuration, action)
         except membership.BadChange as error:
             return _CODES[error.code], str(error)
-        finished: Callable[[Configuration], bool] = _at_once
-        value = configuration.next_id if isinstance(action, Reserve) else action.id
-        if isinstance(action, Remove):
-            finished = partial(_is_without, action.id)
+        finished: Callable[[Configuration], bool] = _always
+        value = configuration.next_id if isinstance(action, ReserveId) else action.id
+        if isinstance(action, RemoveReplica):
+            finished = partial(_excludes, action.id)
         asked = Reconfigure(self.epoch, successor, self._random.getrandbits(48))
         self._proposer.submit(CONFIGURATION_KEY, asked, now)
-        self._under_way[asked] = _Order(client, request, successor, value, finished)
+        self._under_way[asked] = _RequestedChange(client, request, successor, value, finished)
         return None
 
     # --- chosen values ----------------------------------------------------------------------------
@@ -167,9 +182,9 @@ class Electorate:
             self._watch(now, at_once=True)
         else:
             text = "the configuration was changed meanwhile"
-            refused = Refused(order.request, Code.CONFIGURATION_CHANGED, 0, text)
+            refused = Refused(order.request, RefusalCode.CONFIGURATION_CHANGED, 0, text)
             if effect.repeated:  # the first attempt may have succeeded, with later changes since
-                refused = Refused(order.request, Code.LEADERSHIP_LOST, 0, text)
+                refused = Refused(order.request, RefusalCode.LEADERSHIP_LOST, 0, text)
             self._ports.respond(order.client, refused)
 
     def _copied(self, key: Key) -> None:
@@ -183,7 +198,7 @@ class Electorate:
             return
         order = self._under_way.pop(effect.request, None)
         if order is not None:
-            code = Code.UNAVAILABLE if effect.harmless else Code.LEADERSHIP_LOST
+            code = RefusalCode.UNAVAILABLE if effect.harmless else RefusalCode.LEADERSHIP_LOST
             refused = Refused(order.request, code, 0, "no quorum answered in time")
             self._ports.respond(order.client, refused)
 
@@ -201,10 +216,10 @@ class Electorate:
         self._ports.event("configuration", {**fields, "voters": sorted(configuration.voters)})
 
     def _answer_finished(self) -> None:
-        still: list[_Order] = []
+        still: list[_RequestedChange] = []
         for order in self._in_joint_epoch:
             if order.finished(self.configuration):
-                managed = Managed(order.request, self.epoch, order.value)
+                managed = MembershipChanged(order.request, self.epoch, order.value)
                 self._ports.respond(order.client, managed)
             else:
                 still.append(order)
@@ -272,26 +287,26 @@ class Electorate:
 
 
 _CODES = {
-    "no-such-member": Code.NO_SUCH_MEMBER,
-    "last-voter": Code.LAST_VOTER,
-    "invalid": Code.INVALID,
+    "no-such-member": RefusalCode.NO_SUCH_MEMBER,
+    "last-voter": RefusalCode.LAST_VOTER,
+    "invalid": RefusalCode.INVALID,
 }
 
 
-def successor_of(configuration: Configuration, action: Action) -> Configuration:
+def next_configuration(configuration: Configuration, action: Action) -> Configuration:
     """The configuration after `action`; it is joint if the voters change.
 
     Raises BadChange if the action is invalid.
     """
     match action:
-        case Reserve():
+        case ReserveId():
             return membership.reserve(configuration)
-        case Add(id, nonce, host, voter, replaces):
+        case AddLearner(id, nonce, host, voter, replaces):
             role = Role.JOINING if voter else Role.LEARNER
             joiner = Peer(id, nonce, role, replaces=replaces, host=host)
             added = membership.add(configuration, joiner)
             return membership.promote(added, id) if voter else added
-        case Remove(id):
+        case RemoveReplica(id):
             return membership.remove(configuration, id)
         case _:
             raise AssertionError(f"{action} changes no configuration")
@@ -306,9 +321,9 @@ def quorums_of(configuration: Configuration, id: ReplicaId) -> QuorumSystem | No
     return configuration.quorums if id in configuration.ids else None
 
 
-def _at_once(_: Configuration) -> bool:
+def _always(_: Configuration) -> bool:
     return True
 
 
-def _is_without(id: ReplicaId, configuration: Configuration) -> bool:
+def _excludes(id: ReplicaId, configuration: Configuration) -> bool:
     return not configuration.joint and id not in configuration.ids

@@ -55,24 +55,32 @@ from raycons.consensus.paxos.caspaxos.rounds import ProposerState
 from raycons.consensus.paxos.caspaxos.transition import Change, Decided, Deleted, GaveUp
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.settings import KeyValueSettings
-from raycons.machines.register import REMEDY, Registry, Request, Settle
-from raycons.member.caspaxos.bundles import bundles
-from raycons.member.caspaxos.electorate import Electorate, quorums_of
-from raycons.member.caspaxos.holdings import holdings
-from raycons.member.caspaxos.ledger import KnownConfiguration, Ledger, bootstrap
+from raycons.machines.register import REMEDY, Quiesce, RegisterMachine, Request
+from raycons.member.caspaxos.bundles import pack_bundles
+from raycons.member.caspaxos.electorate import ConfigurationManager, quorums_of
+from raycons.member.caspaxos.holdings import list_registers
+from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage, bootstrap
 from raycons.member.caspaxos.reconfiguring import Reconfigure, reconfigure
-from raycons.member.caspaxos.service import Service
+from raycons.member.caspaxos.service import RegisterService
 from raycons.member.caspaxos.tombstones import Tombstones
 from raycons.member.contract import Addresses
-from raycons.member.ports import Ports
-from raycons.member.protocol import Code, Inspect, Inspected, Manage, Read, Refused, Submit
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import (
+    ChangeMembership,
+    GetStatus,
+    Read,
+    RefusalCode,
+    Refused,
+    StatusReply,
+    Submit,
+)
 from raycons.store.contract import Store
 from raycons.store.openings import incarnation
 from raycons.transport.contract import ClientId
 
 __all__ = ["RegisterEngine", "bootstrap"]
 
-COLLECT = Settle("collect")
+COLLECT = Quiesce("collect")
 # Messages that must wait for the disk. They include configurations: if a member sent one, forgot it
 # in a crash, and used the previous one again, it could agree to an erasure that the others do not
 # expect.
@@ -84,7 +92,7 @@ _encode = msgspec.msgpack.Encoder().encode
 class RegisterTransition:
     """The `Transition` of all registers: the configuration's, and those of keys."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: RegisterMachine) -> None:
         self._registry = registry
 
     def change(self, value: bytes, erased: Stamp, round: int, requests: Sequence[Any]) -> Change:
@@ -116,7 +124,7 @@ class RegisterEngine:
         *,
         group: int,
         store: Store,
-        ports: Ports,
+        ports: EnginePorts,
         key_value: KeyValueSettings,
         registers: RegisterSettings,
         random: Random,
@@ -130,11 +138,11 @@ class RegisterEngine:
         self.state = None  # a deletion replaces the value
         self._store = store
         self._ports = ports
-        self._ledger = Ledger(store, group)
+        self._ledger = RegisterStorage(store, group)
         self.identity = self._ledger.identity
         self.id = self.identity.id
         known = self._ledger.known
-        registry = Registry(key_value, registers)
+        registry = RegisterMachine(key_value, registers)
         registry.highest = self._ledger.acceptor.erased
         self.acceptor = Acceptor(self._ledger, self._ledger.acceptor, known.epoch)
         self.proposer = Proposer(
@@ -148,7 +156,7 @@ class RegisterEngine:
             quorums_of(known.configuration, self.id),
         )
         self.collector = Collector(self.proposer, COLLECT, random.getrandbits(40))
-        self._service = Service(
+        self._service = RegisterService(
             self.id,
             self.proposer,
             registry,
@@ -156,7 +164,7 @@ class RegisterEngine:
             incarnation(store),
             key_value.max_queries_bytes,
         )
-        self.electorate = Electorate(
+        self.electorate = ConfigurationManager(
             self._ledger, self.proposer, ports, registers, random, self._adopted
         )
         self.electorate.opened(now)
@@ -197,23 +205,23 @@ class RegisterEngine:
                 self._service.submit(client, message, now)
             case Read():
                 self._service.read(client, message, now)
-            case Manage():
+            case ChangeMembership():
                 self.electorate.manage(client, message, now)
-            case Inspect():
+            case GetStatus():
                 self._inspect(client, message, now)
             case _:
                 self.messages_ignored += 1
 
-    def _inspect(self, client: ClientId, message: Inspect, now: float) -> None:
+    def _inspect(self, client: ClientId, message: GetStatus, now: float) -> None:
         if message.digest:
             text = f"a digest of the whole state is not possible in this cluster: {REMEDY}"
-            self._ports.respond(client, Refused(message.request, Code.INVALID, 0, text))
+            self._ports.respond(client, Refused(message.request, RefusalCode.INVALID, 0, text))
             return
         status = self.status(now)
         if message.behind is not None:
             self._write()  # because the store lists the keys
-            status["registers"] = holdings(self._ledger, message.behind)
-        self._ports.respond(client, Inspected(message.request, _encode(status)))
+            status["registers"] = list_registers(self._ledger, message.behind)
+        self._ports.respond(client, StatusReply(message.request, _encode(status)))
 
     def update_addresses(self, addresses: Addresses) -> None:
         """See GroupEngine."""
@@ -317,7 +325,7 @@ class RegisterEngine:
             return
         out, self._out = self._out, {}
         for to, messages in out.items():
-            for bundle in bundles(messages):
+            for bundle in pack_bundles(messages):
                 self._ports.send(to, bundle)
         self._ports.flush()
 

@@ -7,17 +7,19 @@ from itertools import islice
 
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.paxos.messages import Ballot
-from raycons.member.caspaxos.ledger import Ledger
+from raycons.member.caspaxos.ledger import RegisterStorage
 
 PAGE_REGISTERS = 1024
 PAGE_BYTES = 4 * 1024 * 1024  # of values in a page, which has at least one register
 
-Holding = tuple[Key, Ballot, bool, bytes]  # accepted ballot, whether deleted, digest of the bytes
+RegisterRow = tuple[
+    Key, Ballot, bool, bytes
+]  # accepted ballot, whether deleted, digest of the bytes
 
 
-def holdings(ledger: Ledger, behind: Key) -> list[Holding]:
+def list_registers(ledger: RegisterStorage, behind: Key) -> list[RegisterRow]:
     """The next registers after key `behind`; empty: there are no more. Call it between turns."""
-    found: list[Holding] = []
+    found: list[RegisterRow] = []
     size_bytes = 0
     for key in islice(ledger.keys(behind), PAGE_REGISTERS):
         register = ledger.get(key)

@@ -23,8 +23,8 @@ from raycons.consensus.paxos.caspaxos.messages import Epoch, Key
 from raycons.consensus.paxos.caspaxos.rounds import ProposerState
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import StoreCorrupt
-from raycons.member.storage.layout import Identity, Keys
-from raycons.store.contract import Batch, Space, Store, after
+from raycons.member.storage.layout import GroupKeys, ReplicaIdentity
+from raycons.store.contract import Batch, Space, Store, prefix_end
 
 T = TypeVar("T")
 
@@ -52,32 +52,32 @@ def bootstrap(
 
     Raises StoreCorrupt if `store` already has records of the group.
     """
-    keys = Keys(group)
+    keys = GroupKeys(group)
     if store.get(Space.META, keys.identity) is not None:
         raise StoreCorrupt(f"the store holds a replica of group {group} already")
     epoch = 1 if configuration.peers else 0
     batch = Batch()
-    batch.put(Space.META, keys.identity, _encode(Identity(id, nonce, "caspaxos")))
+    batch.put(Space.META, keys.identity, _encode(ReplicaIdentity(id, nonce, "caspaxos")))
     known = KnownConfiguration(epoch, configuration)
     batch.put(Space.META, _configuration_key(keys), _encode(known))
     store.write(batch)
 
 
-class Ledger:
+class RegisterStorage:
     """The records of one member; implements `Registers`.
 
     Raises StoreCorrupt if required records are missing or cannot be decoded.
     """
 
     def __init__(self, store: Store, group: int) -> None:
-        keys = Keys(group)
+        keys = GroupKeys(group)
         self._store = store
         self._prefix = keys.log
         self._keys = keys
         self._configuration_key = _configuration_key(keys)
         self._proposer_key = keys.log + b"proposer"
         self._acceptor_key = keys.log + b"acceptor"
-        self.identity = self._must_read(keys.identity, Identity)
+        self.identity = self._must_read(keys.identity, ReplicaIdentity)
         self.known = self._must_read(self._configuration_key, KnownConfiguration)
         self.proposer = self._read(self._proposer_key, ProposerState) or ProposerState()
         self.acceptor = self._read(self._acceptor_key, AcceptorState) or AcceptorState()
@@ -136,7 +136,7 @@ class Ledger:
     def _scan(self, space: Space, behind: Key) -> Iterator[Key]:
         assert not self._changed
         start = self._prefix + behind + b"\x00"
-        for key, _ in self._store.scan(space, start, after(self._prefix)):
+        for key, _ in self._store.scan(space, start, prefix_end(self._prefix)):
             yield key[len(self._prefix) :]
 
     # --- other records ----------------------------------------------------------------------------
@@ -187,5 +187,5 @@ class Ledger:
                 del self._cached[next(iter(self._cached))]
 
 
-def _configuration_key(keys: Keys) -> bytes:
+def _configuration_key(keys: GroupKeys) -> bytes:
     return keys.log + b"configuration"

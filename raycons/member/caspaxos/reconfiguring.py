@@ -8,11 +8,11 @@ import msgspec
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.paxos.caspaxos.messages import Epoch, Key
-from raycons.machines.register import Settle
+from raycons.machines.register import Quiesce
 from raycons.member.caspaxos.ledger import KnownConfiguration
 
 CONFIGURATION_KEY: Key = b""
-COPY = Settle("copy")
+COPY = Quiesce("copy")
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(KnownConfiguration).decode

@@ -17,13 +17,13 @@ from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.paxos.caspaxos.transition import Decided, GaveUp
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import DOUBTFUL, FORGOTTEN, Failed, Operations, Queries, Range
-from raycons.machines.kv.mvcc.ranges import answered_at_once
-from raycons.machines.kv.settings import invalid
-from raycons.machines.register import Registry, Request
+from raycons.machines.kv.mvcc.ranges import results_that_fit
+from raycons.machines.kv.settings import invalid_failure
+from raycons.machines.register import RegisterMachine, Request
 from raycons.machines.sessions import commands as sessions
 from raycons.member.contract import Addresses
-from raycons.member.ports import Ports
-from raycons.member.protocol import NO_LOG, Answer, Code, Leader, Read, Refused, Submit
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import NO_LOG, Answer, LeaderHint, Read, RefusalCode, Refused, Submit
 from raycons.member.serving.applier import MACHINE
 from raycons.transport.contract import ClientId
 
@@ -37,7 +37,7 @@ _decode_queries = msgspec.msgpack.Decoder(Queries).decode
 _MALFORMED = (msgspec.DecodeError, RecursionError)
 
 
-class Frame:
+class OperationBatch:
     """Operations that arrived together and are answered together."""
 
     __slots__ = ("client", "left", "lost", "reads", "request", "results", "touched")
@@ -52,15 +52,15 @@ class Frame:
         self.touched = False  # whether some operation was or may have been carried out
 
 
-class Service:
+class RegisterService:
     """Handles clients' messages at one member."""
 
     def __init__(
         self,
         id: ReplicaId,
         proposer: Proposer,
-        registry: Registry,
-        ports: Ports,
+        registry: RegisterMachine,
+        ports: EnginePorts,
         incarnation: int,
         max_queries_bytes: int,
     ) -> None:
@@ -70,7 +70,7 @@ class Service:
         self._proposer = proposer
         self._registry = registry
         self._ports = ports
-        self._clients: dict[ClientId, dict[Frame, list[tuple[bytes, Request]]]] = {}
+        self._clients: dict[ClientId, dict[OperationBatch, list[tuple[bytes, Request]]]] = {}
         self._addresses: Addresses = ()
         # Makes session numbers unique: no other process has both the same id and incarnation.
         self._process = (id % 2**12) << 14 | incarnation % 2**14
@@ -105,8 +105,8 @@ class Service:
         for client in self._clients:
             self._ports.respond(client, self._introduction())
 
-    def _introduction(self) -> Leader:
-        return Leader(0, self._id if self.serves else 0, self._addresses, NO_LOG)
+    def _introduction(self) -> LeaderHint:
+        return LeaderHint(0, self._id if self.serves else 0, self._addresses, NO_LOG)
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -118,22 +118,24 @@ class Service:
             command = _decode_command(message.payload)
         except _MALFORMED as error:
             text = f"these bytes are no session command: {error}"
-            self._answer(client, message.request, sessions.Invalid(text))
+            self._answer(client, message.request, sessions.InvalidCommand(text))
             return
         match command:
-            case sessions.Do(session=0):
+            case sessions.Execute(session=0):
                 self._answer(client, message.request, sessions.UnknownSession(0))
-            case sessions.Do(session, number, acknowledged, body):
+            case sessions.Execute(session, number, acknowledged, body):
                 operations = self._operations(bytes(body))
                 identity = (session, number, acknowledged)
                 self._begin(client, message.request, operations, identity, now)
-            case sessions.Open(_, ttl_s):
-                self._answer(client, message.request, sessions.Opened(self._new_session(), ttl_s))
-            case sessions.KeepAlive() | sessions.Close():
-                self._answer(client, message.request, sessions.Alive())
+            case sessions.OpenSession(_, ttl_s):
+                self._answer(
+                    client, message.request, sessions.SessionOpened(self._new_session(), ttl_s)
+                )
+            case sessions.KeepAlive() | sessions.CloseSession():
+                self._answer(client, message.request, sessions.SessionOk())
             case _:
                 text = "only a group with a log has commands of its own"
-                self._answer(client, message.request, sessions.Invalid(text))
+                self._answer(client, message.request, sessions.InvalidCommand(text))
 
     def read(self, client: ClientId, message: Read, now: float) -> None:
         """Handle reads. Stale reads are no different, because a member has no cheaper copy."""
@@ -142,25 +144,25 @@ class Service:
         try:
             queries: Sequence[Range | Failed] = _decode_queries(message.payload)
         except _MALFORMED as error:
-            queries = (invalid(f"these bytes are no ranges: {error}"),)
+            queries = (invalid_failure(f"these bytes are no ranges: {error}"),)
         self._begin(client, message.request, queries, None, now)
 
     def _operations(self, body: bytes) -> Sequence[Any]:
         try:
             return _decode_operations(body)
         except _MALFORMED:
-            return (invalid("these bytes are no operations"),)
+            return (invalid_failure("these bytes are no operations"),)
 
     def _welcome(self, client: ClientId, message: Submit | Read) -> bool:
         if message.machine != MACHINE:
             text = f"there is no state machine {message.machine} in this group, only {MACHINE}"
-            self._refuse(client, message.request, Code.INVALID, text)
+            self._refuse(client, message.request, RefusalCode.INVALID, text)
         elif not self.serves:
             text = "this member is not part of the cluster (any more, or yet)"
-            self._refuse(client, message.request, Code.NOT_LEADER, text)
+            self._refuse(client, message.request, RefusalCode.NOT_LEADER, text)
         elif self._proposer.waiting >= MAX_WAITING:
             text = f"its limit is {MAX_WAITING} waiting operations"
-            self._refuse(client, message.request, Code.OVERLOADED, text)
+            self._refuse(client, message.request, RefusalCode.OVERLOADED, text)
         else:
             return True
         return False
@@ -178,7 +180,7 @@ class Service:
         Accept all operations or none, because the client retries the whole frame. So a frame can
         exceed the limit for one key, if there was any room.
         """
-        frame = Frame(client, request, len(operations), identity is None)
+        frame = OperationBatch(client, request, len(operations), identity is None)
         session, number, acknowledged = identity or (0, 0, 0)
         begun: list[tuple[bytes, Request]] = []
         for place, operation in enumerate(operations):
@@ -194,7 +196,7 @@ class Service:
             if self._proposer.crowded(operation.key, reads=not own):
                 limit = self._proposer.settings.max_waiting
                 text = f"its limit is {limit} waiting operations for one key"
-                self._refuse(client, request, Code.OVERLOADED, text)
+                self._refuse(client, request, RefusalCode.OVERLOADED, text)
                 return
             begun.append((operation.key, asked))
         for key, asked in begun:
@@ -224,7 +226,7 @@ class Service:
         frame.touched = frame.touched or not effect.harmless
         self._count_down(frame)
 
-    def _count_down(self, frame: Frame) -> None:
+    def _count_down(self, frame: OperationBatch) -> None:
         frame.left -= 1
         if not frame.left:
             frames = self._clients.get(frame.client)
@@ -232,17 +234,17 @@ class Service:
                 frames.pop(frame, None)
             self._finish(frame)
 
-    def _finish(self, frame: Frame) -> None:
+    def _finish(self, frame: OperationBatch) -> None:
         client, request = frame.client, frame.request
         if frame.lost and frame.touched and not frame.reads:
-            self._refuse(client, request, Code.LEADERSHIP_LOST, "no quorum answered in time")
+            self._refuse(client, request, RefusalCode.LEADERSHIP_LOST, "no quorum answered in time")
         elif frame.lost:
-            self._refuse(client, request, Code.UNAVAILABLE, "no quorum answered in time")
+            self._refuse(client, request, RefusalCode.UNAVAILABLE, "no quorum answered in time")
         elif frame.reads:
-            results = answered_at_once(frame.results, self._max_queries_bytes)
+            results = results_that_fit(frame.results, self._max_queries_bytes)
             self._ports.respond(client, Answer(request, _encode(results)))
         else:
-            self._answer(client, request, sessions.Done(msgspec.Raw(_encode(frame.results))))
+            self._answer(client, request, sessions.Executed(msgspec.Raw(_encode(frame.results))))
 
     # --- helpers ----------------------------------------------------------------------------------
 
@@ -261,5 +263,5 @@ class Service:
     def _answer(self, client: ClientId, request: int, answer: sessions.SessionAnswer) -> None:
         self._ports.respond(client, Answer(request, _encode(answer)))
 
-    def _refuse(self, client: ClientId, request: int, code: Code, text: str) -> None:
+    def _refuse(self, client: ClientId, request: int, code: RefusalCode, text: str) -> None:
         self._ports.respond(client, Refused(request, code, 0, text))

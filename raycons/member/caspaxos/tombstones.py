@@ -15,12 +15,12 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER
 from raycons.consensus.paxos.caspaxos.collection import COLLECTED_AT_ONCE, Collector
 from raycons.consensus.paxos.caspaxos.messages import Key
-from raycons.member.caspaxos.ledger import Ledger
+from raycons.member.caspaxos.ledger import RegisterStorage
 
-LONGEST_PAUSE = 16  # times `after_s`, between attempts while a member is unreachable
+MAX_BACKOFF = 16  # times `after_s`, between attempts while a member is unreachable
 
 
-class _Waiting(NamedTuple):
+class _PendingTombstone(NamedTuple):
     due: float
     attempts: int  # that failed
 
@@ -28,13 +28,15 @@ class _Waiting(NamedTuple):
 class Tombstones:
     """The tombstones that this member knows. Each turn handles only some of them."""
 
-    def __init__(self, ledger: Ledger, collector: Collector, after_s: float, now: float) -> None:
+    def __init__(
+        self, ledger: RegisterStorage, collector: Collector, after_s: float, now: float
+    ) -> None:
         """`after_s` is the age at which a tombstone is collected."""
         self._ledger = ledger
         self._collector = collector
         self._after_s = after_s
         self._id = ledger.identity.id
-        self._known: dict[Key, _Waiting] = {}
+        self._known: dict[Key, _PendingTombstone] = {}
         self._queue: list[tuple[float, Key]] = []  # when each is or was due
         self._collecting: dict[Key, None] = {}
         self._looked_behind: Key = b""  # how far the disk was scanned
@@ -50,7 +52,7 @@ class Tombstones:
         self._wait(key, now + self._after_s, 0)
 
     def _wait(self, key: Key, due: float, attempts: int) -> None:
-        self._known[key] = _Waiting(due, attempts)
+        self._known[key] = _PendingTombstone(due, attempts)
         heappush(self._queue, (due, key))
         self.due = min(self.due, due)
 
@@ -87,10 +89,10 @@ class Tombstones:
         for key in found:
             if key not in self._known:
                 soon = self._is_own(key)
-                self._wait(key, now + self._after_s * (1 if soon else LONGEST_PAUSE), 0)
+                self._wait(key, now + self._after_s * (1 if soon else MAX_BACKOFF), 0)
         through = len(found) < COLLECTED_AT_ONCE
         self._looked_behind = b"" if through else found[-1]
-        self._look_at = now + self._after_s * (LONGEST_PAUSE if through else 1)
+        self._look_at = now + self._after_s * (MAX_BACKOFF if through else 1)
 
     def note_end(self, now: float) -> None:
         """After a collection, schedule the remaining tombstones again, with longer pauses."""
@@ -99,7 +101,7 @@ class Tombstones:
         for key in self._collecting:
             attempts = self._known.pop(key).attempts
             if self._is_tombstone(key):
-                pause_s = self._after_s * min(2**attempts, LONGEST_PAUSE)
+                pause_s = self._after_s * min(2**attempts, MAX_BACKOFF)
                 self._wait(key, now + pause_s, attempts + 1)
         self._collecting = {}
         self.due = self._next()

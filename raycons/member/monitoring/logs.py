@@ -17,7 +17,7 @@ FORMAT = "%(asctime)s %(levelname)s %(name)s pid=%(process)d %(message)s"
 LASTS_S = 60.0  # between two equal lines about the same condition, at most
 
 
-class Once(logging.Filter):
+class RepeatFilter(logging.Filter):
     """Leaves out a line that the same statement has written before, for as long as it repeats."""
 
     def __init__(self) -> None:
@@ -49,20 +49,20 @@ def log_to_file(name: str) -> Path | None:
     formatter = logging.Formatter(FORMAT)
     screen = logging.StreamHandler()
     screen.setFormatter(formatter)
-    screen.addFilter(Once())
-    directory = ray_logs()
+    screen.addFilter(RepeatFilter())
+    directory = ray_log_directory()
     if directory is not None:
         path = directory / f"raycons-{name.replace('/', '-')}.log"
         file = logging.FileHandler(path)  # opened at once, with the mode that Ray's logs have
         file.setFormatter(formatter)
-        file.addFilter(Once())
+        file.addFilter(RepeatFilter())
         logger.addHandler(file)
         screen.setLevel(logging.ERROR)
     logger.addHandler(screen)
     return path if directory is not None else None
 
 
-def ray_logs() -> Path | None:
+def ray_log_directory() -> Path | None:
     """Ray's log directory on this node, or None if unknown."""
     import ray
 

@@ -16,10 +16,10 @@ from raycons.consensus.raft import messages as raft
 HEARTBEAT = "heartbeat"  # the first word for the most frequent messages
 
 
-def words_of(message: Any) -> str:
+def describe_message(message: Any) -> str:
     """A short description of a message.
 
-    >>> words_of(raft.PreVoteReply(2, 3, True))
+    >>> describe_message(raft.PreVoteReply(2, 3, True))
     'would vote in term 3'
     """
     word = _WORDS.get(type(message))
@@ -28,10 +28,10 @@ def words_of(message: Any) -> str:
     return re.sub(r"(?<=[a-z])(?=[A-Z])", " ", type(message).__name__).lower()
 
 
-def term_of(term: Term) -> str:
+def format_term(term: Term) -> str:
     """A readable term; a ballot consists of its round and its proposer.
 
-    >>> term_of(7), term_of((2 << 32) + 3)
+    >>> format_term(7), format_term((2 << 32) + 3)
     ('7', '2.3')
     """
     return f"{round_of(term)}.{owner_of(term)}" if round_of(term) else str(term)
@@ -56,7 +56,7 @@ def _append(message: raft.Append) -> str:
 
 
 def _bundle(message: caspaxos.Bundle) -> str:
-    first = words_of(message.messages[0]) if message.messages else "nothing"
+    first = describe_message(message.messages[0]) if message.messages else "nothing"
     more = len(message.messages) - 1
     return f"{first}, and {more} more" if more > 0 else first
 
@@ -73,11 +73,11 @@ _WORDS: dict[type, Callable[[Any], str]] = {
     raft.AppendRejected: lambda m: f"do not have {m.previous}",
     raft.Heartbeat: lambda m: f"{HEARTBEAT} {m.round}",
     raft.HeartbeatReply: lambda m: f"{HEARTBEAT} {m.round} heard",
-    multipaxos.Ask: lambda m: f"would you promise {term_of(m.ballot)}?",
+    multipaxos.Ask: lambda m: f"would you promise {format_term(m.ballot)}?",
     multipaxos.AskReply: lambda m: f"would{'' if m.granted else ' not'} promise",
-    multipaxos.Prepare: lambda m: f"prepare {term_of(m.ballot)}",
-    multipaxos.Promise: lambda m: f"promise {term_of(m.ballot)}",
-    multipaxos.Refused: lambda m: f"refused, promised {term_of(m.promised)}",
+    multipaxos.Prepare: lambda m: f"prepare {format_term(m.ballot)}",
+    multipaxos.Promise: lambda m: f"promise {format_term(m.ballot)}",
+    multipaxos.Refused: lambda m: f"refused, promised {format_term(m.promised)}",
     multipaxos.Accept: lambda m: f"accept {_entries(m.entries)}",
     multipaxos.Accepted: lambda m: f"accepted {_slots(m.slots)}",
     multipaxos.Heartbeat: lambda m: f"{HEARTBEAT} {m.round}",

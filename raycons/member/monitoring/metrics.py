@@ -30,8 +30,8 @@ TOTALS = {
 }
 
 
-class Meter:
-    """Counts events between two publications by `Exporter`; it does not depend on Ray."""
+class MetricCounters:
+    """Counts events between two publications by `MetricsExporter`; it does not depend on Ray."""
 
     def __init__(self) -> None:
         self._late_syncs_s: deque[float] = deque(maxlen=SYNCS_REMEMBERED)
@@ -80,7 +80,7 @@ class Meter:
             self.elections += 1
 
 
-class Exporter:
+class MetricsExporter:
     """Publishes one member's metrics in Ray, tagged with cluster and replica."""
 
     def __init__(self, cluster: str, replica: int) -> None:
@@ -115,7 +115,7 @@ class Exporter:
 
     def publish(
         self,
-        meter: Meter,
+        meter: MetricCounters,
         status: Callable[[], Mapping[str, Any]],
         transport: MemberTransport | None,
     ) -> None:

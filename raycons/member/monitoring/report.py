@@ -66,7 +66,7 @@ class RoleHistory:
         }
 
 
-def describe(replica: Replica, now: float) -> dict[str, Any]:
+def replica_status(replica: Replica, now: float) -> dict[str, Any]:
     """The protocol's part of a member's status: role, log, configuration, followers."""
     configuration = replica.listed
     return {

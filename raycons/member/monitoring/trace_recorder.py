@@ -7,15 +7,15 @@ from typing import Any
 
 from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.monitoring.message_text import term_of, words_of
+from raycons.member.monitoring.message_text import describe_message, format_term
 
 TURN_S = 0.0005  # the approximate time from a decision to its messages
 
 
-def name_of(id: ReplicaId) -> str:
+def member_label(id: ReplicaId) -> str:
     """The name of a member in a chart.
 
-    >>> name_of(2)
+    >>> member_label(2)
     'm2'
     """
     return f"m{id}"
@@ -30,7 +30,7 @@ class TraceRecorder:
     """
 
     def __init__(self, id: ReplicaId, clock: Callable[[], float]) -> None:
-        self._name = name_of(id)
+        self._name = member_label(id)
         self._clock = clock
         self._most_messages = float("inf")
         self._events: list[Event] = []
@@ -48,8 +48,10 @@ class TraceRecorder:
     def _message(self, kind: Kind, peer: ReplicaId, message: Any) -> None:
         self._messages += 1
         if self._messages <= self._most_messages:
-            words = words_of(message)
-            self._events.append(Event(self._clock(), self._name, kind, words, "", name_of(peer)))
+            words = describe_message(message)
+            self._events.append(
+                Event(self._clock(), self._name, kind, words, "", member_label(peer))
+            )
 
     def event(self, name: str, fields: Mapping[str, Any]) -> None:
         """Record an event of the engine, if it is a change of role."""
@@ -70,13 +72,15 @@ class TraceRecorder:
             place -= 1
         if place < len(events):
             at_s = events[place].at_s
-        shown = term_of(term) if term else ""  # there is no term yet, or the protocol has none
+        shown = format_term(term) if term else ""  # there is no term yet, or the protocol has none
         event = Event(at_s, self._name, Kind.ROLE, role, term=shown, reason=reason)
         events.insert(place, event)
 
     def lost(self, peer: ReplicaId) -> None:
         """Record that the last connection to a peer ended, and this replica did not close it."""
-        self.note(Kind.NOTE, f"lost the connection to {name_of(peer)}", peer=name_of(peer))
+        self.note(
+            Kind.NOTE, f"lost the connection to {member_label(peer)}", peer=member_label(peer)
+        )
 
     def committed(self, index: int) -> None:
         """Record the commit index."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from raycons.member.runtime.portable import portable
-from raycons.member.spec import Introduction, MemberSpec, Witnessed
+from raycons.member.spec import MemberInfo, MemberSpec, TraceEvents
 
 if TYPE_CHECKING:
     from raycons.consensus.configuration import Configuration
@@ -18,25 +18,25 @@ OTHER_CALLS = 1000  # concurrent calls reserved for peers, the supervisor and `s
 
 
 class Member:
-    """Every method forwards to `raycons.member.process.hosting.Hosting`."""
+    """Every method forwards to `raycons.member.process.hosting.MemberProcess`."""
 
     def __init__(self, spec: MemberSpec) -> None:
         from raycons.member.monitoring.logs import log_to_file
-        from raycons.member.process.hosting import Hosting
+        from raycons.member.process.hosting import MemberProcess
         from raycons.member.runtime.naming import member_name
-        from raycons.member.runtime.raylet import end_with_raylet
-        from raycons.transport.files import raise_limit
+        from raycons.member.runtime.raylet import exit_with_raylet
+        from raycons.transport.files import raise_file_limit
 
-        raise_limit()
+        raise_file_limit()
         log_to_file(member_name(spec.cluster, spec.id))
-        end_with_raylet()
-        self._hosting = Hosting(spec)
+        exit_with_raylet()
+        self._hosting = MemberProcess(spec)
 
-    async def introduce(self) -> Introduction:
+    async def introduce(self) -> MemberInfo:
         """The member's identity, state and address."""
         return await self._hosting.introduce()
 
-    async def make(self) -> Introduction:
+    async def make(self) -> MemberInfo:
         """Create the store; possible once."""
         return await self._hosting.make()
 
@@ -46,7 +46,7 @@ class Member:
 
     async def begin(
         self, configuration: Configuration, addresses: dict[PeerId, Address], *base: LogBase
-    ) -> Introduction:
+    ) -> MemberInfo:
         """Write the first configuration into a new store, and serve."""
         return await self._hosting.begin(configuration, addresses, *base)
 
@@ -82,7 +82,7 @@ class Member:
         """The member's status; see `raycons.cluster.status`."""
         return self._hosting.status()
 
-    async def witness(self, most_messages: int, anew: bool) -> Witnessed:
+    async def witness(self, most_messages: int, anew: bool) -> TraceEvents:
         """The events for a trace since the last call; `most_messages` limits the next answer."""
         return self._hosting.witness(most_messages, anew=anew)
 

@@ -7,38 +7,38 @@ import logging
 from collections.abc import Callable
 from pathlib import Path
 
-from raycons.member.shell import Shell
+from raycons.member.shell import EngineRunner
 from raycons.store.rocks import RocksStore
-from raycons.store.room import Left, Reserve, Room, one_at_a_time
+from raycons.store.room import FreeSpace, SpaceLevel, SpaceReserve, run_exclusively
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 0.25
-LOOK_AGAIN_S = 0.03  # while there is little: between two checks, clients must not fill the disk
+POLL_S = 0.25
+POLL_AGAIN_S = 0.03  # while there is little: between two checks, clients must not fill the disk
 
 
-async def watch_room(shell: Shell, root: Path, store: RocksStore) -> None:
+async def monitor_disk_space(shell: EngineRunner, root: Path, store: RocksStore) -> None:
     """Report the free space on the disk of `store` to the shell, while it serves.
 
     Also free the space of large deletions, and of all others if there is little. Members with the
     same `root` take turns.
     """
     loop = asyncio.get_running_loop()
-    reserve = await loop.run_in_executor(None, Reserve, store.path)
+    reserve = await loop.run_in_executor(None, SpaceReserve, store.path)
     reclaiming: asyncio.Future[None] | None = None
 
-    def look() -> tuple[Left, Callable[[], None] | None]:
+    def look() -> tuple[FreeSpace, Callable[[], None] | None]:
         """What is left, and the work that would free more."""
         try:
             room = reserve.look()
         except OSError as error:
             log.warning("event=no-reserve path=%s error=%s", store.path, error)
-            room = Room.SCARCE
-        freeing = room is not Room.ENOUGH and (reclaiming is not None or store.has_garbage())
-        left = Left(room, reserve.deletable_bytes(freeing=freeing), freeing)
+            room = SpaceLevel.SCARCE
+        freeing = room is not SpaceLevel.ENOUGH and (reclaiming is not None or store.has_garbage())
+        left = FreeSpace(room, reserve.deletable_bytes(freeing=freeing), freeing)
         if reclaiming is not None:
             return left, None
-        if room is Room.ENOUGH:
+        if room is SpaceLevel.ENOUGH:
             return left, store.free_large_deletions if store.has_large_deletions() else None
         return left, store.reclaim if freeing else None
 
@@ -49,5 +49,7 @@ async def watch_room(shell: Shell, root: Path, store: RocksStore) -> None:
         left, work = await loop.run_in_executor(None, look)
         shell.has_room(left)
         if work is not None:
-            reclaiming = loop.run_in_executor(None, one_at_a_time, root, work)
-        await asyncio.sleep(LOOK_AGAIN_S if left.room is Room.SCARCE or left.freeing else LOOK_S)
+            reclaiming = loop.run_in_executor(None, run_exclusively, root, work)
+        await asyncio.sleep(
+            POLL_AGAIN_S if left.room is SpaceLevel.SCARCE or left.freeing else POLL_S
+        )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from raycons.errors import BadArgument
 from raycons.member.process.local_store import LocalStore
 from raycons.member.process.trace_subscription import TraceSubscription
-from raycons.member.process.wiring import Wiring
+from raycons.member.process.wiring import MemberTransports
 from raycons.member.spec import MemberSpec
 
 
@@ -16,7 +16,7 @@ class InjectedFaults:
         self._spec = spec
         self._local = local
         self._trace = trace
-        self.wiring: Wiring | None = None  # the member's transports, once it serves
+        self.wiring: MemberTransports | None = None  # the member's transports, once it serves
 
     def isolate(self, *, clients: bool) -> None:
         """Disconnect the member from its peers, and from clients if requested."""

@@ -26,37 +26,37 @@ from raycons.consensus.configuration import Configuration
 from raycons.errors import StoreCorrupt, StoreError, Unavailable
 from raycons.machines.contract import Machine, State
 from raycons.machines.kv import KeyValueMachine
-from raycons.machines.sessions import Sessions
+from raycons.machines.sessions import SessionTable
 from raycons.member.clock import boottime
-from raycons.member.monitoring.metrics import Exporter
-from raycons.member.opening import bootstrap, key_value_bounds
+from raycons.member.monitoring.metrics import MetricsExporter
+from raycons.member.opening import bootstrap, key_value_limits
 from raycons.member.process import status as member_status
-from raycons.member.process.disk_watch import watch_room
+from raycons.member.process.disk_watch import monitor_disk_space
 from raycons.member.process.faults import InjectedFaults
 from raycons.member.process.local_store import LocalStore
 from raycons.member.process.trace_subscription import TraceSubscription
-from raycons.member.process.wiring import Wiring, wire
+from raycons.member.process.wiring import MemberTransports, start_transports
 from raycons.member.protocol import GROUP
 from raycons.member.runtime import rediscovery
 from raycons.member.serving.applier import OutdatedRelease
 from raycons.member.serving.archiving import Link
-from raycons.member.shell import Shell
-from raycons.member.spec import Introduction, MemberSpec, MemberState, Witnessed
-from raycons.member.storage.layout import EMPTY, FIRST_GENERATION, Keys, LogBase, identity_of
-from raycons.member.storage.state_view import Staging
+from raycons.member.shell import EngineRunner
+from raycons.member.spec import MemberInfo, MemberSpec, MemberState, TraceEvents
+from raycons.member.storage.layout import EMPTY, FIRST_GENERATION, GroupKeys, LogBase, read_identity
+from raycons.member.storage.state_view import SnapshotInstaller
 from raycons.store.contract import Space, Store
-from raycons.transport.contract import SPOKEN, Address, Greeting, PeerId
+from raycons.transport.contract import SUPPORTED_VERSIONS, Address, Greeting, PeerId
 
 log = logging.getLogger(__name__)
 
 REOPEN_AFTER_S = 1.0  # the pause before a failed member restarts
 STEADY_S = 60.0  # a member that served for less than this before it failed may soon fail again
 BROKE_AGAIN_S = 10.0  # the pause before such a member restarts
-UPKEEP_S = 1.0  # between publications of metrics, and checks for unreachable peers
+MAINTENANCE_S = 1.0  # between publications of metrics, and checks for unreachable peers
 UNREACHABLE_S = 3.0  # after this time without a connection, a peer is looked up through Ray
 
 
-class Hosting:
+class MemberProcess:
     """One member, on the event loop of its actor."""
 
     def __init__(self, spec: MemberSpec) -> None:
@@ -64,11 +64,13 @@ class Hosting:
         self.state = MemberState.OPENING
         self.reason = ""
         self.local = LocalStore(spec)
-        self.shell: Shell | None = None
+        self.shell: EngineRunner | None = None
         self.duty = spec.duty
         self.opened_in_s = 0.0
-        self._loading: Staging | None = None  # the state of a backup, before the member serves
-        self._wiring: Wiring | None = None
+        self._loading: SnapshotInstaller | None = (
+            None  # the state of a backup, before the member serves
+        )
+        self._wiring: MemberTransports | None = None
         self._trace = TraceSubscription(spec.id)
         self.faults = InjectedFaults(spec, self.local, self._trace)
         self._loop = asyncio.get_running_loop()
@@ -115,14 +117,14 @@ class Hosting:
         """Serve, unless the store is new and waits for its first configuration."""
         store = self.local.store
         assert store is not None
-        if store.get(Space.META, Keys(GROUP).identity) is not None:
+        if store.get(Space.META, GroupKeys(GROUP).identity) is not None:
             await self._serve(store)
         else:
             self._become(MemberState.MADE, "waits for its first configuration")
 
     # --- starting a new replica -------------------------------------------------------------------
 
-    async def make(self) -> Introduction:
+    async def make(self) -> MemberInfo:
         """Create this replica's store; raises StoreError unless the member is vacant."""
         await self._opened.wait()
         async with self._changing:
@@ -142,7 +144,7 @@ class Hosting:
             if self.state is not MemberState.MADE or store is None:
                 raise StoreError(f"replica {self.spec.id} is {self.state.value}, not newly made")
             if number == 0:
-                self._loading = Staging(store, GROUP, FIRST_GENERATION)
+                self._loading = SnapshotInstaller(store, GROUP, FIRST_GENERATION)
             if self._loading is None:
                 raise StoreError(f"replica {self.spec.id} restarted while it was restored")
             await self._loop.run_in_executor(None, self._loading.add, piece)
@@ -153,7 +155,7 @@ class Hosting:
         configuration: Configuration,
         addresses: dict[PeerId, Address],
         base: LogBase = EMPTY,
-    ) -> Introduction:
+    ) -> MemberInfo:
         """Write the first configuration into a new store, and serve.
 
         `configuration` lists the founders of a new group; it is empty for a replica that joins.
@@ -195,9 +197,9 @@ class Hosting:
 
     async def _serve(self, store: Store) -> None:
         spec, opening = self.spec, self.local.opening
-        self.duty = identity_of(store, GROUP).duty
+        self.duty = read_identity(store, GROUP).duty
         greeting = Greeting(
-            versions=SPOKEN,
+            versions=SUPPORTED_VERSIONS,
             cluster=spec.uuid,
             id=spec.id,
             nonce=self.local.nonce,
@@ -206,7 +208,7 @@ class Hosting:
             address=None,
             earlier=opening.earlier,
         )
-        shell = Shell(
+        shell = EngineRunner(
             greeting=greeting,
             store=store,
             make_machine=self._make_machine,
@@ -220,7 +222,7 @@ class Hosting:
         self.shell = shell
         if self.local.link is not None:
             shell.archiving.open(self.local.link, boottime())
-        self._wiring = self.faults.wiring = await wire(spec, greeting, shell, store)
+        self._wiring = self.faults.wiring = await start_transports(spec, greeting, shell, store)
         self.local.keep_address(self._wiring.transport.address)
         self._serving_since = boottime()
         shell.start(self._wiring.transport)
@@ -233,22 +235,22 @@ class Hosting:
         self._spawn(self._upkeep(shell))
         database = self.local.database
         if database is not None:
-            self._spawn(watch_room(shell, self.local.root, database))
+            self._spawn(monitor_disk_space(shell, self.local.root, database))
 
     def _make_machine(self, state: State) -> Machine:
-        bounds = key_value_bounds(self.spec.member)
-        return Sessions(KeyValueMachine(state, bounds, self._may_delete), state)
+        bounds = key_value_limits(self.spec.member)
+        return SessionTable(KeyValueMachine(state, bounds, self._may_delete), state)
 
     def _may_delete(self, size_bytes: int) -> bool:
         return self.shell is None or self.shell.may_delete(size_bytes)
 
-    async def _upkeep(self, shell: Shell) -> None:
+    async def _upkeep(self, shell: EngineRunner) -> None:
         """Publish metrics and look for unreachable peers, about once a second."""
-        exporter = Exporter(self.spec.cluster, self.spec.id)
+        exporter = MetricsExporter(self.spec.cluster, self.spec.id)
         pause = 0.1  # look for peers soon after a start
         while self.state is MemberState.SERVING:
             await asyncio.sleep(pause)
-            pause = UPKEEP_S
+            pause = MAINTENANCE_S
             try:
                 shell.publish_metrics(exporter)
                 self._trace.expire(shell)
@@ -340,16 +342,16 @@ class Hosting:
 
     # --- what others ask --------------------------------------------------------------------------
 
-    async def introduce(self) -> Introduction:
+    async def introduce(self) -> MemberInfo:
         """The member's identity and address, after the first attempt to open its store."""
         await self._opened.wait()
-        return member_status.introduction(self)
+        return member_status.member_info(self)
 
     def status(self) -> dict[str, Any]:
         """The status of the process, its store and its replica, as plain values."""
         return member_status.status(self)
 
-    def witness(self, most_messages: int, *, anew: bool) -> Witnessed:
+    def witness(self, most_messages: int, *, anew: bool) -> TraceEvents:
         """The events of this member since the last call; see `TraceSubscription`."""
         serving = self.shell if self.state is MemberState.SERVING else None
         return self._trace.events(serving, most_messages, anew=anew)
@@ -372,7 +374,7 @@ class Hosting:
         return self._wiring.transport.address if self._wiring is not None else None
 
     @property
-    def wiring(self) -> Wiring:
+    def wiring(self) -> MemberTransports:
         """The transports; raises Unavailable while the member does not serve."""
         if self._wiring is None or self.state is not MemberState.SERVING:
             raise Unavailable(f"replica {self.spec.id} is {self.state.value}: {self.reason}")

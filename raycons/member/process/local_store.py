@@ -18,17 +18,17 @@ from typing import NamedTuple, TypeVar
 import msgspec
 
 from raycons.errors import StoreCorrupt, StoreError
-from raycons.member.runtime.notices import post
+from raycons.member.runtime.notices import publish_endpoint
 from raycons.member.serving.archiving import Link
 from raycons.member.spec import MemberSpec, MemberState
 from raycons.store import directory
 from raycons.store.contract import Store
 from raycons.store.faulty import FaultyStore
 from raycons.store.memory import MemoryStore
-from raycons.store.openings import Opening, opened
-from raycons.store.privacy import close_new_files
+from raycons.store.openings import Incarnation, record_opening
+from raycons.store.privacy import restrict_new_files
 from raycons.store.rocks import RocksStore
-from raycons.store.room import Reserve
+from raycons.store.room import SpaceReserve
 from raycons.transport.contract import Address
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class Absence(NamedTuple):
+class NoStoreReason(NamedTuple):
     """Why a member has no store to serve."""
 
     state: MemberState
@@ -47,7 +47,7 @@ class LocalStore:
     """The store of one member, and its directory unless it is in memory."""
 
     def __init__(self, spec: MemberSpec) -> None:
-        close_new_files()
+        restrict_new_files()
         self._spec = spec
         self.root = Path(spec.path) if spec.path else directory.default_root()
         self.path = directory.replica_path(self.root, spec.cluster, spec.id)
@@ -56,35 +56,35 @@ class LocalStore:
         self.directory: directory.MemberDirectory | None = None
         self.database: RocksStore | None = None  # the same store, without faults
         self.nonce = 0
-        self.opening = Opening(0, 0)
+        self.opening = Incarnation(0, 0)
         self.host = ""
         self.gateways = ""  # see `raycons.etcd.hosting.orders`; members only keep it
         self.link: Link | None = None  # to the cluster's archive
         self._notice: int | None = None  # the open file, for a store in memory
 
-    async def open(self) -> Absence | None:
+    async def open(self) -> NoStoreReason | None:
         """Open the existing store; returns the reason if there is none, or it is retired.
 
         Raises StoreError, or StoreCorrupt, if the store cannot be opened.
         """
         if self._spec.storage == "memory":
             if self.store is None:
-                return Absence(MemberState.VACANT, "a store in memory ends with its process")
+                return NoStoreReason(MemberState.VACANT, "a store in memory ends with its process")
             await self._count_opening(self.store)  # peers must distinguish it from the last opening
             return None
         self.host = await _on_thread(lambda: directory.host_id(self.root))
         if not self.path.is_dir():
-            return Absence(MemberState.VACANT, f"there is no store at {self.path}")
+            return NoStoreReason(MemberState.VACANT, f"there is no store at {self.path}")
         identity = directory.read_identity(self.path)
         if identity.cluster_id != self._spec.uuid:
-            return Absence(
+            return NoStoreReason(
                 MemberState.VACANT,
                 f"the store at {self.path} is of another cluster of this name, "
                 f"{identity.cluster_id}",
             )
         if identity.retired is not None:
             self.nonce = identity.nonce
-            return Absence(MemberState.RETIRED, identity.retired)
+            return NoStoreReason(MemberState.RETIRED, identity.retired)
         held = directory.open(self.root, self._spec.cluster, self._spec.id)
         self.directory = held
         self.nonce = identity.nonce
@@ -109,7 +109,7 @@ class LocalStore:
         self.directory.keep_secret(spec.secret)
         await self._open_database(self.directory)
 
-    def create_directory(self) -> directory.Identity:
+    def create_directory(self) -> directory.StoreIdentity:
         """Create the member's directory, with a new identity."""
         spec = self._spec
         return directory.create(
@@ -124,7 +124,7 @@ class LocalStore:
     async def _open_database(self, held: directory.MemberDirectory) -> None:
         with contextlib.suppress(OSError):  # `open_store` raises a better error
             # Release the reserved space if the disk was full when the last process ended.
-            await _on_thread(lambda: Reserve(held.database_path).look())
+            await _on_thread(lambda: SpaceReserve(held.database_path).look())
         store = await _on_thread(held.open_store)
         self.store = self.database = store
         if self._spec.fault_injection:
@@ -132,7 +132,7 @@ class LocalStore:
         await self._count_opening(self.store)
 
     async def _count_opening(self, store: Store) -> None:
-        self.opening = await _on_thread(lambda: opened(store))
+        self.opening = await _on_thread(lambda: record_opening(store))
 
     async def keep_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways; raises StoreError."""
@@ -161,7 +161,7 @@ class LocalStore:
         elif address.port and ray.is_initialized():
             self._remove_notice()  # of an earlier opening in this process
             with contextlib.suppress(OSError):
-                self._notice = post(self._spec, address)
+                self._notice = publish_endpoint(self._spec, address)
 
     def _remove_notice(self) -> None:
         if self._notice is not None:

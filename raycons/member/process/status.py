@@ -7,18 +7,18 @@ import platform
 import time
 from typing import TYPE_CHECKING, Any
 
-from raycons.member.spec import Introduction, MemberState
+from raycons.member.spec import MemberInfo, MemberState
 from raycons.system.own import resident_bytes
 from raycons.version import __version__
 
 if TYPE_CHECKING:
-    from raycons.member.process.hosting import Hosting
+    from raycons.member.process.hosting import MemberProcess
 
 
-def introduction(hosting: Hosting) -> Introduction:
+def member_info(hosting: MemberProcess) -> MemberInfo:
     """The member's identity, state and address."""
     spec, local, address = hosting.spec, hosting.local, hosting.address
-    return Introduction(
+    return MemberInfo(
         uuid=spec.uuid,
         id=spec.id,
         state=hosting.state,
@@ -37,14 +37,14 @@ def introduction(hosting: Hosting) -> Introduction:
     )
 
 
-def status(hosting: Hosting) -> dict[str, Any]:
+def status(hosting: MemberProcess) -> dict[str, Any]:
     """The fields of `ReplicaStatus` that the process, the store and the replica know."""
     if hosting.shell is not None and hosting.state is MemberState.SERVING:
         return hosting.shell.status()
     return process_status(hosting)
 
 
-def process_status(hosting: Hosting) -> dict[str, Any]:
+def process_status(hosting: MemberProcess) -> dict[str, Any]:
     """The fields that do not need a replica."""
     local, address = hosting.local, hosting.address
     return {

@@ -6,8 +6,8 @@ from raycons.charts.events import Kind
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.clock import boottime, time_of_day
 from raycons.member.monitoring.trace_recorder import TraceRecorder
-from raycons.member.shell import Shell
-from raycons.member.spec import Witnessed
+from raycons.member.shell import EngineRunner
+from raycons.member.spec import TraceEvents
 
 EXPIRES_AFTER_S = 10.0  # without a request, recording stops
 
@@ -24,23 +24,23 @@ class TraceSubscription:
         self._recorder: TraceRecorder | None = None
         self._asked_at = 0.0
 
-    def events(self, shell: Shell | None, most_messages: int, *, anew: bool) -> Witnessed:
+    def events(self, shell: EngineRunner | None, most_messages: int, *, anew: bool) -> TraceEvents:
         """The events since the last call; the first call, or `anew`, begins with the current state.
 
         `shell` is None while the member does not serve. `most_messages` limits the next answer.
         """
         self._asked_at = boottime()
         if shell is None:
-            return Witnessed(self._began_s, ())
+            return TraceEvents(self._began_s, ())
         status = shell.engine.status(self._asked_at)
         if self._recorder is None or anew:
             self._recorder = TraceRecorder(self._id, time_of_day)
             self._recorder.became(status["role"], status["term"], "")
             shell.watch(self._recorder)
         self._recorder.committed(status.get("commit", 0))
-        return Witnessed(self._began_s, tuple(self._recorder.take(most_messages)))
+        return TraceEvents(self._began_s, tuple(self._recorder.take(most_messages)))
 
-    def expire(self, shell: Shell) -> None:
+    def expire(self, shell: EngineRunner) -> None:
         """Stop recording if there were no requests for a while; called about once a second."""
         if self._recorder is not None and boottime() - self._asked_at > EXPIRES_AFTER_S:
             self._recorder = None

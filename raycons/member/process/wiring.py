@@ -7,28 +7,28 @@ from collections.abc import Iterable
 
 from raycons.errors import Unavailable
 from raycons.member.codec import MemberCodec
-from raycons.member.runtime.lookup import resolver
-from raycons.member.shell import Shell
+from raycons.member.runtime.lookup import member_resolver
+from raycons.member.shell import EngineRunner
 from raycons.member.spec import MemberSpec
 from raycons.store.contract import Batch, Space, Store
 from raycons.transport.actor import ActorMemberTransport
 from raycons.transport.actor_clients import ActorClients, WithActorClients
 from raycons.transport.contract import Greeting, MemberTransport
-from raycons.transport.gate import Gate
+from raycons.transport.gate import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp import TcpMemberTransport
-from raycons.transport.tls import contexts_of_ray
+from raycons.transport.tls import ray_tls_contexts
 
 PORT_KEY = b"\xfe\xff\xff\xffport"  # next to the records of peers; no group has this number
 
 
-class Wiring:
+class MemberTransports:
     """The transports of one serving member; its actor's methods forward to them."""
 
     def __init__(
         self,
         transport: MemberTransport,
-        gate: Gate,
+        gate: NetworkFilter,
         clients: ActorClients,
         peers: ActorMemberTransport | None,
     ) -> None:
@@ -58,41 +58,43 @@ class Wiring:
         self._gate.talk()
 
 
-async def wire(spec: MemberSpec, greeting: Greeting, shell: Shell, store: Store) -> Wiring:
+async def start_transports(
+    spec: MemberSpec, greeting: Greeting, shell: EngineRunner, store: Store
+) -> MemberTransports:
     """Start the transport that the cluster uses.
 
     Raises TransportError if no port is free.
     """
     settings = TransportSettings(max_frame_bytes=spec.member.max_frame_bytes)
-    gate = Gate()
+    gate = NetworkFilter()
     if spec.transport == "actor":
         actors = ActorMemberTransport(
             greeting,
             shell,
             MemberCodec(),
-            resolve=resolver(spec.cluster),
+            resolve=member_resolver(spec.cluster),
             random=random.Random(),
             gate=gate,
             settings=settings,
         )
-        return Wiring(actors, gate, actors.clients, actors)
+        return MemberTransports(actors, gate, actors.clients, actors)
     sockets = await _listen(spec, greeting, shell, store, gate, settings)
     clients = ActorClients(greeting, shell, sockets.common)
-    return Wiring(WithActorClients(sockets, clients), gate, clients, None)
+    return MemberTransports(WithActorClients(sockets, clients), gate, clients, None)
 
 
 async def _listen(
     spec: MemberSpec,
     greeting: Greeting,
-    shell: Shell,
+    shell: EngineRunner,
     store: Store,
-    gate: Gate,
+    gate: NetworkFilter,
     settings: TransportSettings,
 ) -> TcpMemberTransport:
     """Listen, on the last port if it is free, so that peers can reconnect."""
     import ray
 
-    contexts = contexts_of_ray()
+    contexts = ray_tls_contexts()
     transport = await TcpMemberTransport.create(
         greeting,
         spec.secret,

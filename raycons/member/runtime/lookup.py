@@ -13,10 +13,18 @@ from typing import Any
 
 from raycons.errors import Unavailable
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from raycons.transport.asking import ask
+from raycons.transport.asking import call_in_thread
 from raycons.transport.contract import PeerId
 
-__all__ = ["actor_named", "actor_names", "ask", "connection", "refusal", "resolver", "started_here"]
+__all__ = [
+    "actor_named",
+    "actor_names",
+    "call_in_thread",
+    "member_resolver",
+    "ray_connection_id",
+    "started_ray_here",
+    "translate_ray_error",
+]
 
 _ANOTHER = "WrongClusterID"  # part of Ray's error message after such a restart
 _REMEDY = (
@@ -39,10 +47,10 @@ def actor_named(name: str) -> Any:
     except ValueError:
         return None
     except (ray.exceptions.RayError, ConnectionError) as error:
-        raise refusal(error) from error
+        raise translate_ray_error(error) from error
 
 
-def connection() -> bytes:
+def ray_connection_id() -> bytes:
     """Identifies this process's connection to Ray, which handles of actors belong to.
 
     Empty if there is none, and with Ray Client.
@@ -55,7 +63,7 @@ def connection() -> bytes:
     return bytes(worker.node.cluster_id.binary() + worker.worker_id)  # one alone may come again
 
 
-def started_here() -> bool:
+def started_ray_here() -> bool:
     """Whether this process has started its Ray, which then ends when the process leaves it."""
     import ray
 
@@ -63,7 +71,7 @@ def started_here() -> bool:
     return node is not None and bool(node.head)
 
 
-def resolver(cluster: str) -> Callable[[PeerId], Any]:
+def member_resolver(cluster: str) -> Callable[[PeerId], Any]:
     """A function that finds the actor of a cluster's member; it returns None if there is none."""
 
     def resolve(peer: PeerId) -> Any:
@@ -85,7 +93,7 @@ def actor_names() -> list[str]:
     try:
         named = ray.util.list_named_actors(all_namespaces=True)
     except (ray.exceptions.RayError, ConnectionError) as error:
-        raise refusal(error) from error
+        raise translate_ray_error(error) from error
     return [actor["name"] for actor in named if actor["namespace"] == NAMESPACE]
 
 
@@ -94,13 +102,13 @@ def _check_connected() -> None:
     import ray
 
     if not ray.is_initialized():
-        raise refusal(ConnectionError("this process is not connected to Ray any more"))
+        raise translate_ray_error(ConnectionError("this process is not connected to Ray any more"))
 
 
-def refusal(error: BaseException) -> Unavailable:
+def translate_ray_error(error: BaseException) -> Unavailable:
     """The exception for the `error` that Ray raised for a query.
 
-    >>> print(refusal(ConnectionError("it is away")))  # doctest: +ELLIPSIS
+    >>> print(translate_ray_error(ConnectionError("it is away")))  # doctest: +ELLIPSIS
     Ray does not say which actors run (it is away): try again; if it lasts, connect this ...
     """
     said = next(iter(str(error).splitlines()), "") or type(error).__name__

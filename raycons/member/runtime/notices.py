@@ -15,7 +15,7 @@ from raycons.system import notices as system
 from raycons.transport.contract import Address, PeerId
 
 
-class Notice(msgspec.Struct, frozen=True, kw_only=True):
+class LocalEndpoint(msgspec.Struct, frozen=True, kw_only=True):
     """What a client needs to reach a member without Ray."""
 
     cluster: str  # the name
@@ -27,11 +27,11 @@ class Notice(msgspec.Struct, frozen=True, kw_only=True):
     head: str  # of the member's Ray
 
 
-def post(member: MemberSpec, address: Address) -> int:
+def publish_endpoint(member: MemberSpec, address: Address) -> int:
     """Show the member until this process ends, or closes the returned file. Raises OSError."""
     import ray
 
-    notice = Notice(
+    notice = LocalEndpoint(
         cluster=member.cluster,
         uuid=member.uuid,
         id=member.id,
@@ -43,10 +43,10 @@ def post(member: MemberSpec, address: Address) -> int:
     return system.post(msgspec.json.encode(notice))
 
 
-def notices() -> list[Notice]:
+def local_endpoints() -> list[LocalEndpoint]:
     """The notices of this user's processes on this host."""
     found = []
     for content in system.posted():
         with contextlib.suppress(msgspec.MsgspecError):  # not yet written, or another release's
-            found.append(msgspec.json.decode(content, type=Notice))
+            found.append(msgspec.json.decode(content, type=LocalEndpoint))
     return found

@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 RAYLET_PID = "RAY_RAYLET_PID"  # an environment variable that Ray sets for its workers
 
 
-def end_with_raylet() -> None:
+def exit_with_raylet() -> None:
     """End this process as soon as its raylet ends; all acknowledged data is on disk.
 
     Call it on the event loop. It does nothing if the kernel cannot watch a process, or if the
@@ -29,7 +29,7 @@ def end_with_raylet() -> None:
     pid = int(os.environ.get(RAYLET_PID) or 0)
     if is_raylet(pid):
         with contextlib.suppress(OSError):
-            asyncio.get_running_loop().add_reader(processes.watch(pid), _end, pid)
+            asyncio.get_running_loop().add_reader(processes.watch(pid), _exit, pid)
 
 
 def is_raylet(pid: int) -> bool:
@@ -46,6 +46,6 @@ def raylet_of(worker: int) -> int | None:
     return next(filter(is_raylet, processes.ancestors(worker)), 0)
 
 
-def _end(pid: int) -> None:
+def _exit(pid: int) -> None:
     log.warning("event=raylet-ended pid=%d", pid)
     os._exit(0)

@@ -11,25 +11,25 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from raycons.errors import Unavailable
-from raycons.member.runtime.lookup import actor_named, ask
+from raycons.member.runtime.lookup import actor_named, call_in_thread
 from raycons.member.runtime.naming import member_name
-from raycons.member.spec import Introduction
+from raycons.member.spec import MemberInfo
 from raycons.transport.contract import Address, PeerId
 
-ANSWER_S = 5.0  # how long to wait for a member's introduction
+REPLY_TIMEOUT_S = 5.0  # how long to wait for a member's introduction
 REST_S = 0.5  # how long to wait for more members, if one is enough and has answered
 
 
-class Found(NamedTuple):
+class FoundMember(NamedTuple):
     """A member actor that answered."""
 
     handle: Any  # ray.actor.ActorHandle
-    introduction: Introduction
+    introduction: MemberInfo
 
 
 async def find_members(
-    cluster: str, uuid: str, ids: Iterable[PeerId], rest_s: float = ANSWER_S
-) -> dict[PeerId, Found]:
+    cluster: str, uuid: str, ids: Iterable[PeerId], rest_s: float = REPLY_TIMEOUT_S
+) -> dict[PeerId, FoundMember]:
     """The members among `ids` with a running actor of the cluster `uuid` ("": of any cluster).
 
     After the first answer, the others have `rest_s` left, so that a caller that needs any member
@@ -48,25 +48,25 @@ async def find_members(
     return {each.introduction.id: each for each in found if each is not None}
 
 
-async def _find(cluster: str, uuid: str, id: PeerId) -> Found | None:
+async def _find(cluster: str, uuid: str, id: PeerId) -> FoundMember | None:
     import ray
 
     try:
-        handle = await ask(actor_named, member_name(cluster, id))
+        handle = await call_in_thread(actor_named, member_name(cluster, id))
         if handle is None:
             return None
-        introduction = await asyncio.wait_for(_ask(handle), ANSWER_S)
+        introduction = await asyncio.wait_for(_fetch_info(handle), REPLY_TIMEOUT_S)
     except (Unavailable, TimeoutError, ray.exceptions.RayError):
         return None
-    return Found(handle, introduction) if uuid in ("", introduction.uuid) else None
+    return FoundMember(handle, introduction) if uuid in ("", introduction.uuid) else None
 
 
-async def _ask(handle: Any) -> Introduction:
-    introduction: Introduction = await handle.introduce.remote()
+async def _fetch_info(handle: Any) -> MemberInfo:
+    introduction: MemberInfo = await handle.introduce.remote()
     return introduction
 
 
-def addresses(found: Mapping[PeerId, Found]) -> dict[PeerId, Address]:
+def addresses(found: Mapping[PeerId, FoundMember]) -> dict[PeerId, Address]:
     """The addresses of the members found."""
     return {
         id: Address(*each.introduction.address)

@@ -20,9 +20,9 @@ from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import NEVER, Entry, EntryId, EntryKind, Retimed
 from raycons.consensus.quorum import Index
 from raycons.machines.contract import Command, Machine
-from raycons.member.ports import Ports
-from raycons.member.serving.requests import Requests
-from raycons.member.storage.ledger import Ledger
+from raycons.member.ports import EnginePorts
+from raycons.member.serving.requests import PendingRequests
+from raycons.member.storage.ledger import ReplicaStorage
 from raycons.provocation import buggify
 
 DEFER_S = 0.02  # a follower defers applying until its disk is idle, but not longer than this
@@ -61,10 +61,10 @@ class Applier:
 
     def __init__(
         self,
-        ledger: Ledger,
+        ledger: ReplicaStorage,
         machine: Machine,
-        requests: Requests,
-        ports: Ports,
+        requests: PendingRequests,
+        ports: EnginePorts,
         settings: MemberSettings,
         version: int,
         configured: Callable[[Index, Configuration], None],

@@ -17,18 +17,18 @@ from typing import Any
 import msgspec
 
 from raycons.consensus.quorum import Index
-from raycons.member.ports import Ports
+from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
     ArchiveNews,
     ArchiveReport,
     ArchiveState,
     AwaitArchived,
     AwaitSync,
-    Code,
-    Inspect,
-    Inspected,
+    GetStatus,
     Read,
+    RefusalCode,
     Refused,
+    StatusReply,
     Submit,
 )
 from raycons.transport.contract import ClientId
@@ -52,7 +52,7 @@ class Link(msgspec.Struct, frozen=True, kw_only=True):
 class Archiving:
     """Handles the requests about the archive at one member, and guards all others."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: EnginePorts) -> None:
         self.link: Link | None = None  # None: the cluster has no archive
         self._ports = ports
         self._state = ArchiveState.SERVING
@@ -98,7 +98,7 @@ class Archiving:
     def takes(self, client: ClientId, message: Any, now: float) -> bool:
         """Handle or refuse a client's message; False: it is for the engine. Needs a `link`."""
         kind = type(message)
-        if kind is Inspect:
+        if kind is GetStatus:
             return self._asked(client, message, now)
         if kind is not Submit and kind is not Read:
             return False
@@ -107,7 +107,7 @@ class Archiving:
             return False
         if self._state == ArchiveState.SUPERSEDED:
             self._ports.respond(client, ArchiveNews(reason))
-        self._ports.respond(client, Refused(message.request, Code.ARCHIVE, 0, reason))
+        self._ports.respond(client, Refused(message.request, RefusalCode.ARCHIVE, 0, reason))
         return True
 
     def _refusal(self, now: float, *, writes: bool) -> str:
@@ -136,7 +136,7 @@ class Archiving:
 
     # --- the archiver, and callers of `sync` ------------------------------------------------------
 
-    def _asked(self, client: ClientId, message: Inspect, now: float) -> bool:
+    def _asked(self, client: ClientId, message: GetStatus, now: float) -> bool:
         match message.archive:
             case ArchiveReport() as report:
                 self._reported(client, report, now)
@@ -174,7 +174,7 @@ class Archiving:
                 self._answer(client, request, {"wanted": wanted})
 
     def _answer(self, client: ClientId, request: int, fields: dict[str, Any]) -> None:
-        self._ports.respond(client, Inspected(request, _encode(fields)))
+        self._ports.respond(client, StatusReply(request, _encode(fields)))
 
     def status(self, now: float) -> dict[str, Any]:
         """The fields of the member's status; the numbers among them are also its metrics."""

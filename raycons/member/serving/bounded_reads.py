@@ -26,8 +26,8 @@ from raycons.config import MemberSettings
 from raycons.consensus.contract import NEVER, ReadContext, Replica
 from raycons.consensus.quorum import Index
 from raycons.machines.contract import Machine
-from raycons.member.ports import Ports
-from raycons.member.protocol import Answer, Code, Read, Refused
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import Answer, Read, RefusalCode, Refused
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 
@@ -35,13 +35,13 @@ WAIT_S = 0.05  # how long a read waits for a member that is behind
 CHANGES_S = 1.0  # how long after a change, at most, a member checks the age of its state
 
 
-class _Waiting(NamedTuple):
+class _PendingRead(NamedTuple):
     arrived: float
     client: ClientId
     read: Read
 
 
-class BoundedReads:
+class BoundedStalenessReads:
     """The reads with a bound at one member."""
 
     def __init__(
@@ -49,7 +49,7 @@ class BoundedReads:
         replica: Replica,
         machine: Machine,
         state: WriteBehindState,
-        ports: Ports,
+        ports: EnginePorts,
         lag_s: Callable[[float], float],
         settings: MemberSettings,
     ) -> None:
@@ -60,7 +60,7 @@ class BoundedReads:
         self._ports = ports
         self._lag_s = lag_s
         self._settings = settings
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_PendingRead] = deque()
         # Everything acknowledged before this time is in the state.
         self._current_at = -NEVER
         # What decides which of the reads that wait can be answered, when they were last looked at.
@@ -80,7 +80,7 @@ class BoundedReads:
 
     def asked(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the read, or let it wait until the state is recent enough."""
-        asked = _Waiting(now, client, read)
+        asked = _PendingRead(now, client, read)
         if self._replica.incoming:
             self._refuse(asked, "its state is being replaced by a snapshot")
         elif self._suffices(asked):
@@ -90,7 +90,7 @@ class BoundedReads:
         elif len(self._waiting) >= self._settings.max_pending_reads:
             bound = self._settings.max_pending_reads
             text = f"its bound is {bound} reads that wait for a more recent state"
-            self._ports.respond(client, Refused(read.request, Code.OVERLOADED, 0, text))
+            self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
         else:
             self._waiting.append(asked)
             self._ask(now)
@@ -171,7 +171,7 @@ class BoundedReads:
 
     # --- answers ----------------------------------------------------------------------------------
 
-    def _suffices(self, asked: _Waiting) -> bool:
+    def _suffices(self, asked: _PendingRead) -> bool:
         """Whether the state includes everything that the read requires."""
         read = asked.read
         if self._machine.revision < read.revision:
@@ -182,7 +182,7 @@ class BoundedReads:
         margin = self._replica.settings.lease_margin
         return asked.arrived - self._current_at <= read.max_lag_s * (1 - margin)
 
-    def _answer(self, asked: _Waiting, now: float) -> None:
+    def _answer(self, asked: _PendingRead, now: float) -> None:
         read = asked.read
         if read.max_lag_s is None:
             lag_s = self._lag_s(now)
@@ -191,8 +191,8 @@ class BoundedReads:
         body = self._machine.query(read.payload)
         self._ports.respond(asked.client, Answer(read.request, body, lag_s))
 
-    def _refuse(self, asked: _Waiting, text: str) -> None:
-        refusal = Refused(asked.read.request, Code.UNAVAILABLE, self._replica.leader, text)
+    def _refuse(self, asked: _PendingRead, text: str) -> None:
+        refusal = Refused(asked.read.request, RefusalCode.UNAVAILABLE, self._replica.leader, text)
         self._ports.respond(asked.client, refusal)
 
     def _shortfall(self, read: Read, now: float) -> str:

@@ -8,23 +8,23 @@ from typing import NamedTuple
 
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Peer, Role
-from raycons.member.protocol import Add, Code, Remove, Reserve
+from raycons.member.protocol import AddLearner, RefusalCode, RemoveReplica, ReserveId
 
 # The codes that clients get for a replica's reasons to refuse.
 CODES = {
-    "not-leader": Code.NOT_LEADER,
-    "transferring": Code.UNAVAILABLE,
-    "overloaded": Code.OVERLOADED,
-    "congested": Code.OVERLOADED,
-    "configuration-changed": Code.CONFIGURATION_CHANGED,
-    "change-in-progress": Code.CHANGE_IN_PROGRESS,
-    "no-such-member": Code.NO_SUCH_MEMBER,
-    "last-voter": Code.LAST_VOTER,
-    "invalid": Code.INVALID,
+    "not-leader": RefusalCode.NOT_LEADER,
+    "transferring": RefusalCode.UNAVAILABLE,
+    "overloaded": RefusalCode.OVERLOADED,
+    "congested": RefusalCode.OVERLOADED,
+    "configuration-changed": RefusalCode.CONFIGURATION_CHANGED,
+    "change-in-progress": RefusalCode.CHANGE_IN_PROGRESS,
+    "no-such-member": RefusalCode.NO_SUCH_MEMBER,
+    "last-voter": RefusalCode.LAST_VOTER,
+    "invalid": RefusalCode.INVALID,
 }
 
 
-class Plan(NamedTuple):
+class MembershipPlan(NamedTuple):
     """How to carry out an action."""
 
     change: Callable[[Configuration], Configuration]
@@ -32,16 +32,18 @@ class Plan(NamedTuple):
     finished: Callable[[Configuration], bool]  # whether this committed configuration completes it
 
 
-def plan(action: Reserve | Add | Remove, configuration: Configuration) -> Plan:
+def plan_change(
+    action: ReserveId | AddLearner | RemoveReplica, configuration: Configuration
+) -> MembershipPlan:
     """The plan for `action`, given `configuration`."""
-    if isinstance(action, Reserve):
-        return Plan(membership.reserve, configuration.next_id, lambda _: True)
+    if isinstance(action, ReserveId):
+        return MembershipPlan(membership.reserve, configuration.next_id, lambda _: True)
     id = action.id
-    if isinstance(action, Add):
+    if isinstance(action, AddLearner):
         role = Role.JOINING if action.voter else Role.LEARNER
         joiner = Peer(id, action.nonce, role, replaces=action.replaces, host=action.host)
-        return Plan(partial(membership.add, joiner=joiner), id, lambda _: True)
-    return Plan(
+        return MembershipPlan(partial(membership.add, joiner=joiner), id, lambda _: True)
+    return MembershipPlan(
         partial(membership.remove, id=id),
         id,
         lambda committed: not committed.joint and id not in committed.ids,

@@ -15,14 +15,23 @@ from typing import NamedTuple
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import EntryId, ReadContext, Term
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.member.ports import Ports
-from raycons.member.protocol import AWAITED, COPIED, LOGGED, Answer, Code, Managed, Read, Refused
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import (
+    AWAITED,
+    COPIED,
+    LOGGED,
+    Answer,
+    MembershipChanged,
+    Read,
+    RefusalCode,
+    Refused,
+)
 from raycons.transport.contract import ClientId
 
 MAX_PREPARED_BYTES = 1024 * 1024  # of answers that were prepared early
 
 
-class Waiting(NamedTuple):
+class PendingCommand(NamedTuple):
     """A command in the log, with its client."""
 
     term: Term
@@ -31,7 +40,7 @@ class Waiting(NamedTuple):
 
 
 @dataclass(slots=True)
-class WaitingRead:
+class PendingRead:
     """A read that waits for its confirmation, with its answer if it was prepared early."""
 
     client: ClientId
@@ -40,7 +49,7 @@ class WaitingRead:
     answer_holds: Index = 0  # the applied index at the time of `answer`; 0: there is no answer
 
 
-class WaitingChange(NamedTuple):
+class PendingChange(NamedTuple):
     """A change of the members in progress."""
 
     entry: EntryId
@@ -50,22 +59,27 @@ class WaitingChange(NamedTuple):
     finished: Callable[[Configuration], bool]
 
 
-class Requests:
+class PendingRequests:
     """The requests of clients that have no answer yet."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: EnginePorts) -> None:
         self._ports = ports
-        self.commands: dict[Index, Waiting] = {}
-        self.reads: dict[ReadContext, WaitingRead] = {}
+        self.commands: dict[Index, PendingCommand] = {}
+        self.reads: dict[ReadContext, PendingRead] = {}
         self._last_context = 0
         self._last_prepared = 0
         self._prepared_bytes = 0
         self._confirmed: list[tuple[Index, ReadContext]] = []  # a heap
-        self._changes: list[WaitingChange] = []
+        self._changes: list[PendingChange] = []
         self._transfers: list[tuple[ClientId, int]] = []
 
     def refuse(
-        self, client: ClientId, request: int, code: Code, leader: ReplicaId, message: str = ""
+        self,
+        client: ClientId,
+        request: int,
+        code: RefusalCode,
+        leader: ReplicaId,
+        message: str = "",
     ) -> None:
         """Refuse a client's request."""
         self._ports.respond(client, Refused(request, code, leader, message))
@@ -87,20 +101,20 @@ class Requests:
         if waiting.term == term:
             self._ports.respond(waiting.client, Answer(waiting.request, body))
         else:  # an entry of another leader replaced this command, which will never take effect
-            self.refuse(waiting.client, waiting.request, Code.UNAVAILABLE, 0, "overwritten")
+            self.refuse(waiting.client, waiting.request, RefusalCode.UNAVAILABLE, 0, "overwritten")
 
     def commands_skipped(self, through: Index) -> None:
         """A snapshot up to `through` was installed, which does not include the answers."""
         for index in [index for index in self.commands if index <= through]:
             waiting = self.commands.pop(index)
-            self.refuse(waiting.client, waiting.request, Code.LEADERSHIP_LOST, 0)
+            self.refuse(waiting.client, waiting.request, RefusalCode.LEADERSHIP_LOST, 0)
 
     # --- reads ------------------------------------------------------------------------------------
 
     def add_read(self, client: ClientId, read: Read) -> ReadContext:
         """Add a read, which waits for a confirmation of the returned context."""
         self._last_context += 1
-        self.reads[self._last_context] = WaitingRead(client, read)
+        self.reads[self._last_context] = PendingRead(client, read)
         return self._last_context
 
     def confirm_read(self, context: ReadContext, index: Index) -> None:
@@ -134,7 +148,7 @@ class Requests:
                 taken.append((found.client, found.read, answer))
         return taken
 
-    def _take_read(self, context: ReadContext) -> WaitingRead | None:
+    def _take_read(self, context: ReadContext) -> PendingRead | None:
         found = self.reads.pop(context, None)
         if found is not None:
             self._prepared_bytes -= len(found.answer)
@@ -144,7 +158,7 @@ class Requests:
         """Refuse a read."""
         found = self._take_read(context)
         if found is not None:
-            code = Code.NOT_LEADER if leader else Code.UNAVAILABLE
+            code = RefusalCode.NOT_LEADER if leader else RefusalCode.UNAVAILABLE
             self.refuse(found.client, found.read.request, code, leader, reason)
 
     def fail_confirmed_reads(self, reason: str) -> None:
@@ -155,7 +169,7 @@ class Requests:
 
     # --- changes ----------------------------------------------------------------------------------
 
-    def add_change(self, change: WaitingChange) -> None:
+    def add_change(self, change: PendingChange) -> None:
         """Add a change, which waits for the configuration that completes it."""
         self._changes.append(change)
 
@@ -165,10 +179,10 @@ class Requests:
 
     def configuration_applied(self, index: Index, configuration: Configuration) -> None:
         """Answer the changes that a committed configuration completes."""
-        still: list[WaitingChange] = []
+        still: list[PendingChange] = []
         for change in self._changes:
             if index >= change.entry.index and change.finished(configuration):
-                done = Managed(change.request, index, change.value)
+                done = MembershipChanged(change.request, index, change.value)
                 self._ports.respond(change.client, done)
             else:
                 still.append(change)
@@ -178,9 +192,9 @@ class Requests:
         """Answer all transfers: they succeeded with the new `leader`; 0: they failed."""
         for client, request in self._transfers:
             if leader:
-                self._ports.respond(client, Managed(request, 0, leader))
+                self._ports.respond(client, MembershipChanged(request, 0, leader))
             else:
-                self.refuse(client, request, Code.UNAVAILABLE, 0, "the transfer timed out")
+                self.refuse(client, request, RefusalCode.UNAVAILABLE, 0, "the transfer timed out")
         self._transfers = []
 
     @property
@@ -193,8 +207,8 @@ class Requests:
     def leadership_lost(self, leader: ReplicaId) -> None:
         """Answer all requests, whose entries may or may not commit; the clients must retry."""
         for waiting in self.commands.values():
-            self.refuse(waiting.client, waiting.request, Code.LEADERSHIP_LOST, leader)
+            self.refuse(waiting.client, waiting.request, RefusalCode.LEADERSHIP_LOST, leader)
         self.commands.clear()
         for change in self._changes:
-            self.refuse(change.client, change.request, Code.LEADERSHIP_LOST, leader)
+            self.refuse(change.client, change.request, RefusalCode.LEADERSHIP_LOST, leader)
         self._changes = []

@@ -19,24 +19,24 @@ from msgspec.structs import replace
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import NEVER, EntryId, Term
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.member.ports import Ports
+from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
-    Code,
-    Inspect,
-    Leader,
-    Manage,
-    Managed,
-    Placed,
+    ChangeMembership,
+    GetStatus,
+    IndexAssigned,
+    LeaderHint,
+    MembershipChanged,
+    RefusalCode,
     Refused,
     Submit,
-    Transfer,
+    TransferLeadership,
 )
 from raycons.member.serving.applier import MACHINE
-from raycons.member.serving.requests import Waiting
-from raycons.member.serving.service import Service
+from raycons.member.serving.requests import PendingCommand
+from raycons.member.serving.service import ClientService
 from raycons.transport.contract import ClientId
 
-NOBODY: ClientId = 0  # in place of a client, for commands that the state machine itself has due
+NO_MEMBER: ClientId = 0  # in place of a client, for commands that the state machine itself has due
 COMMAND_S = 5.0  # how long to wait for the leader to assign a slot to a command
 CHANGE_S = 60.0  # how long to wait for the leader's answer to a change of the members
 
@@ -50,7 +50,7 @@ class ForwardedRequest(NamedTuple):
     transfer: bool  # a transfer of leadership, which is done when there is another leader
 
 
-class ReplicaService(Service):
+class ReplicaService(ClientService):
     """Handles clients' messages at a replica, which has the state but cannot be the leader."""
 
     def __init__(self, *arguments: Any, random: Random) -> None:
@@ -65,12 +65,12 @@ class ReplicaService(Service):
         """See Service: the leader accepts no clients."""
         return 0
 
-    def _leader(self, term: Term, leader: ReplicaId) -> Leader:
+    def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
         configuration = self._replica.configuration
         servers = configuration.playing(Duty.REPLICA)
         addresses = tuple(each for each in self._addresses if each[0] in servers)
         serves = self._replica.id in servers
-        return Leader(0, self._replica.id if serves else 0, addresses, configuration.version)
+        return LeaderHint(0, self._replica.id if serves else 0, addresses, configuration.version)
 
     def _holds_questions(self) -> bool:
         """See Service: the leader accepts no clients."""
@@ -82,7 +82,7 @@ class ReplicaService(Service):
         if self._fits(client, message):
             self._pass_on(client, message, now, COMMAND_S)
 
-    def _manage(self, client: ClientId, message: Manage, now: float) -> None:
+    def _manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         self._pass_on(client, message, now, CHANGE_S)
 
     def submit_due(self, data: bytes, now: float) -> None:
@@ -90,19 +90,19 @@ class ReplicaService(Service):
         # `_give_up_old` would keep it for as long as an older change of the members may take.
         before = self._forwarded.get(self._due_request)
         if self._replica.leader and (before is None or before.until <= now):
-            self._pass_on(NOBODY, Submit(0, MACHINE, data), now, COMMAND_S)
+            self._pass_on(NO_MEMBER, Submit(0, MACHINE, data), now, COMMAND_S)
             self._due_request = self._next_request
 
     def _pass_on(
-        self, client: ClientId, message: Submit | Manage, now: float, patience_s: float
+        self, client: ClientId, message: Submit | ChangeMembership, now: float, patience_s: float
     ) -> None:
         self._give_up_old(now)
         if not self._replica.leader:
             text = "no leader is known"
-            self._requests.refuse(client, message.request, Code.UNAVAILABLE, 0, text)
+            self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, text)
             return
         self._next_request += 1
-        transfer = type(message) is Manage and type(message.action) is Transfer
+        transfer = type(message) is ChangeMembership and type(message.action) is TransferLeadership
         forwarded = ForwardedRequest(client, message.request, now + patience_s, transfer)
         self._forwarded[self._next_request] = forwarded
         self._ports.send(self._replica.leader, replace(message, request=self._next_request))
@@ -117,22 +117,22 @@ class ReplicaService(Service):
 
     def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
         """Handle the leader's answer to a forwarded request; False if it is another message."""
-        if type(message) not in (Placed, Refused, Managed):
+        if type(message) not in (IndexAssigned, Refused, MembershipChanged):
             return False
         forwarded = self._forwarded.pop(message.request, None)
         if forwarded is None:
             return True
-        if forwarded.client == NOBODY:
-            if type(message) is Placed:
+        if forwarded.client == NO_MEMBER:
+            if type(message) is IndexAssigned:
                 self.due_placed = message.index
             return True
-        if type(message) is not Placed:
+        if type(message) is not IndexAssigned:
             answer = replace(message, request=forwarded.request)
             if type(message) is Refused:
                 answer = replace(answer, leader=0)
             self._ports.respond(forwarded.client, answer)
         elif message.index > self._state.applied[0]:
-            waiting = Waiting(message.term, forwarded.client, forwarded.request)
+            waiting = PendingCommand(message.term, forwarded.client, forwarded.request)
             self._requests.commands[message.index] = waiting
         else:  # it was applied before this answer arrived; the session table has the result
             self._lose(forwarded)
@@ -149,18 +149,20 @@ class ReplicaService(Service):
             if forwarded.transfer and not leader:
                 self._forwarded[number] = forwarded
             elif forwarded.transfer:
-                self._ports.respond(forwarded.client, Managed(forwarded.request, 0, leader))
-            elif forwarded.client != NOBODY:
+                self._ports.respond(
+                    forwarded.client, MembershipChanged(forwarded.request, 0, leader)
+                )
+            elif forwarded.client != NO_MEMBER:
                 self._lose(forwarded)
 
     def _lose(self, forwarded: ForwardedRequest) -> None:
-        self._requests.refuse(forwarded.client, forwarded.request, Code.LEADERSHIP_LOST, 0)
+        self._requests.refuse(forwarded.client, forwarded.request, RefusalCode.LEADERSHIP_LOST, 0)
 
 
 class Redirector:
     """Redirects clients to the replicas, each time to another one, because one may not answer."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: EnginePorts) -> None:
         self._ports = ports
         self._turn = 0
 
@@ -170,10 +172,10 @@ class Redirector:
         servers = sorted(configuration.playing(Duty.REPLICA))
         hint = servers[self._turn % len(servers)] if servers else 0
         text = "this member serves no clients: its cluster has separate roles"
-        self._ports.respond(client, Refused(request, Code.NOT_LEADER, hint, text))
+        self._ports.respond(client, Refused(request, RefusalCode.NOT_LEADER, hint, text))
 
 
-class ProposerService(Service):
+class ProposerService(ClientService):
     """Handles forwarded requests at a proposer, and redirects clients to the replicas."""
 
     def __init__(self, *arguments: Any) -> None:
@@ -181,28 +183,28 @@ class ProposerService(Service):
         self._redirector = Redirector(self._ports)
         self.bounded.check_at = NEVER  # it has no state to read
 
-    def _leader(self, term: Term, leader: ReplicaId) -> Leader:
-        return Leader(0, 0, ())
+    def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
+        return LeaderHint(0, 0, ())
 
     def asked(self, client: ClientId, message: Any, now: float) -> bool:
         """See Service: requests of clients are refused, because a proposer has no state."""
-        if client < 0 or type(message) is Inspect or not hasattr(message, "request"):
+        if client < 0 or type(message) is GetStatus or not hasattr(message, "request"):
             return super().asked(client, message, now)
         self._redirector.refuse(client, message.request, self._replica.configuration)
         return True
 
     def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
         """Handle a request that a replica forwarded."""
-        return type(message) in (Submit, Manage) and self.asked(-sender, message, now)
+        return type(message) in (Submit, ChangeMembership) and self.asked(-sender, message, now)
 
     def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
-        self._ports.respond(client, Placed(request, entry.index, entry.term))
+        self._ports.respond(client, IndexAssigned(request, entry.index, entry.term))
 
 
 class PeersAsClients:
     """Ports that send answers to replicas, which count as clients with their negated ids."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: EnginePorts) -> None:
         self._ports = ports
         self.send, self.flush, self.step_aside = ports.send, ports.flush, ports.step_aside
         self.sync, self.event, self.reaches = ports.sync, ports.event, ports.reaches

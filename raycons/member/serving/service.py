@@ -18,33 +18,33 @@ from raycons.consensus.contract import NEVER, EntryId, Refusal, Replica, Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import Machine
 from raycons.member.contract import Addresses
-from raycons.member.ports import Ports
+from raycons.member.ports import EnginePorts
 from raycons.member.protocol import (
     AWAITED,
     BOUNDED,
     COPIED,
     LOGGED,
     Answer,
-    Code,
-    Holds,
-    Inspect,
-    Inspected,
-    Leader,
+    ChangeMembership,
+    GetStatus,
+    HeldLeases,
+    LeaderHint,
     LogTail,
-    Manage,
-    Managed,
+    MembershipChanged,
     Read,
     ReadLevel,
     ReadLog,
+    RefusalCode,
+    StatusReply,
     Submit,
-    Transfer,
+    TransferLeadership,
 )
 from raycons.member.serving.applier import MACHINE
-from raycons.member.serving.bounded_reads import BoundedReads
-from raycons.member.serving.management import CODES, plan
-from raycons.member.serving.requests import Requests, Waiting, WaitingChange
-from raycons.member.serving.streams import WITH_HISTORY, Streams
-from raycons.member.serving.watches import Watches
+from raycons.member.serving.bounded_reads import BoundedStalenessReads
+from raycons.member.serving.management import CODES, plan_change
+from raycons.member.serving.requests import PendingChange, PendingCommand, PendingRequests
+from raycons.member.serving.streams import WITH_HISTORY, StateStreams
+from raycons.member.serving.watches import PendingPolls
 from raycons.member.storage.state import WriteBehindState
 from raycons.transport.contract import ClientId
 
@@ -53,7 +53,7 @@ TAIL_BYTES = MIB  # of the log in one answer, which bounds the work of a turn
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Service:
+class ClientService:
     """Handles clients' messages at one replica."""
 
     def __init__(
@@ -61,9 +61,9 @@ class Service:
         replica: Replica,
         machine: Machine,
         state: WriteBehindState,
-        requests: Requests,
-        streams: Streams,
-        ports: Ports,
+        requests: PendingRequests,
+        streams: StateStreams,
+        ports: EnginePorts,
         status: Callable[[float], dict[str, Any]],
         settings: MemberSettings,
     ) -> None:
@@ -75,8 +75,8 @@ class Service:
         self._ports = ports
         self._status = status
         self._settings = settings
-        self.watches = Watches(machine, ports)
-        self.bounded = BoundedReads(replica, machine, state, ports, self.lag_s, settings)
+        self.watches = PendingPolls(machine, ports)
+        self.bounded = BoundedStalenessReads(replica, machine, state, ports, self.lag_s, settings)
         self.led_until = -NEVER  # if it was the leader before
         self._clients: set[ClientId] = set()
         self._addresses: Addresses = ()
@@ -130,8 +130,8 @@ class Service:
         self.watches.leadership_lost(self.leader_hint(leader))
         self.bounded.leader_changed()
 
-    def _leader(self, term: Term, leader: ReplicaId) -> Leader:
-        return Leader(term, leader, self._addresses, self._replica.configuration.version)
+    def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
+        return LeaderHint(term, leader, self._addresses, self._replica.configuration.version)
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -146,11 +146,11 @@ class Service:
             self._submit(client, message, now)
         elif kind is Read:
             self._read(client, message, now)
-        elif kind is Manage:
+        elif kind is ChangeMembership:
             self._manage(client, message, now)
-        elif kind is Inspect:
+        elif kind is GetStatus:
             self._inspect(client, message, now)
-        elif kind is Holds:
+        elif kind is HeldLeases:
             if message.machine == MACHINE:
                 self._machine.holds(client, message.payload)
         else:
@@ -175,7 +175,7 @@ class Service:
                 continue
             if read.level == LOGGED:
                 tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog), now)
-                self._ports.respond(client, Inspected(read.request, _encode(tail)))
+                self._ports.respond(client, StatusReply(read.request, _encode(tail)))
                 continue
             if answer is None:
                 answer = self._machine.query(read.payload)
@@ -205,14 +205,14 @@ class Service:
             self._refuse_machine(client, message)
         elif size_bytes > bound:
             text = f"the command has {size_bytes} bytes; at most {bound} are allowed: split it"
-            self._requests.refuse(client, message.request, Code.INVALID, 0, text)
+            self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
         else:
             return True
         return False
 
     def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
         """Let the client wait until its entry is applied."""
-        self._requests.commands[entry.index] = Waiting(entry.term, client, request)
+        self._requests.commands[entry.index] = PendingCommand(entry.term, client, request)
 
     def _refuse(self, client: ClientId, request: int, outcome: Any, message: str = "") -> None:
         code = CODES[outcome.reason]
@@ -225,7 +225,9 @@ class Service:
 
     def _refuse_machine(self, client: ClientId, message: Submit | Read) -> None:
         text = f"there is no state machine {message.machine} in this group, only {MACHINE}"
-        self._requests.refuse(client, message.request, Code.INVALID, self._replica.leader, text)
+        self._requests.refuse(
+            client, message.request, RefusalCode.INVALID, self._replica.leader, text
+        )
 
     def _read(self, client: ClientId, message: Read, now: float) -> None:
         if message.machine != MACHINE:
@@ -239,19 +241,19 @@ class Service:
                 self._replica.read(self._requests.add_read(client, message), now)
             else:
                 leader = self.leader_hint(self._replica.leader)
-                self._requests.refuse(client, message.request, Code.NOT_LEADER, leader)
+                self._requests.refuse(client, message.request, RefusalCode.NOT_LEADER, leader)
             return
         if message.level == ReadLevel.STALE:
             if self._replica.incoming:
                 text = "its state is being replaced by a snapshot"
-                self._requests.refuse(client, message.request, Code.UNAVAILABLE, 0, text)
+                self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, text)
                 return
             body = self._machine.query(message.payload)
             self._ports.respond(client, Answer(message.request, body, self.lag_s(now)))
             return
         if message.level == LOGGED:
             text = f"there is no level {LOGGED} of reads"
-            self._requests.refuse(client, message.request, Code.INVALID, 0, text)
+            self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
             return
         if message.level == BOUNDED:
             self.bounded.asked(client, message, now)
@@ -260,7 +262,7 @@ class Service:
         if len(self._requests.reads) >= bound:
             leader = self._replica.leader
             text = f"its limit is {bound} waiting reads"
-            self._requests.refuse(client, message.request, Code.OVERLOADED, leader, text)
+            self._requests.refuse(client, message.request, RefusalCode.OVERLOADED, leader, text)
             return
         self._replica.read(self._requests.add_read(client, message), now)
 
@@ -270,13 +272,13 @@ class Service:
         """
         return bool(self._replica.role == "leader")
 
-    def _manage(self, client: ClientId, message: Manage, now: float) -> None:
+    def _manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         action = message.action
-        if isinstance(action, Transfer):
+        if isinstance(action, TransferLeadership):
             self._transfer(client, message.request, action, now)
             return
         try:
-            planned = plan(action, self._replica.configuration)
+            planned = plan_change(action, self._replica.configuration)
             outcome = self._replica.propose_change(planned.change, message.based_on, now)
         except membership.BadChange as error:
             refusal = Refusal(error.code, self._replica.leader)
@@ -284,14 +286,16 @@ class Service:
             return
         if isinstance(outcome, EntryId):
             self._requests.add_change(
-                WaitingChange(outcome, client, message.request, planned.value, planned.finished)
+                PendingChange(outcome, client, message.request, planned.value, planned.finished)
             )
         else:
             self._refuse(client, message.request, outcome)
 
-    def _transfer(self, client: ClientId, request: int, action: Transfer, now: float) -> None:
+    def _transfer(
+        self, client: ClientId, request: int, action: TransferLeadership, now: float
+    ) -> None:
         if self._replica.role == "leader" and action.to == self._replica.id:
-            self._ports.respond(client, Managed(request, 0, action.to))
+            self._ports.respond(client, MembershipChanged(request, 0, action.to))
             return
         refusal = self._replica.transfer(action.to, now)
         if refusal is None:
@@ -299,7 +303,7 @@ class Service:
         else:
             self._refuse(client, request, refusal)
 
-    def _inspect(self, client: ClientId, message: Inspect, now: float) -> None:
+    def _inspect(self, client: ClientId, message: GetStatus, now: float) -> None:
         if message.copy:
             if not self._streams.continue_copy(client, message, now):
                 tables = WITH_HISTORY if message.history else b""
@@ -311,7 +315,7 @@ class Service:
         elif message.digest:
             self._streams.want_digest(client, message.request)
         else:
-            self._ports.respond(client, Inspected(message.request, _encode(self._status(now))))
+            self._ports.respond(client, StatusReply(message.request, _encode(self._status(now))))
 
     def _log_tail(self, asked: ReadLog, now: float) -> LogTail:
         """The entries that follow `asked.after`, as far as they are applied, and so committed."""

@@ -17,10 +17,10 @@ from raycons.consensus.contract import NEVER, Replica, SnapshotMeta, StreamSnaps
 from raycons.consensus.messages import SnapshotChunk
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import Machine, Table
-from raycons.member.ports import Ports
-from raycons.member.protocol import Copied, Inspect, Inspected, Read
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import BackupChunk, GetStatus, Read, StatusReply
 from raycons.member.storage.state import WriteBehindState
-from raycons.member.storage.state_view import Digest, Pieces, StateView
+from raycons.member.storage.state_view import SnapshotEncoder, StateDigest, StateView
 from raycons.transport.contract import ClientId
 
 READ_PAUSE_S = 0.01  # between slices that are read ahead, because commits have priority
@@ -30,7 +30,7 @@ WITH_HISTORY = b"history"  # the payload of the read that begins such a copy
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Piece(NamedTuple):
+class EncodedChunk(NamedTuple):
     """One piece of a snapshot."""
 
     sequence: int
@@ -52,8 +52,8 @@ class SnapshotStream:
         self.id = id
         self.meta = meta
         self._view = view
-        self.pieces = Pieces(view.records(tables), max_bytes)
-        self._last: Piece | None = None
+        self.pieces = SnapshotEncoder(view.records(tables), max_bytes)
+        self._last: EncodedChunk | None = None
         self.size_bytes = 0  # of the pieces so far, without repetitions
 
     @property
@@ -61,7 +61,7 @@ class SnapshotStream:
         """The number of the last piece sent; 0 if there is none."""
         return 0 if self._last is None else self._last.sequence
 
-    def piece(self, sequence: int) -> Piece | None:
+    def piece(self, sequence: int) -> EncodedChunk | None:
         """Piece `sequence`, which must be the next one or the last one again; otherwise None."""
         if self._last is not None and sequence == self._last.sequence:
             return self._last
@@ -69,7 +69,7 @@ class SnapshotStream:
         if sequence != expected or (self._last is not None and self._last.final):
             return None
         data = self.pieces.take()
-        self._last = Piece(sequence, data, self.pieces.over)
+        self._last = EncodedChunk(sequence, data, self.pieces.over)
         self.pieces.read()  # read the next one while this one is sent
         self.size_bytes += len(data)
         return self._last
@@ -80,7 +80,7 @@ class SnapshotStream:
 
 
 @dataclass(slots=True)
-class Copy:
+class BackupStream:
     """A copy of the state for a client: for a backup, or with the history for an archive."""
 
     id: int  # chosen by the client
@@ -96,11 +96,11 @@ class DigestTask(NamedTuple):
     client: ClientId
     request: int
     applied: int  # the last entry in the digested state
-    digest: Digest
+    digest: StateDigest
     view: StateView
 
 
-class Streams:
+class StateStreams:
     """All snapshots, copies and digests in progress."""
 
     def __init__(
@@ -108,7 +108,7 @@ class Streams:
         replica: Replica,
         state: WriteBehindState,
         machine: Machine,
-        ports: Ports,
+        ports: EnginePorts,
         random: Random,
         chunk_bytes: int,
     ) -> None:
@@ -121,7 +121,7 @@ class Streams:
         self._followers_wanted: set[ReplicaId] = set()
         self._digests_wanted: list[tuple[ClientId, int]] = []
         self._open: dict[ReplicaId, SnapshotStream] = {}
-        self._copies: dict[ClientId, Copy] = {}
+        self._copies: dict[ClientId, BackupStream] = {}
         self._read_at = 0.0
         self._digests: list[DigestTask] = []
         self.in_use = False  # whether there are any snapshots, copies or digests
@@ -179,7 +179,7 @@ class Streams:
         self._followers_wanted.clear()
         for client, request in self._digests_wanted:
             view = self._state.view()
-            digest = Digest(view, self._machine.liveness())
+            digest = StateDigest(view, self._machine.liveness())
             self._digests.append(DigestTask(client, request, meta.last[0], digest, view))
         self._digests_wanted = []
         for client in self._copies_wanted():
@@ -266,14 +266,14 @@ class Streams:
 
     def begin_copy(self, client: ClientId, asked: Read, now: float) -> None:
         """Open a view for a copy; `asked.revision` is its id. A repeated request opens no other."""
-        if self.continue_copy(client, Inspect(asked.request, copy=asked.revision), now):
+        if self.continue_copy(client, GetStatus(asked.request, copy=asked.revision), now):
             return
         self.client_gone(client)
         tables = tuple(Table) if asked.payload == WITH_HISTORY else (Table.CURRENT,)
-        self._copies[client] = Copy(asked.revision, asked.request, now, tables)
+        self._copies[client] = BackupStream(asked.revision, asked.request, now, tables)
         self.in_use = True
 
-    def continue_copy(self, client: ClientId, asked: Inspect, now: float) -> bool:
+    def continue_copy(self, client: ClientId, asked: GetStatus, now: float) -> bool:
         """Send the requested piece of a copy; returns False if the copy has to begin first.
 
         If the copy is gone, because the client was away or the member restarted, the answer has no
@@ -287,7 +287,9 @@ class Streams:
         elif asked.piece == 0:
             return False
         else:
-            self._ports.respond(client, Inspected(asked.request, _encode(Copied(asked.copy))))
+            self._ports.respond(
+                client, StatusReply(asked.request, _encode(BackupChunk(asked.copy)))
+            )
         return True
 
     def client_gone(self, client: ClientId) -> None:
@@ -299,12 +301,12 @@ class Streams:
     def _copies_wanted(self) -> list[ClientId]:
         return [client for client, copy in self._copies.items() if copy.stream is None]
 
-    def _send_copy(self, client: ClientId, copy: Copy, sequence: int) -> None:
+    def _send_copy(self, client: ClientId, copy: BackupStream, sequence: int) -> None:
         assert copy.stream is not None
         meta, piece = copy.stream.meta, copy.stream.piece(sequence)
-        answer = Copied(copy.id)
+        answer = BackupChunk(copy.id)
         if piece is not None:
-            answer = Copied(
+            answer = BackupChunk(
                 copy.id,
                 piece.data,
                 piece.final,
@@ -313,7 +315,7 @@ class Streams:
                 meta.time_us,
                 meta.configuration.version,
             )
-        self._ports.respond(client, Inspected(copy.request, _encode(answer)))
+        self._ports.respond(client, StatusReply(copy.request, _encode(answer)))
 
     # --- digests --------------------------------------------------------------------------------
 

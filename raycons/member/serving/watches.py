@@ -1,8 +1,9 @@
 """Questions that wait for an answer of the state machine, from watches and from waiting claims.
 
-A question waits until it has an answer, the client disconnects, or `HOLD_S` have passed. In the
-last case the answer contains the revision up to which nothing happened, and the client continues
-from there. Members never send changes without a question, so a slow client delays no others.
+A question waits until it has an answer, the client disconnects, or `LONG_POLL_S` have passed. In
+the last case the answer contains the revision up to which nothing happened, and the client
+continues from there. Members never send changes without a question, so a slow client delays no
+others.
 
 A question can also show that its client is alive. If the client's connection ends, the state
 machine returns a command, which the leader proposes unless the client repeats the question within a
@@ -18,38 +19,40 @@ from typing import NamedTuple
 from raycons.consensus.contract import NEVER
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.contract import Machine, Ticket
-from raycons.member.ports import Ports
-from raycons.member.protocol import AWAITED, HOLD_S, Answer, Code, Read, Refused
+from raycons.member.ports import EnginePorts
+from raycons.member.protocol import AWAITED, LONG_POLL_S, Answer, Read, RefusalCode, Refused
 from raycons.transport.contract import ClientId
 
 MAX_WAITING = 50_000  # questions at one member
 REFUSED_S = 0.1  # the pause before a refused command of `deaths` is proposed again
 
 
-class _Asked(NamedTuple):
+class _WaitingPoll(NamedTuple):
     client: ClientId
     read: Read
 
 
-class _Death(NamedTuple):
+class _PendingRevocation(NamedTuple):
     due: float
     command: bytes
 
 
-class Watches:
+class PendingPolls:
     """The questions that wait at one member."""
 
-    def __init__(self, machine: Machine, ports: Ports) -> None:
+    def __init__(self, machine: Machine, ports: EnginePorts) -> None:
         self._machine = machine
         self._ports = ports
-        self.hold_s = HOLD_S
-        self._asked: dict[Ticket, _Asked] = {}
+        self.hold_s = LONG_POLL_S
+        self._asked: dict[Ticket, _WaitingPoll] = {}
         self._of_client: dict[ClientId, set[Ticket]] = {}
         self._ends: deque[tuple[float, Ticket]] = deque()
         self._last_ticket = 0
         # by question, for the connections that were lost in this turn: grace period and command
         self._lost: dict[bytes, tuple[int, bytes]] = {}
-        self._deaths: dict[bytes, _Death] = {}  # connections lost earlier, in their grace period
+        self._deaths: dict[
+            bytes, _PendingRevocation
+        ] = {}  # connections lost earlier, in their grace period
 
     @property
     def in_use(self) -> bool:
@@ -76,9 +79,9 @@ class Watches:
         elif len(self._asked) >= MAX_WAITING:
             self._machine.withdraw(ticket)
             text = f"its limit is {MAX_WAITING} waiting questions"
-            self._ports.respond(client, Refused(read.request, Code.OVERLOADED, 0, text))
+            self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
         else:
-            self._asked[ticket] = _Asked(client, read)
+            self._asked[ticket] = _WaitingPoll(client, read)
             self._of_client.setdefault(client, set()).add(ticket)
             self._ends.append((now + self.hold_s, ticket))
 
@@ -105,7 +108,7 @@ class Watches:
         """Redirect all clients to the new leader, which must know the connected clients."""
         for ticket, (client, read) in self._asked.items():
             self._machine.withdraw(ticket)
-            self._ports.respond(client, Refused(read.request, Code.NOT_LEADER, leader))
+            self._ports.respond(client, Refused(read.request, RefusalCode.NOT_LEADER, leader))
         self._asked.clear()
         self._of_client.clear()
         self._lost.clear()
@@ -123,12 +126,12 @@ class Watches:
 
     def refused(self, command: bytes, now: float) -> None:
         """The leader could not accept a command of `deaths`, which returns it again later."""
-        self._deaths[command] = _Death(now + REFUSED_S, command)
+        self._deaths[command] = _PendingRevocation(now + REFUSED_S, command)
 
     def serve(self, now: float) -> None:
         """Answer the questions that have an answer now, or have waited for the maximum time."""
         for question, (grace_us, command) in self._lost.items():
-            self._deaths[question] = _Death(now + grace_us / 1e6, command)
+            self._deaths[question] = _PendingRevocation(now + grace_us / 1e6, command)
         self._lost.clear()
         self._serve_woken()
         while self._ends and self._ends[0][0] <= now:

@@ -30,9 +30,9 @@ from raycons.member.storage.syncer import (
     LoopSyncer,
     Syncer,
     ThreadSyncer,
-    end_process,
+    abort_process,
 )
-from raycons.store.contract import OpenSync, Store
+from raycons.store.contract import FileSyncable, Store
 from raycons.system.disks import sync_data
 
 if TYPE_CHECKING:
@@ -53,7 +53,7 @@ def make_syncer(
     """The fastest syncer for store and system; `on_disk` is False for a store in memory."""
     if not on_disk:
         return LoopSyncer(loop, durable)
-    if isinstance(store, OpenSync):
+    if isinstance(store, FileSyncable):
         try:
             from caio.linux_uring import Context
 
@@ -79,14 +79,16 @@ class KernelSyncer:
         loop: asyncio.AbstractEventLoop,
         durable: Callable[[int], None],
         context: Context,
-        failed: Callable[[BaseException], None] = end_process,
+        failed: Callable[[BaseException], None] = abort_process,
     ) -> None:
-        """`store` is an `OpenSync`; both `durable(number)` and `failed` are called on the loop."""
+        """`store` is an `FileSyncable`; both `durable(number)` and `failed` are called on the
+        loop.
+        """
         from caio.linux_uring import Operation
 
-        assert isinstance(store, OpenSync)
+        assert isinstance(store, FileSyncable)
         self._store: Store = store
-        self._files: OpenSync = store
+        self._files: FileSyncable = store
         self._loop = loop
         self._durable = durable
         self._failed = failed

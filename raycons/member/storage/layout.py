@@ -23,7 +23,7 @@ from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.contract import Entry, EntryKind, HardState, Proposal, Term
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.errors import StoreCorrupt
-from raycons.store.contract import PUT, Batch, Space, Store, after
+from raycons.store.contract import PUT, Batch, Space, Store, prefix_end
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_entry = msgspec.msgpack.Decoder(Entry).decode
@@ -32,7 +32,7 @@ FIRST_GENERATION = 1
 T = TypeVar("T")
 
 
-class Identity(msgspec.Struct, frozen=True, array_like=True):
+class ReplicaIdentity(msgspec.Struct, frozen=True, array_like=True):
     """The replica that owns the store."""
 
     id: ReplicaId
@@ -65,7 +65,7 @@ class StateHeader(msgspec.Struct, frozen=True, array_like=True):
     upcoming: tuple[tuple[Index, Configuration], ...] = ()  # chosen, but not in force yet
 
 
-class Keys:
+class GroupKeys:
     """The keys of one group."""
 
     def __init__(self, group: int) -> None:
@@ -76,7 +76,7 @@ class Keys:
         self.terms = prefix + b"terms"
         self.state = prefix + b"state"
         self.log = prefix
-        self.log_end = after(prefix)
+        self.log_end = prefix_end(prefix)
 
     def entry(self, index: Index) -> bytes:
         """The key of entry `index` in LOG."""
@@ -86,7 +86,7 @@ class Keys:
 class StoredLog:
     """Reads entries from the store; implements `consensus.contract.LogReader`."""
 
-    def __init__(self, store: Store, keys: Keys) -> None:
+    def __init__(self, store: Store, keys: GroupKeys) -> None:
         self._store = store
         self._keys = keys
 
@@ -135,7 +135,7 @@ class StoredSlots(StoredLog):
         ]
 
 
-def put_entries(batch: Batch, keys: Keys, entries: Sequence[Entry]) -> int:
+def put_entries(batch: Batch, keys: GroupKeys, entries: Sequence[Entry]) -> int:
     """Add log entries to a batch; returns their size in bytes."""
     size = 0
     operations = batch.operations
@@ -146,7 +146,7 @@ def put_entries(batch: Batch, keys: Keys, entries: Sequence[Entry]) -> int:
     return size
 
 
-def put_proposals(batch: Batch, keys: Keys, accepted: Sequence[Proposal]) -> int:
+def put_proposals(batch: Batch, keys: GroupKeys, accepted: Sequence[Proposal]) -> int:
     """Add accepted proposals to a batch; returns their size in bytes."""
     size = 0
     operations = batch.operations
@@ -157,10 +157,10 @@ def put_proposals(batch: Batch, keys: Keys, accepted: Sequence[Proposal]) -> int
     return size
 
 
-def starts_after(base: Index, starts: list[tuple[Index, Term]]) -> list[tuple[Index, Term]]:
+def term_starts_after(base: Index, starts: list[tuple[Index, Term]]) -> list[tuple[Index, Term]]:
     """The terms of the entries after `base`, each with its first index.
 
-    >>> starts_after(5, [(1, 1), (4, 2), (9, 3)])
+    >>> term_starts_after(5, [(1, 1), (4, 2), (9, 3)])
     [(6, 2), (9, 3)]
     """
     before = [start for start in starts if start[0] <= base + 1]
@@ -185,11 +185,11 @@ def bootstrap(
 
     Raises StoreCorrupt if `store` already has records of the group.
     """
-    keys = Keys(group)
+    keys = GroupKeys(group)
     if store.get(Space.META, keys.identity) is not None:
         raise StoreCorrupt(f"the store holds a replica of group {group} already")
     batch = Batch()
-    batch.put(Space.META, keys.identity, _encode(Identity(id, nonce, protocol, duty)))
+    batch.put(Space.META, keys.identity, _encode(ReplicaIdentity(id, nonce, protocol, duty)))
     hard = HardState(base.term, decided=base.index)
     batch.put(Space.META, keys.hard_state, _encode(hard))
     batch.put(Space.META, keys.log_base, _encode(base))
@@ -201,10 +201,10 @@ def bootstrap(
     store.write(batch)
 
 
-class Restored(NamedTuple):
+class RestoredRaftState(NamedTuple):
     """A Raft replica's records."""
 
-    identity: Identity
+    identity: ReplicaIdentity
     hard_state: HardState
     base: LogBase
     terms: list[tuple[Index, Term]]
@@ -216,9 +216,9 @@ class Restored(NamedTuple):
     configurations: list[tuple[Index, Configuration]]
 
 
-def restore(store: Store, group: int) -> Restored:
+def restore(store: Store, group: int) -> RestoredRaftState:
     """Read a Raft replica's records; raises StoreCorrupt if they are inconsistent."""
-    keys = Keys(group)
+    keys = GroupKeys(group)
     read = _RecordReader(store, group)
     base = read.record(keys.log_base, LogBase)
     header = read.record(keys.state, StateHeader)
@@ -243,8 +243,8 @@ def restore(store: Store, group: int) -> Restored:
         for entry in tail
         if entry.kind == EntryKind.CONFIGURATION
     ]
-    return Restored(
-        read.record(keys.identity, Identity),
+    return RestoredRaftState(
+        read.record(keys.identity, ReplicaIdentity),
         read.record(keys.hard_state, HardState),
         base,
         [start for start in terms if start[0] <= last],
@@ -257,10 +257,10 @@ def restore(store: Store, group: int) -> Restored:
     )
 
 
-class RestoredSlots(NamedTuple):
+class RestoredPaxosState(NamedTuple):
     """A MultiPaxos replica's records."""
 
-    identity: Identity
+    identity: ReplicaIdentity
     hard_state: HardState
     base: LogBase
     header: StateHeader
@@ -268,9 +268,9 @@ class RestoredSlots(NamedTuple):
     accepted: list[Proposal]  # above the applied state
 
 
-def restore_slots(store: Store, group: int) -> RestoredSlots:
+def restore_slots(store: Store, group: int) -> RestoredPaxosState:
     """Read a MultiPaxos replica's records; raises StoreCorrupt if they are inconsistent."""
-    keys = Keys(group)
+    keys = GroupKeys(group)
     read = _RecordReader(store, group)
     base = read.record(keys.log_base, LogBase)
     header = read.record(keys.state, StateHeader)
@@ -280,8 +280,8 @@ def restore_slots(store: Store, group: int) -> RestoredSlots:
             f"group {group}'s state is at entry {header.index}, but its log begins after entry "
             f"{base.index}"
         )
-    return RestoredSlots(
-        read.record(keys.identity, Identity),
+    return RestoredPaxosState(
+        read.record(keys.identity, ReplicaIdentity),
         read.record(keys.hard_state, HardState),
         base,
         header,
@@ -290,14 +290,14 @@ def restore_slots(store: Store, group: int) -> RestoredSlots:
     )
 
 
-def identity_of(store: Store, group: int) -> Identity:
+def read_identity(store: Store, group: int) -> ReplicaIdentity:
     """The replica that owns the store; raises StoreCorrupt if the record is missing."""
-    return _RecordReader(store, group).record(Keys(group).identity, Identity)
+    return _RecordReader(store, group).record(GroupKeys(group).identity, ReplicaIdentity)
 
 
-def header_of(store: Store, group: int) -> StateHeader:
+def read_state_header(store: Store, group: int) -> StateHeader:
     """The header of the applied state; raises StoreCorrupt if it is missing."""
-    return _RecordReader(store, group).record(Keys(group).state, StateHeader)
+    return _RecordReader(store, group).record(GroupKeys(group).state, StateHeader)
 
 
 class _RecordReader:

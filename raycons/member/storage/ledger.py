@@ -25,12 +25,12 @@ from raycons.consensus.contract import (
     WriteNumber,
 )
 from raycons.consensus.quorum import Index
-from raycons.member.storage.layout import Identity, Keys, LogBase, StateHeader
+from raycons.member.storage.layout import GroupKeys, LogBase, ReplicaIdentity, StateHeader
 from raycons.member.storage.log_size import LogSize
-from raycons.member.storage.regions import sweep
+from raycons.member.storage.regions import delete_other_generations
 from raycons.member.storage.state import CHUNK_BYTES, CHUNK_OPERATIONS, WriteBehindState
-from raycons.member.storage.state_view import Staging
-from raycons.store.contract import Batch, Freed, Space, Store
+from raycons.member.storage.state_view import SnapshotInstaller
+from raycons.store.contract import Batch, DeletionHint, Space, Store
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -44,7 +44,7 @@ class CompactableLog(Protocol):
         """Remove the entries up to `through`; returns the id of that entry."""
 
 
-class Ledger:
+class ReplicaStorage:
     """The records of one replica in the store."""
 
     start: Any  # the initial state of the protocol's replica
@@ -55,7 +55,7 @@ class Ledger:
         store: Store,
         group: int,
         settings: MemberSettings,
-        identity: Identity,
+        identity: ReplicaIdentity,
         header: StateHeader,
         log_bytes: int,
     ) -> None:
@@ -65,9 +65,11 @@ class Ledger:
         """
         self._store = store
         self._group = group
-        self._keys = Keys(group)
+        self._keys = GroupKeys(group)
         self.identity = identity
-        sweep(store, group, header.generation)  # removes a partial snapshot after a crash
+        delete_other_generations(
+            store, group, header.generation
+        )  # removes a partial snapshot after a crash
         # Writing a chunk delays a replica by some milliseconds. Different chunk sizes on each
         # replica make it unlikely that two are delayed at once, so a quorum stays available.
         sixths = 6 + identity.id % 3
@@ -94,7 +96,7 @@ class Ledger:
         # the next state to become durable, and the write that makes it so
         self._state_awaited: tuple[WriteNumber, Index] | None = None
         # The id of the snapshot that is being received, and its staging area.
-        self.staging: tuple[int, Staging] | None = None
+        self.staging: tuple[int, SnapshotInstaller] | None = None
         self._sweep_after: WriteNumber = 0  # delete old generations when this write is durable
 
     @property
@@ -136,7 +138,7 @@ class Ledger:
         if self._sweep_after and number >= self._sweep_after:
             if self.staging is None:
                 self._sweep_after = 0
-                sweep(self._store, self._group, self.state.generation)
+                delete_other_generations(self._store, self._group, self.state.generation)
         if self._state_awaited is None or number < self._state_awaited[0]:
             return None
         self._state_durable = max(self._state_durable, self._state_awaited[1])
@@ -155,7 +157,7 @@ class Ledger:
         batch = Batch()
         start, end = keys.entry(first), keys.entry(cut.through + 1)
         batch.delete_range(Space.LOG, start, end)
-        batch.freed = (Freed(Space.LOG, start, end, cut.size_bytes),)
+        batch.freed = (DeletionHint(Space.LOG, start, end, cut.size_bytes),)
         self._begin_log_after(cut.through, batch)
         self._store.write(batch)
         return cut.through
@@ -187,7 +189,7 @@ class Ledger:
         known = self._configurations
         while len(known) > 1 and known[1][0] + known[1][1].window <= index:
             known.pop(0)
-        generation, upcoming = self.state.generation, _upcoming(known, index)
+        generation, upcoming = self.state.generation, _pending_configurations(known, index)
         return _encode(
             StateHeader(generation, index, term, *known[0], self._size.bytes, time_us, upcoming)
         )
@@ -200,23 +202,25 @@ class Ledger:
         while len(known) > 1 and known[1][0] + known[1][1].window <= at:
             known.pop(0)
         index, configuration = known[0]
-        upcoming = _upcoming(known, at)
+        upcoming = _pending_configurations(known, at)
         return SnapshotMeta(
             self.state.applied, self._applied_time_us, configuration, index, upcoming
         )
 
     def stage(self, effect: StageChunk, pause: Callable[[], None] = lambda: None) -> None:
-        """Write a piece of a snapshot to the next generation; `pause` as in `Staging.add`."""
+        """Write a piece of a snapshot to the next generation; `pause` as in
+        `SnapshotInstaller.add`.
+        """
         if effect.sequence == 0:
             generation = self.state.generation + 1
-            self.staging = effect.snapshot, Staging(self._store, self._group, generation)
+            self.staging = effect.snapshot, SnapshotInstaller(self._store, self._group, generation)
         assert self.staging is not None and self.staging[0] == effect.snapshot
         self.staging[1].add(effect.data, pause)
 
     def unstage(self) -> None:
         """Discard an incomplete snapshot."""
         self.staging = None
-        sweep(self._store, self._group, self.state.generation)
+        delete_other_generations(self._store, self._group, self.state.generation)
 
     def install(self, effect: InstallSnapshot) -> None:
         """Switch to the staged generation, in one batch with all other changes."""
@@ -247,7 +251,7 @@ class Ledger:
         raise NotImplementedError
 
 
-def _upcoming(
+def _pending_configurations(
     known: Sequence[tuple[Index, Configuration]], index: Index
 ) -> tuple[tuple[Index, Configuration], ...]:
     """The configurations that were chosen by entry `index`, but are not in force there."""

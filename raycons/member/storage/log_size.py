@@ -18,7 +18,7 @@ FAR_TOO_LONG = 4  # times the limit; a longer log is cut even if followers need 
 SCARCE_SHARE = 16  # on a disk that is nearly full, the limit is divided by this
 
 
-class Cut(NamedTuple):
+class LogTruncation(NamedTuple):
     """Remove the entries up to `through`, which have about `size_bytes`."""
 
     through: Index
@@ -31,7 +31,7 @@ class LogSize:
     def __init__(self, size_bytes: int, limit_bytes: int) -> None:
         self.bytes = size_bytes
         self._limit = self._usual_limit = limit_bytes
-        self._marks: deque[Cut] = deque()
+        self._marks: deque[LogTruncation] = deque()
 
     def press(self, *, scarce: bool) -> None:
         """Keep a shorter log while the disk is nearly full."""
@@ -40,7 +40,7 @@ class LogSize:
     def note(self, index: Index) -> None:
         """The state was written up to `index`, not necessarily to disk."""
         if not self._marks or self.bytes - self._marks[-1].size_bytes >= self._limit // MARKS:
-            self._marks.append(Cut(index, self.bytes))
+            self._marks.append(LogTruncation(index, self.bytes))
 
     @property
     def over(self) -> bool:
@@ -48,7 +48,7 @@ class LogSize:
         return self.bytes > self._limit
 
     @buggify("early-compaction")
-    def cut(self, durable_state: Index, needed_after: Index) -> Cut | None:
+    def cut(self, durable_state: Index, needed_after: Index) -> LogTruncation | None:
         """Where to cut the log; None if this is unnecessary or impossible.
 
         About half of the limit remains, so that a follower that was away for a moment needs no
@@ -61,7 +61,7 @@ class LogSize:
         through = durable_state
         if self.bytes <= FAR_TOO_LONG * self._limit:
             through = min(through, needed_after)
-        best: Cut | None = None
+        best: LogTruncation | None = None
         while self._marks and self._marks[0].through <= through:
             if best is not None and self.bytes - self._marks[0].size_bytes < self._limit // 2:
                 break
@@ -69,7 +69,8 @@ class LogSize:
         if best is not None:
             self.bytes -= best.size_bytes
             self._marks = deque(
-                Cut(mark.through, mark.size_bytes - best.size_bytes) for mark in self._marks
+                LogTruncation(mark.through, mark.size_bytes - best.size_bytes)
+                for mark in self._marks
             )
         return best
 

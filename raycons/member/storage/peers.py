@@ -20,7 +20,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from raycons.store.contract import Batch, Space, Store, after
+from raycons.store.contract import Batch, Space, Store, prefix_end
 from raycons.transport.contract import Address, Greeting, PeerId
 
 # The keys of groups begin with their number; no group has this one.
@@ -36,14 +36,14 @@ class PeerRecord(msgspec.Struct, frozen=True, array_like=True):
     address: tuple[str, int] | None
 
 
-class PeerBook:
+class PeerTable:
     """The known peers of this member, in its store."""
 
     def __init__(self, store: Store) -> None:
         """Read the records in `store`."""
         self._store = store
         self._records: dict[PeerId, PeerRecord] = {}
-        for key, value in store.scan(Space.META, PREFIX, after(PREFIX)):
+        for key, value in store.scan(Space.META, PREFIX, prefix_end(PREFIX)):
             id = int.from_bytes(key[len(PREFIX) :], "big")
             self._records[id] = msgspec.msgpack.decode(value, type=PeerRecord)
 

@@ -9,14 +9,14 @@ from raycons.consensus.contract import ENTRY_OVERHEAD_BYTES, EntryId, Persist
 from raycons.consensus.quorum import Index
 from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
-from raycons.member.storage.layout import LogBase, put_entries, restore, starts_after
-from raycons.member.storage.ledger import Ledger
+from raycons.member.storage.layout import LogBase, put_entries, restore, term_starts_after
+from raycons.member.storage.ledger import ReplicaStorage
 from raycons.store.contract import Batch, Space, Store
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class RaftLedger(Ledger):
+class RaftStorage(ReplicaStorage):
     """The records of a Raft replica in the store."""
 
     log: Log
@@ -62,7 +62,7 @@ class RaftLedger(Ledger):
         base = self.log.compact(through)
         # Use the stored terms, not those in memory: the log in memory may already include changes
         # that the store gets only after this write.
-        self._terms = starts_after(base.index, self._terms)
+        self._terms = term_starts_after(base.index, self._terms)
         batch.put(Space.META, keys.terms, _encode(self._terms))
         record = LogBase(base.index, base.term, self.log.base_time_us)
         batch.put(Space.META, keys.log_base, _encode(record))

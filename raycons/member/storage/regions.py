@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from raycons.store.contract import Batch, Freed, Space, Store, after
+from raycons.store.contract import Batch, DeletionHint, Space, Store, prefix_end
 
 SPACES: Final = (Space.CURRENT, Space.HISTORY)  # indexed by table
 PREFIX_BYTES: Final = 8
@@ -24,19 +24,19 @@ def state_prefix(group: int, generation: int) -> bytes:
     return group.to_bytes(4, "big") + generation.to_bytes(4, "big")
 
 
-def sweep(store: Store, group: int, keep_generation: int) -> bool:
+def delete_other_generations(store: Store, group: int, keep_generation: int) -> bool:
     """Delete all generations of the group's state except one, without a sync; False: none existed.
 
     This removes old states after the installation of a snapshot, and partial ones after a crash.
     """
     kept = state_prefix(group, keep_generation)
-    first, last = state_prefix(group, 0), after(group.to_bytes(4, "big"))
+    first, last = state_prefix(group, 0), prefix_end(group.to_bytes(4, "big"))
     batch = Batch()
     for space in SPACES:
-        for start, end in ((first, kept), (after(kept), last)):
+        for start, end in ((first, kept), (prefix_end(kept), last)):
             if next(store.scan(space, start, end), None) is not None:
                 batch.delete_range(space, start, end)
-                batch.freed += (Freed(space, start, end, store.size_bytes()),)  # at most
+                batch.freed += (DeletionHint(space, start, end, store.size_bytes()),)  # at most
     if not len(batch):
         return False
     store.write(batch)

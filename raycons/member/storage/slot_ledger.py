@@ -10,13 +10,13 @@ from raycons.consensus.paxos.multipaxos.core import Start
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.quorum import Index
 from raycons.member.storage.layout import LogBase, put_proposals, restore_slots
-from raycons.member.storage.ledger import Ledger
+from raycons.member.storage.ledger import ReplicaStorage
 from raycons.store.contract import Batch, Space, Store
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class SlotLedger(Ledger):
+class MultiPaxosStorage(ReplicaStorage):
     """The records of a MultiPaxos replica in the store."""
 
     log: Slots

@@ -21,12 +21,24 @@ from itertools import islice
 from typing import Final
 
 from raycons.machines.contract import Table
-from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix, sweep
-from raycons.member.storage.state_view import Digest, Staging, StateView
+from raycons.member.storage.regions import (
+    PREFIX_BYTES,
+    SPACES,
+    delete_other_generations,
+    state_prefix,
+)
+from raycons.member.storage.state_view import SnapshotInstaller, StateDigest, StateView
 from raycons.provocation import buggify
-from raycons.store.contract import DELETE, PUT, Batch, Freed, Operation, Space, Store
+from raycons.store.contract import DELETE, PUT, Batch, DeletionHint, Operation, Space, Store
 
-__all__ = ["Digest", "Staging", "StateView", "WriteBehindState", "state_prefix", "sweep"]
+__all__ = [
+    "SnapshotInstaller",
+    "StateDigest",
+    "StateView",
+    "WriteBehindState",
+    "delete_other_generations",
+    "state_prefix",
+]
 
 _ABSENT: Final = b"\0raycons: no such key in this dict"  # compared by identity
 _RECORD_OVERHEAD_BYTES = 150  # the memory of a pair in a dict, without its bytes
@@ -285,19 +297,19 @@ class WriteBehindState:
 
     # --- internals --------------------------------------------------------------------------------
 
-    def _freed(self, chunk: _Chunk) -> tuple[Freed, ...]:
+    def _freed(self, chunk: _Chunk) -> tuple[DeletionHint, ...]:
         """What a chunk is about to delete from the store.
 
         Ranges are apart from single keys, which may lie anywhere in their table.
         """
-        freed: list[Freed] = []
+        freed: list[DeletionHint] = []
         for table, space in enumerate(SPACES):
             ranges = [key for each, keys, _ in chunk.cleared if each == table for key in keys]
             in_ranges = set(ranges)
             deleted = [key for key, value in chunk.tables[table].items() if value is None]
             for keys in filter(None, (ranges, [key for key in deleted if key not in in_ranges])):
                 start, end = self._prefix + min(keys), self._prefix + max(keys)
-                freed.append(Freed(space, start, end, self._stored_bytes(space, keys)))
+                freed.append(DeletionHint(space, start, end, self._stored_bytes(space, keys)))
         return tuple(freed)
 
     def _stored_bytes(self, space: Space, keys: Sequence[bytes]) -> int:

@@ -15,7 +15,7 @@ import msgspec
 
 from raycons.machines.contract import Live, Table
 from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
-from raycons.store.contract import PUT, Batch, Operation, Store, View, after
+from raycons.store.contract import PUT, Batch, Operation, Store, StoreView, prefix_end
 
 TableNumber = Annotated[int, msgspec.Meta(ge=0, lt=len(SPACES))]
 Record = tuple[TableNumber, bytes, bytes]  # table, key, value
@@ -24,23 +24,23 @@ Record = tuple[TableNumber, bytes, bytes]  # table, key, value
 # a megabyte takes some milliseconds.
 SLICE_RECORDS = 400
 SLICE_BYTES = 256 * 1024
-STAGED_AT_ONCE = 200  # records; writing them takes about half a millisecond
+STAGED_PER_BATCH = 200  # records; writing them takes about half a millisecond
 
-encode_piece = msgspec.msgpack.Encoder().encode
-decode_piece = msgspec.msgpack.Decoder(list[Record]).decode
+encode_chunk = msgspec.msgpack.Encoder().encode
+decode_chunk = msgspec.msgpack.Decoder(list[Record]).decode
 _pack_lengths = struct.Struct(">BII").pack
 
 
 class StateView:
     """One group's state at the opening of the view, which uses disk space until it is closed."""
 
-    def __init__(self, view: View, group: int, generation: int) -> None:
+    def __init__(self, view: StoreView, group: int, generation: int) -> None:
         self._view = view
         self._prefix = state_prefix(group, generation)
 
     def records(self, tables: Iterable[Table] = Table) -> Iterator[Record]:
         """The records of these tables, one table after the other, in key order."""
-        prefix, end = self._prefix, after(self._prefix)
+        prefix, end = self._prefix, prefix_end(self._prefix)
         for table in map(int, tables):
             for key, value in self._view.scan(SPACES[table], prefix, end):
                 yield table, key[PREFIX_BYTES:], value
@@ -50,7 +50,7 @@ class StateView:
         self._view.close()
 
 
-class Pieces:
+class SnapshotEncoder:
     """Encodes a state into pieces, in slices of about a millisecond.
 
     A piece contains the records read since the last one: at least one, and up to about `max_bytes`.
@@ -89,13 +89,13 @@ class Pieces:
         if not self._piece:
             self.read()
         piece, self._piece, self._size_bytes = self._piece, [], 0
-        return encode_piece(piece)
+        return encode_chunk(piece)
 
     def _has_room(self, record: Record) -> bool:
         return not self._piece or self._size_bytes + _encoded_bytes(record) <= self._max_bytes
 
 
-class Staging:
+class SnapshotInstaller:
     """Writes a received state to a new generation, which is not in use yet.
 
     Creating a Staging deletes the remains of an earlier attempt. The state becomes valid with a
@@ -108,7 +108,7 @@ class Staging:
         self._prefix = state_prefix(group, generation)
         batch = Batch()
         for space in SPACES:
-            batch.delete_range(space, self._prefix, after(self._prefix))
+            batch.delete_range(space, self._prefix, prefix_end(self._prefix))
         store.write(batch)
 
     def add(self, data: bytes, pause: Callable[[], None] = lambda: None) -> int:
@@ -118,12 +118,12 @@ class Staging:
         """
         prefix = self._prefix
         operations: list[Operation] = [
-            (PUT, SPACES[table], prefix + key, value) for table, key, value in decode_piece(data)
+            (PUT, SPACES[table], prefix + key, value) for table, key, value in decode_chunk(data)
         ]
-        for first in range(0, len(operations), STAGED_AT_ONCE):
+        for first in range(0, len(operations), STAGED_PER_BATCH):
             pause()
             batch = Batch()
-            batch.operations += operations[first : first + STAGED_AT_ONCE]
+            batch.operations += operations[first : first + STAGED_PER_BATCH]
             self._store.write(batch)
         return len(operations)
 
@@ -132,7 +132,7 @@ def _encoded_bytes(record: Record) -> int:
     return len(record[1]) + len(record[2]) + 12  # the maximum size of tags and lengths
 
 
-class Digest:
+class StateDigest:
     """A digest of a state's logical content, computed in slices.
 
     Equal content has equal digests, regardless of the generation, the store, and the records that

@@ -60,7 +60,7 @@ class ThreadSyncer:
         self._store = store
         self._loop = loop
         self._durable = durable
-        self._failed = failed or end_process
+        self._failed = failed or abort_process
         self._requests: SimpleQueue[int | None] = SimpleQueue()
         self._requested = 0
         self._waiting_since: float | None = None  # the time of the oldest unreported request
@@ -165,7 +165,7 @@ class LoopSyncer:
         self._durable(self._newest)
 
 
-def end_process(error: BaseException) -> None:
+def abort_process(error: BaseException) -> None:
     """End the process after a failed sync, so that the next process reads the disk."""
     log.critical("event=sync-failed pid=%d error=%r action=exit", os.getpid(), error)
     logging.shutdown()

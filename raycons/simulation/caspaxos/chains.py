@@ -17,22 +17,22 @@ from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.machines.kv.commands import (
     FORGOTTEN,
     Append,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Put,
     PutDone,
     Range,
     RangeDone,
-    Swap,
     SwapDone,
 )
-from raycons.machines.kv.settings import too_large
-from raycons.machines.register import Record, Request
+from raycons.machines.kv.settings import too_large_failure
+from raycons.machines.register import RegisterRecord, Request
 from raycons.simulation.world import Violation
 
 Identity = tuple[int, int, int]  # session, number, place
 
-_decode = msgspec.msgpack.Decoder(Record).decode
+_decode = msgspec.msgpack.Decoder(RegisterRecord).decode
 
 
 class Proposal(NamedTuple):
@@ -196,7 +196,7 @@ class Chain:
         if not request.session:
             return []
         self._effects[identity] = outcome
-        if not isinstance(operation, Put | Append | Swap):
+        if not isinstance(operation, Put | Append | CompareAndSwap):
             return []
         if operation.value in self.places:
             raise Violation("exactly-once", f"{self.key!r}: {operation.value!r} took effect twice")
@@ -209,13 +209,13 @@ class Chain:
         if isinstance(operation, Append):
             held = value or b""
             if len(held) + len(operation.value) > self._max_value_bytes:
-                return too_large(operation, len(held), self._max_value_bytes), before
+                return too_large_failure(operation, len(held), self._max_value_bytes), before
             operation = Put(operation.key, held + operation.value)
         risen = max(getattr(outcome, "revision", 0), revision + 1)
         match operation:
             case Put(_, new):
                 return PutDone(risen), State(new, risen)
-            case Swap(_, expect, new):
+            case CompareAndSwap(_, expect, new):
                 if value == expect:
                     return SwapDone(risen, True), State(new, risen)
                 return SwapDone(self._unchanged_revision(outcome), False), before

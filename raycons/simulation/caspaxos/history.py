@@ -11,22 +11,22 @@ from __future__ import annotations
 from collections import Counter
 
 from raycons import errors
-from raycons.client.requests.core import Lagging
+from raycons.client.requests.core import StaleResult
 from raycons.machines.kv.commands import (
     Append,
+    CompareAndSwap,
     Delete,
     DeleteDone,
     Operation,
     Put,
     Range,
     RangeDone,
-    Swap,
 )
 from raycons.simulation.caspaxos.chains import Chain
 from raycons.simulation.caspaxos.invariants import Invariants
 from raycons.simulation.world import Violation
 
-Write = Put | Append | Swap  # each with a value that no other operation has
+Write = Put | Append | CompareAndSwap  # each with a value that no other operation has
 
 
 class History:
@@ -71,7 +71,7 @@ class History:
 
     def succeeded(self, operation: Operation, result: object, floor: int) -> None:
         """A client was told `result`; `floor` is the earliest place that the operation may have."""
-        if isinstance(result, Lagging):
+        if isinstance(result, StaleResult):
             result = result.result
         self.outcomes[type(result).__name__] += 1
         assert isinstance(operation, Write | Delete | Range)

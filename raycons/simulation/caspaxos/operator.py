@@ -7,7 +7,7 @@ from typing import Any
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.protocol import Action, Managed, Reserve
+from raycons.member.protocol import Action, MembershipChanged, ReserveId
 from raycons.simulation.caretaker import ENDPOINT, Caretaker
 from raycons.simulation.caspaxos.members import RegisterMember
 from raycons.simulation.clients import ClientProcess
@@ -43,7 +43,7 @@ class Operator(Caretaker[RegisterMember]):
 
     def _order(self, action: Action, based_on: int, then: Callable[[Any], None]) -> None:
         begins = self.running and not (self._busy or self._resting)
-        if begins and isinstance(action, Reserve) and self.random.random() < DOUBLED:
+        if begins and isinstance(action, ReserveId) and self.random.random() < DOUBLED:
             deadline = self._double.now + self.order_timeout_s
             self._double.core.manage(action, based_on, deadline, self._given)
             self._double.end_turn()
@@ -54,7 +54,7 @@ class Operator(Caretaker[RegisterMember]):
         super()._reserved(result)
 
     def _given(self, result: Any) -> None:
-        if isinstance(result, Managed):
+        if isinstance(result, MembershipChanged):
             if result.value in self._ids:
                 raise Violation("ids-once", f"replica id {result.value} was given to two")
             self._ids.add(result.value)
@@ -67,7 +67,7 @@ class Operator(Caretaker[RegisterMember]):
     def _may_change(self, index: int, configuration: Configuration) -> bool:
         return not configuration.joint
 
-    def _based_on(self, reserved: Managed, index: int) -> int:
+    def _based_on(self, reserved: MembershipChanged, index: int) -> int:
         return index
 
     def _is_listed(self, id: ReplicaId) -> bool:

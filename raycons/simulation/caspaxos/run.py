@@ -13,8 +13,8 @@ from typing import Any
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
-from raycons.member.caspaxos.ledger import KnownConfiguration, Ledger
-from raycons.member.caspaxos.tombstones import LONGEST_PAUSE
+from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage
+from raycons.member.caspaxos.tombstones import MAX_BACKOFF
 from raycons.simulation.caspaxos.history import History
 from raycons.simulation.caspaxos.invariants import Invariants
 from raycons.simulation.caspaxos.members import RegisterMember, RegisterProcess
@@ -31,7 +31,7 @@ from raycons.simulation.world import Violation, World
 
 # The longest time that a collection needs to find leftovers, wait for other collectors, and try
 # again; in multiples of `collect_after_s`.
-COLLECTION_STEPS = 4 * LONGEST_PAUSE
+COLLECTION_STEPS = 4 * MAX_BACKOFF
 
 
 class RegisterRun(Life):
@@ -133,7 +133,7 @@ class RegisterRun(Life):
             engine = self.members[id].engine
             if engine is not None:
                 ledger = engine.acceptor.registers
-                assert isinstance(ledger, Ledger)
+                assert isinstance(ledger, RegisterStorage)
                 held[id] = [*ledger.tombstones(b"")]
         return {id: keys for id, keys in held.items() if keys}
 

@@ -16,20 +16,20 @@ from typing import Any
 import msgspec
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import Resume
+from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.commands import Operation
-from raycons.machines.kv.coordination import Decline, Settle
+from raycons.machines.kv.coordination import CancelTake, RetryOrDiscardAll
 from raycons.machines.kv.formats import AnyOperations, Replies
 from raycons.machines.kv.queues.messages import (
-    Contents,
-    ContentsDone,
-    Ending,
+    Disposition,
     Enqueue,
-    Finish,
-    Listed,
-    SettleSome,
-    Stage,
-    Together,
+    FinishItems,
+    ItemRow,
+    ItemsListed,
+    ItemState,
+    ListItems,
+    QueueTransaction,
+    RetryOrDiscard,
 )
 from raycons.simulation.world import Violation
 
@@ -43,7 +43,7 @@ class Auditor:
     def __init__(self, name: bytes) -> None:
         self._name = name
         self._last = 0  # the index of the last command
-        self._items: dict[int, Listed] = {}  # after it, by place
+        self._items: dict[int, ItemRow] = {}  # after it, by place
         self._priorities: dict[bytes, int] = {}  # by value
         self._due_us: dict[bytes, int] = {}
         self._expires_us: dict[bytes, int] = {}
@@ -65,7 +65,8 @@ class Auditor:
                     self._expires_us[value] = command.time_us + put.terms.expires_us
         before, self._items = self._items, self._listing(query)
         discards = any(
-            isinstance(each, Settle | SettleSome) and not each.retry for each in operations
+            isinstance(each, RetryOrDiscardAll | RetryOrDiscard) and not each.retry
+            for each in operations
         )
         for item in (before[place] for place in before.keys() - self._items.keys()):
             if discards or 0 < self._expires_us.get(item.value, 0) <= command.time_us:
@@ -74,35 +75,42 @@ class Auditor:
             self._check_once("one-item-per-key", item.key, item)
             self._check_once("tick-once", item.tick_us, item)
             due_us = self._due_us.get(item.value, 0)
-            if item.stage is not Stage.DELAYED and command.time_us < due_us:
+            if item.stage is not ItemState.DELAYED and command.time_us < due_us:
                 raise Violation("not-before-its-time", f"{item} at {command.time_us}, not {due_us}")
         if not any(map(_hides_the_order, operations)):
             self._check_order(before)
 
-    def _check_once(self, invariant: str, name: bytes | int, item: Listed) -> None:
+    def _check_once(self, invariant: str, name: bytes | int, item: ItemRow) -> None:
         if name and (first := self._firsts.setdefault(name, item.place)) != item.place:
             raise Violation(invariant, f"{name!r} has put the items {first} and {item.place}")
 
-    def _check_order(self, before: dict[int, Listed]) -> None:
-        def rank(item: Listed) -> tuple[int, int]:
+    def _check_order(self, before: dict[int, ItemRow]) -> None:
+        def rank(item: ItemRow) -> tuple[int, int]:
             return -self._priorities.get(item.value, 0), item.place
 
         items = self._items.values()
         stayed = [
-            each for each in items if each.stage is Stage.FREE and before.get(each.place) == each
+            each
+            for each in items
+            if each.stage is ItemState.FREE and before.get(each.place) == each
         ]
         first = min(stayed, key=rank, default=None)
         for item in items:
-            was_taken = item.place in before and before[item.place].stage is Stage.TAKEN
-            if item.stage is Stage.TAKEN and not was_taken and first and rank(first) < rank(item):
+            was_taken = item.place in before and before[item.place].stage is ItemState.TAKEN
+            if (
+                item.stage is ItemState.TAKEN
+                and not was_taken
+                and first
+                and rank(first) < rank(item)
+            ):
                 raise Violation("queue-order", f"{item} was taken, though {first} is free")
 
-    def _listing(self, query: Callable[[bytes], bytes]) -> dict[int, Listed]:
-        items: dict[int, Listed] = {}
+    def _listing(self, query: Callable[[bytes], bytes]) -> dict[int, ItemRow]:
+        items: dict[int, ItemRow] = {}
         while True:
-            question = Contents(self._name, max(items, default=0))
+            question = ListItems(self._name, max(items, default=0))
             (part,) = _decode_replies(query(msgspec.msgpack.encode((question,))))
-            assert isinstance(part, ContentsDone)
+            assert isinstance(part, ItemsListed)
             if not part.items:
                 return items
             items |= {item.place: item for item in part.items}
@@ -111,11 +119,13 @@ class Auditor:
 def _steps(operations: AnyOperations) -> Iterator[Any]:
     for operation in operations:
         yield operation
-        if isinstance(operation, Together):
+        if isinstance(operation, QueueTransaction):
             yield from operation.then
 
 
 def _hides_the_order(operation: Any) -> bool:
     """Whether it takes a particular item, or frees one that then looks as if it had been free."""
-    is_decline = isinstance(operation, Finish) and operation.ending is Ending.DECLINED
-    return is_decline or isinstance(operation, Resume | Decline | Settle | SettleSome)
+    is_decline = isinstance(operation, FinishItems) and operation.ending is Disposition.DECLINED
+    return is_decline or isinstance(
+        operation, ResumeClaim | CancelTake | RetryOrDiscardAll | RetryOrDiscard
+    )

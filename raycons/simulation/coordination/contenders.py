@@ -15,13 +15,19 @@ from typing import Any
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.leases import Leases, Then
-from raycons.client.claims.presence import Presence
+from raycons.client.claims.leases import Callback, LeaseKeeper
+from raycons.client.claims.presence import ClaimSession
 from raycons.consensus.quorum import ReplicaId
 from raycons.machines.kv.commands import Range
-from raycons.machines.kv.coordination import End, Granted, Release, Renew, Renewed
+from raycons.machines.kv.coordination import (
+    LeaseGranted,
+    LeasesRenewed,
+    Release,
+    RenewLeases,
+    RevokeLease,
+)
 from raycons.machines.kv.formats import Coordination, Question
-from raycons.machines.kv.queues.messages import Finish
+from raycons.machines.kv.queues.messages import FinishItems
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.clients import Worker
 from raycons.simulation.coordination.hands import Hand
@@ -75,8 +81,8 @@ class Contender(Worker):
         for calls in (self._soon, self._heard, self._rang):
             calls.clear()
         self.ports = VirtualPorts(self)
-        self.leases = Leases(self.ports, b"%d" % self.id)
-        self.presence = Presence(self.ports, self.leases, self.sharing.ttl_s)
+        self.leases = LeaseKeeper(self.ports, b"%d" % self.id)
+        self.presence = ClaimSession(self.ports, self.leases, self.sharing.ttl_s)
         self.hands = [Hand(self) for _ in range(self.sharing.hands)]
         for hand in self.hands:
             hand.think()
@@ -162,7 +168,7 @@ class Contender(Worker):
         call()
         self.end_turn()
 
-    def begin(self, ask: Callable[..., Any], timeout_s: float, then: Then) -> None:
+    def begin(self, ask: Callable[..., Any], timeout_s: float, then: Callback) -> None:
         """Begin an operation of the core; `then` gets the result in a later callback."""
 
         def done(result: Any) -> None:
@@ -173,7 +179,7 @@ class Contender(Worker):
         except errors.RayconsError as error:
             done(error)
 
-    def read(self, question: Range, then: Then) -> None:
+    def read(self, question: Range, then: Callback) -> None:
         """Read the current state."""
         ask = partial(self.core.read, question, ReadLevel.LINEARIZABLE)
         self.begin(ask, self.scenario.timeout_s, then)
@@ -190,34 +196,36 @@ class VirtualPorts:
         """See Ports."""
         return self._client.now
 
-    def submit(self, operation: Coordination, timeout_s: float, then: Then) -> None:
+    def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
         """See Ports."""
         client = self._client
-        if isinstance(operation, End):
+        if isinstance(operation, RevokeLease):
             client.referee.gives_back(operation.lease)
         done = partial(self._answered, operation, client.world.now, then)
         client.begin(partial(client.core.submit, operation), timeout_s, done)
 
-    def _answered(self, operation: Coordination, sent_at: float, then: Then, result: Any) -> None:
+    def _answered(
+        self, operation: Coordination, sent_at: float, then: Callback, result: Any
+    ) -> None:
         client = self._client
         client.world.tell("end", f"client {client.id}", operation, "->", result)
         match operation, result:
-            case _, Granted(lease):
+            case _, LeaseGranted(lease):
                 client.referee.renewed(lease, sent_at)
-            case Renew(leases), Renewed(ended):
+            case RenewLeases(leases), LeasesRenewed(ended):
                 for lease in leases:
                     if lease not in ended:
                         client.referee.renewed(lease, sent_at)
             case Release(lease, number), errors.OutcomeUnknown():
                 client.referee.doubts((lease, number))
-            case Finish(lease, numbers), errors.OutcomeUnknown():
+            case FinishItems(lease, numbers), errors.OutcomeUnknown():
                 for number in numbers:
                     client.referee.doubts((lease, number))
             case _:
                 pass
         then(result)
 
-    def ask(self, question: Question, then: Then) -> None:
+    def ask(self, question: Question, then: Callback) -> None:
         """See Ports."""
         self._client.begin(partial(self._client.core.ask, question), QUESTION_S, then)
 

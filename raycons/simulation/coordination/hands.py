@@ -2,7 +2,7 @@
 
 A hand assumes that it holds a claim until it releases the claim or learns that it has lost it. The
 hand reports each of these events to the referee. Most hands write while they hold a claim, on
-condition that they still hold it (`Holding`).
+condition that they still hold it (`FencedWrite`).
 """
 
 from __future__ import annotations
@@ -10,14 +10,19 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.client.claims.leases import Lease
-from raycons.client.claims.presence import Holder, ignore
-from raycons.client.claims.wanted import Wanted
+from raycons.client.claims.leases import ClientLease
+from raycons.client.claims.presence import ClaimHandle, ignore
+from raycons.client.claims.wanted import ClaimRequest
 from raycons.errors import OutcomeUnknown
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Put, Txn
-from raycons.machines.kv.coordination import Add, Added, Attach, Holding
-from raycons.machines.kv.queues.messages import Ending, Finish, Together, TogetherDone
+from raycons.machines.kv.coordination import FencedWrite, Increment, Incremented, PutAttached
+from raycons.machines.kv.queues.messages import (
+    Disposition,
+    FinishItems,
+    QueueTransaction,
+    QueueTransactionDone,
+)
 from raycons.queues.claims import DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
 from raycons.simulation.coordination.model import bare
 from raycons.simulation.coordination.suppliers import QUEUE, Supplier
@@ -40,7 +45,7 @@ class Hand:
         self._random = client.random
         self._history = client.history
         self._began = 0.0
-        self._holder: Holder | None = None
+        self._holder: ClaimHandle | None = None
         self._claim: ClaimId | None = None  # once it is granted
         self._name = b""  # of the claim
         self._supplier = Supplier(client, partial(self._end, False))
@@ -62,7 +67,7 @@ class Hand:
         if kind < 0.1:
             client.leases.grant(client.sharing.ttl_s, self._leased, self._lease_lost)
         elif kind < 0.2:
-            self._write(Add(b"n", 1), self._counted)
+            self._write(Increment(b"n", 1), self._counted)
         else:
             self._use_lock()
 
@@ -71,7 +76,7 @@ class Hand:
         self._name = b"kept by %d" % self._client.id
         self._client.busy += 1
         self._began = self._client.world.now
-        self._holder = holder = Wanted(self._name).holder()
+        self._holder = holder = ClaimRequest(self._name).holder()
         holder.granted, holder.lost = self._kept, self._lost
         self._client.presence.claim(holder)
 
@@ -106,12 +111,12 @@ class Hand:
         at_most_s = random.choice([0.0, 0.0, 0.0, 0.05, 5.0])
         kind = random.random()
         if kind < 0.2:
-            wanted = Wanted(b"semaphore", 1, SEMAPHORE, at_most_s)
+            wanted = ClaimRequest(b"semaphore", 1, SEMAPHORE, at_most_s)
         elif kind < 0.4:
-            wanted = Wanted(b"table", random.choice([1, READERS]), READERS, at_most_s)
+            wanted = ClaimRequest(b"table", random.choice([1, READERS]), READERS, at_most_s)
         else:
             name = b"lock %d" % random.randrange(self._client.sharing.locks)
-            wanted = Wanted(name, at_most_s=at_most_s)
+            wanted = ClaimRequest(name, at_most_s=at_most_s)
         self._want(wanted.name, wanted.holder(waits=waits))
 
     def _use_queue(self) -> None:
@@ -130,7 +135,7 @@ class Hand:
         )
         self._want(QUEUE, claim)
 
-    def _want(self, name: bytes, holder: Holder) -> None:
+    def _want(self, name: bytes, holder: ClaimHandle) -> None:
         self._name, self._holder = name, holder
         holder.granted, holder.lost = partial(self._granted, holder), self._lost
         self._client.presence.claim(holder)
@@ -139,13 +144,13 @@ class Hand:
             patience_s = self._random.uniform(0.0, self._random.choice([0.005, 0.5]))
             self._client.after(patience_s, partial(self._give_up, holder))
 
-    def _give_up(self, holder: Holder) -> None:
+    def _give_up(self, holder: ClaimHandle) -> None:
         """Cancel the claim."""
         if self._holder is holder and self._claim is None:
             self._client.presence.release(holder, lambda held: self._end(False))
             self._holder = None
 
-    def _granted(self, holder: Holder, result: Any) -> None:
+    def _granted(self, holder: ClaimHandle, result: Any) -> None:
         if result == 0 and not holder.waits:
             self._end(False)
             return
@@ -162,7 +167,7 @@ class Hand:
                 self._take_beside(holder)
         let_go = partial(self._let_go, holder)
         put = Put(b"g" + self._name, self._client.unique())
-        write = partial(self._write, Holding((self._claim,), put))
+        write = partial(self._write, FencedWrite((self._claim,), put))
         kind = self._random.random()
         if kind < 0.4:
             write(lambda _: self._client.after(self._work_s(), let_go))
@@ -172,7 +177,7 @@ class Hand:
         else:
             self._client.after(self._work_s(), let_go)
 
-    def _finish_beside(self, first: Holder) -> None:
+    def _finish_beside(self, first: ClaimHandle) -> None:
         """Finish the items that came with this one, all in one operation."""
         others, first.beside = first.beside, ()
         referee, done = self._client.referee, self._random.random() < 0.7
@@ -206,7 +211,7 @@ class Hand:
         else:
             self._end(False)
 
-    def _resumed(self, holder: Holder, held: bool) -> None:
+    def _resumed(self, holder: ClaimHandle, held: bool) -> None:
         """Finish the work, if nobody else has begun it since the claim was lost."""
         if held:
             self._claim = holder.claim
@@ -215,7 +220,7 @@ class Hand:
         else:
             self._end(False)
 
-    def _let_go(self, holder: Holder) -> None:
+    def _let_go(self, holder: ClaimHandle) -> None:
         claim = self._claim
         if self._holder is not holder or claim is None:
             return  # it was lost in the meantime
@@ -227,7 +232,7 @@ class Hand:
             if done:
                 holder.result = b"a result"
             else:
-                holder.end = ItemEnd(Ending.FAILED, "an error", self._random.random() < 0.2)
+                holder.end = ItemEnd(Disposition.FAILED, "an error", self._random.random() < 0.2)
         if done and self._random.random() < 0.2:
             self._finish_with_a_key(holder)
             return
@@ -240,19 +245,19 @@ class Hand:
             holder.end = DONE
         self._client.presence.release(holder, released)
 
-    def _released(self, holder: Holder, claim: ClaimId, done: bool, held: Any) -> None:
+    def _released(self, holder: ClaimHandle, claim: ClaimId, done: bool, held: Any) -> None:
         if not isinstance(held, OutcomeUnknown):
             self._client.referee.released(claim, held)
             if held and done and isinstance(holder, ItemClaim):
                 self._client.referee.finished(claim, holder.item.place)
 
-    def _finish_with_a_key(self, holder: Holder) -> None:
+    def _finish_with_a_key(self, holder: ClaimHandle) -> None:
         """Finish an item in a transaction; if that is not known to have happened, return it."""
         client, claim = self._client, holder.claim
         holder.lost = lambda reason: None
 
         def answered(result: Any) -> None:
-            if isinstance(result, TogetherDone):
+            if isinstance(result, QueueTransactionDone):
                 client.presence.forget(holder)
                 self._released(holder, claim, True, True)
             else:
@@ -260,19 +265,21 @@ class Hand:
             self._end(False)
 
         txn = Txn((), (Put(b"with items", client.unique()),), ())
-        together = Together(txn, (Finish(claim[0], (claim[1],), Ending.DONE),), ())
+        together = QueueTransaction(
+            txn, (FinishItems(claim[0], (claim[1],), Disposition.DONE),), ()
+        )
         client.begin(partial(client.core.submit, together), client.scenario.timeout_s, answered)
 
     # --- leases and counters ----------------------------------------------------------------------
 
     def _leased(self, result: Any) -> None:
-        if not isinstance(result, Lease):
+        if not isinstance(result, ClientLease):
             self._end(False)
             return
         put = Put(b"gone with it", self._client.unique())
-        self._write(Attach(put, result.id), partial(self._attached, result))
+        self._write(PutAttached(put, result.id), partial(self._attached, result))
 
-    def _attached(self, lease: Lease, _: Any) -> None:
+    def _attached(self, lease: ClientLease, _: Any) -> None:
         self._client.after(
             self._work_s(), lambda: self._client.leases.end(lease, lambda _: self._end(False))
         )
@@ -281,20 +288,20 @@ class Hand:
         """Do nothing: the hand still ends the lease, and then learns that it had ended before."""
 
     def _counted(self, result: Any) -> None:
-        if isinstance(result, Added):
+        if isinstance(result, Incremented):
             self._client.referee.counted(result.value)
         self._end(False)
 
     # --- writes -----------------------------------------------------------------------------------
 
-    def _write(self, operation: Holding | Attach | Add, then: Any) -> None:
+    def _write(self, operation: FencedWrite | PutAttached | Increment, then: Any) -> None:
         """Write, and then continue, whatever the result is."""
         floor = self._history.floor
 
         def written(result: Any) -> None:
             if isinstance(result, Exception):
                 self._history.failed(operation, result)
-            elif not isinstance(operation, Add):
+            elif not isinstance(operation, Increment):
                 self._history.succeeded(operation, bare(result), floor)
             then(result)
 

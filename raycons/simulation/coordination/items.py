@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from raycons.machines.kv.coordination import Item, Length, Take
-from raycons.machines.kv.queues.messages import Stage, TakeMany
+from raycons.machines.kv.coordination import Item, QueueLength, Take
+from raycons.machines.kv.queues.messages import ItemState, TakeMany
 
 
 @dataclass
@@ -21,7 +21,7 @@ class Work:
     key: bytes = b""
     keeps_result: bool = False
     deliveries: int = 0
-    stage: Stage = Stage.FREE
+    stage: ItemState = ItemState.FREE
 
     def told(self) -> Item:
         """The item as a claim gets it."""
@@ -35,13 +35,15 @@ class Line:
     items: dict[int, Work] = field(default_factory=dict)
     keys: dict[bytes, int] = field(default_factory=dict)
 
-    def all_in(self, *stages: Stage) -> list[Work]:
+    def all_in(self, *stages: ItemState) -> list[Work]:
         """The items in these stages, by place."""
         return [work for work in self.items.values() if work.stage in stages]
 
     def first_free(self, time_us: int) -> Work | None:
         """The next item; those before it that have expired leave."""
-        for work in sorted(self.all_in(Stage.FREE), key=lambda work: (-work.priority, work.place)):
+        for work in sorted(
+            self.all_in(ItemState.FREE), key=lambda work: (-work.priority, work.place)
+        ):
             if not self._expires(work, time_us):
                 return work
         return None
@@ -51,18 +53,21 @@ class Line:
         work = self.first_free(time_us)
         if work is None:
             return None
-        work.stage = Stage.TAKEN
+        work.stage = ItemState.TAKEN
         return work.told()
 
-    def give_back(self, place: int, wanted: Take, time_us: int) -> Stage:
+    def give_back(self, place: int, wanted: Take, time_us: int) -> ItemState:
         """Return an item to its place, now or later, or set it aside."""
         work = self.items[place]
         work.deliveries += 1
         delays_us = (*wanted.delays_us,) if isinstance(wanted, TakeMany) else ()
         delay_us = (0, *delays_us)[: work.deliveries + 1][-1]
-        work.stage, work.due_us = Stage.DELAYED if delay_us else Stage.FREE, time_us + delay_us
+        work.stage, work.due_us = (
+            ItemState.DELAYED if delay_us else ItemState.FREE,
+            time_us + delay_us,
+        )
         if 0 < wanted.most_deliveries <= work.deliveries:
-            work.stage = Stage.ASIDE
+            work.stage = ItemState.ASIDE
         return work.stage
 
     def take_back(self, place: int) -> Item | None:
@@ -70,29 +75,31 @@ class Line:
         work = self.items.get(place)
         if work is None:
             return None
-        work.stage, work.deliveries = Stage.TAKEN, max(0, work.deliveries - 1)
+        work.stage, work.deliveries = ItemState.TAKEN, max(0, work.deliveries - 1)
         return work.told()
 
     def settle(self, chosen: list[Work], *, retry: bool) -> int:
         """Return those of these items that were set aside, or delete those that are not taken."""
-        stages = (Stage.ASIDE,) if retry else (Stage.FREE, Stage.DELAYED, Stage.ASIDE)
+        stages = (
+            (ItemState.ASIDE,) if retry else (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE)
+        )
         settled = [work for work in chosen if work.stage in stages]
         for work in settled:
-            work.stage, work.deliveries = Stage.FREE, 0
+            work.stage, work.deliveries = ItemState.FREE, 0
             if not retry:
                 self._drop(work)
         return len(settled)
 
     def advance(self, time_us: int) -> None:
         """Free the items whose delay has ended, and delete those that have expired."""
-        for work in self.all_in(Stage.FREE, Stage.DELAYED):
+        for work in self.all_in(ItemState.FREE, ItemState.DELAYED):
             if not self._expires(work, time_us) and work.due_us <= time_us:
-                work.stage = Stage.FREE
+                work.stage = ItemState.FREE
 
-    def length(self, name: bytes) -> Length:
-        """The answer to `Lengths`."""
-        stages = Stage.FREE, Stage.TAKEN, Stage.ASIDE, Stage.DELAYED
-        return Length(name, *(len(self.all_in(stage)) for stage in stages))
+    def length(self, name: bytes) -> QueueLength:
+        """The answer to `GetQueueLengths`."""
+        stages = ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED
+        return QueueLength(name, *(len(self.all_in(stage)) for stage in stages))
 
     def _expires(self, work: Work, time_us: int) -> bool:
         if 0 < work.expires_us <= time_us:

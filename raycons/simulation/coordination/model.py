@@ -20,50 +20,52 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import Resume
+from raycons.machines.kv.additions import ResumeClaim
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import (
     Compact,
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Put,
 )
 from raycons.machines.kv.coordination import (
-    Add,
-    Added,
-    Attach,
+    CancelTake,
     Change,
-    Changes,
     Claim,
-    Claimant,
-    Claimants,
-    Claimed,
-    Decline,
-    End,
-    Ended,
-    Grant,
-    Granted,
-    Holding,
-    Lapse,
-    Lengths,
-    LengthsDone,
+    ClaimRow,
+    ClaimsListed,
+    ClaimState,
+    ExpireDue,
+    FencedWrite,
+    GetChanges,
+    GetQueueLengths,
+    GrantLease,
+    Increment,
+    Incremented,
+    LeaseGranted,
+    LeasesRenewed,
+    ListClaims,
+    PutAttached,
+    QueueLengths,
     Release,
-    Renew,
-    Renewed,
+    RenewLeases,
+    Revoked,
+    RevokeLease,
     Take,
-    Who,
 )
 from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
-from raycons.machines.kv.mvcc.recent import within
-from raycons.machines.kv.queues.messages import Stage
+from raycons.machines.kv.mvcc.recent import in_watch_range
+from raycons.machines.kv.queues.messages import ItemState
 from raycons.simulation.coordination.records import Claiming, Coordination, Leased
 from raycons.simulation.oracle import Oracle
 from raycons.simulation.world import Violation
 
 IDS_A_COMMAND = 4096  # see `kv.machine`
-TEXT_IGNORED = frozenset({Failure.LEASE_ENDED, Failure.NOT_HELD})  # their text is not compared
-EVERYTHING = msgspec.msgpack.encode((Who(b""), Lengths(b"")))
+TEXT_IGNORED = frozenset(
+    {FailureCode.LEASE_ENDED, FailureCode.NOT_HELD}
+)  # their text is not compared
+EVERYTHING = msgspec.msgpack.encode((ListClaims(b""), GetQueueLengths(b"")))
 
 _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
 _decode_results = msgspec.msgpack.Decoder(AnyResults).decode
@@ -132,7 +134,7 @@ class CoordinationOracle(Oracle):
         if not self._touched:
             return
         told, lengths = _decode_replies(query(EVERYTHING))
-        assert isinstance(told, Claimants)
+        assert isinstance(told, ClaimsListed)
         taken: Counter[bytes] = Counter()
         for each in told.claims:
             taken[each.name] += each.units if each.token else 0
@@ -140,17 +142,17 @@ class CoordinationOracle(Oracle):
                 raise Violation(
                     "one-holder", f"{each.name!r} has {each.capacity} units; held: {told.claims}"
                 )
-        expected = Claimants(self._time_us, tuple(self._claimants()))
+        expected = ClaimsListed(self._time_us, tuple(self._claimants()))
         if told != expected:
             raise Violation("queues", f"the claims are {told}, not {expected}")
         lines = [line.length(name) for name, line in sorted(self._now.lines.items())]
-        in_use = LengthsDone(tuple(each for each in lines if self._now.lines[each.name].items))
+        in_use = QueueLengths(tuple(each for each in lines if self._now.lines[each.name].items))
         if lengths != in_use:
             raise Violation("queues", f"the lengths are {lengths}, not {in_use}")
 
-    def _claimants(self) -> list[Claimant]:
+    def _claimants(self) -> list[ClaimRow]:
         return [
-            Claimant(
+            ClaimRow(
                 name,
                 claim.units,
                 claim.capacity,
@@ -179,68 +181,68 @@ class CoordinationOracle(Oracle):
     def _coordinate(self, operation: Any, id: int) -> Any:
         now, time_us = self._now, self._time_us
         match operation:
-            case Grant(ttl_us, owner):
+            case GrantLease(ttl_us, owner):
                 now.leases[id] = Leased(ttl_us, time_us, owner)
                 self._referee.began(id, owner)
-                return Granted(id)
-            case Renew(ids):
+                return LeaseGranted(id)
+            case RenewLeases(ids):
                 for lease in ids:
                     if lease in now.leases:
                         now.leases[lease].active_us = time_us
                         now.leases[lease].renewals += 1
-                return Renewed(tuple(lease for lease in ids if lease not in now.leases))
-            case End(lease, renewals):
+                return LeasesRenewed(tuple(lease for lease in ids if lease not in now.leases))
+            case RevokeLease(lease, renewals):
                 return self._end(lease, renewals)
-            case Lapse():
+            case ExpireDue():
                 return self._lapse()
             case Claim() | Take():
                 return self._claim(operation)
-            case Resume():
+            case ResumeClaim():
                 return self._resume(operation)
             case Release(lease, number):
                 found = (lease, number) in now.claims
                 self.counts["releases without a claim"] += not found
-                if found and isinstance(operation, Decline):
+                if found and isinstance(operation, CancelTake):
                     self._decline(now.claims[lease, number])
                 self._remove_claims(
                     [(lease, number)] if found else [], released=True, done=operation.done
                 )
                 now.released.add((lease, number))
-                return Ended(self.revision, found)
-            case Attach(put, lease, ttl_us):
+                return Revoked(self.revision, found)
+            case PutAttached(put, lease, ttl_us):
                 if lease and lease not in now.leases:
-                    return Failed(Failure.LEASE_ENDED, lease, "")
+                    return Failed(FailureCode.LEASE_ENDED, lease, "")
                 done = super()._carry_out(put)
                 now.bonds[put.key] = lease, time_us + ttl_us if ttl_us else 0
                 return done
-            case Add(key, amount):
+            case Increment(key, amount):
                 pair = self._present.get(key)
                 total = amount + int((pair and pair.value) or b"0")
                 super()._carry_out(Put(key, b"%d" % total))
-                return Added(self.revision, total)
-            case Holding(claims, guarded):
+                return Incremented(self.revision, total)
+            case FencedWrite(claims, guarded):
                 for claim in claims:
                     if claim not in now.claims or not now.claims[claim].token:
                         self.counts["writes fenced"] += 1
-                        return Failed(Failure.NOT_HELD, claim[1], "")
+                        return Failed(FailureCode.NOT_HELD, claim[1], "")
                 return super()._carry_out(guarded)
             case _:
                 return None
 
     # --- leases -----------------------------------------------------------------------------------
 
-    def _end(self, id: int, renewals: int | None) -> Ended:
+    def _end(self, id: int, renewals: int | None) -> Revoked:
         lease = self._now.leases.get(id)
         if lease is None or renewals not in (None, lease.renewals):
             self.counts["ends refused"] += 1
-            return Ended(self.revision, False)
+            return Revoked(self.revision, False)
         if renewals is None:
             self._referee.given_back(id, ran_out=lease.active_us + lease.ttl_us < self._time_us)
         else:
             self.counts["owners dead"] += 1
             self._referee.owner_died(id)
         self._end_lease(id)
-        return Ended(self.revision, True)
+        return Revoked(self.revision, True)
 
     def _end_lease(self, id: int) -> None:
         now = self._now
@@ -250,7 +252,7 @@ class CoordinationOracle(Oracle):
         self._remove_claims([claim.id for claim in ended])
         del now.leases[id]
 
-    def _lapse(self) -> Ended:
+    def _lapse(self) -> Revoked:
         now, time_us = self._now, self._time_us
         over = [id for id, each in now.leases.items() if each.active_us + each.ttl_us < time_us]
         for id in over:
@@ -268,7 +270,7 @@ class CoordinationOracle(Oracle):
         self._remove_claims(overdue)
         keys = sorted((end, key) for key, (_, end) in now.bonds.items() if 0 < end < time_us)
         self._delete_keys([key for _, key in keys])
-        return Ended(self.revision, bool(over or overdue or keys))
+        return Revoked(self.revision, bool(over or overdue or keys))
 
     def _delete_keys(self, keys: list[bytes]) -> None:
         if keys:
@@ -277,43 +279,43 @@ class CoordinationOracle(Oracle):
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def _claim(self, wanted: Claim | Take) -> Claimed | Failed:
+    def _claim(self, wanted: Claim | Take) -> ClaimState | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
         if wanted.lease not in now.leases:
-            return Failed(Failure.LEASE_ENDED, wanted.lease, "")
+            return Failed(FailureCode.LEASE_ENDED, wanted.lease, "")
         present = now.claims.get(id)
         if id in now.released:
             self.counts["claims after their release"] += 1
         if present is None:
             queue = now.names.get(wanted.name, [])
             if id in now.released:
-                return Claimed(0, False)
+                return ClaimState(0, False)
             if isinstance(wanted, Take):
                 free = wanted.waits or now.lines[wanted.name].first_free(self._time_us) is not None
             else:
                 free = wanted.units + sum(each.units for each in queue) <= wanted.capacity
             if not (wanted.waits or free):
-                return Claimed(0, False)
+                return ClaimState(0, False)
             present = now.claims[id] = Claiming(id, wanted, self._time_us)
             now.names.setdefault(wanted.name, []).append(present)
             self._grant(wanted.name)
         self.counts["claims that wait"] += not present.token
-        return Claimed(present.token, not present.token, present.item)
+        return ClaimState(present.token, not present.token, present.item)
 
-    def _resume(self, wanted: Resume) -> Claimed | Failed:
+    def _resume(self, wanted: ResumeClaim) -> ClaimState | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
         if wanted.lease not in now.leases:
-            return Failed(Failure.LEASE_ENDED, wanted.lease, "")
+            return Failed(FailureCode.LEASE_ENDED, wanted.lease, "")
         if id in now.claims:
             present = now.claims[id]
-            return Claimed(present.token, False, present.item)
+            return ClaimState(present.token, False, present.item)
         if id in now.released:
-            return Claimed(0, False)
+            return ClaimState(0, False)
         if wanted.former in now.leases:
             self._end(wanted.former, None)
         former = now.lapsed.pop(wanted.token, None)
         if former is None:
-            return Claimed(0, False)
+            return ClaimState(0, False)
         name = former.wanted.name
         queue = now.names.setdefault(name, [])
         granted = [claim for claim in queue if claim.token]
@@ -322,14 +324,14 @@ class CoordinationOracle(Oracle):
         if full or (former.item and not item):
             if not queue:
                 del now.names[name]
-            return Claimed(0, False)
+            return ClaimState(0, False)
         self.revision += 1
         resumed = Claiming(id, former.wanted, self._time_us, self.revision, item)
         queue.insert(len(granted), resumed)
         now.claims[id] = resumed
         self._tokens[name] = self.granted[id] = self.revision
         self.counts["claims resumed"] += 1
-        return Claimed(resumed.token, False, item)
+        return ClaimState(resumed.token, False, item)
 
     def _remove_claims(
         self, ids: list[ClaimId], released: bool = False, done: bool = False
@@ -349,7 +351,7 @@ class CoordinationOracle(Oracle):
 
     def _decline(self, claim: Claiming) -> None:
         if claim.item is not None:
-            self._now.lines[claim.wanted.name].items[claim.item.place].stage = Stage.FREE
+            self._now.lines[claim.wanted.name].items[claim.item.place].stage = ItemState.FREE
             claim.item = None
 
     def _end_item(self, claim: Claiming, *, done: bool) -> None:
@@ -363,7 +365,7 @@ class CoordinationOracle(Oracle):
         else:
             stage = line.give_back(claim.item.place, claim.wanted, self._time_us)
             self.counts["items returned"] += 1
-            self.counts["items set aside"] += stage is Stage.ASIDE
+            self.counts["items set aside"] += stage is ItemState.ASIDE
 
     def _grant(self, name: bytes) -> None:
         taken = 0
@@ -398,7 +400,7 @@ class CoordinationOracle(Oracle):
         self._now.bonds.pop(key, None)
         self._changes.append((self.revision, key, pair))
 
-    def changes(self, asked: Changes, up_to: int) -> list[Change]:
+    def changes(self, asked: GetChanges, up_to: int) -> list[Change]:
         """The changes that a watch must report after `asked.after`, up to a revision."""
         place = itemgetter(0)
         first = bisect_right(self._changes, asked.after, key=place)
@@ -409,7 +411,7 @@ class CoordinationOracle(Oracle):
             if pair is None
             else Change(key, pair.value, revision, pair.create_revision, pair.version)
             for revision, key, pair in found
-            if within(key, asked)
+            if in_watch_range(key, asked)
         ]
 
 

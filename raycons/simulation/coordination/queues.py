@@ -7,30 +7,38 @@ from typing import Any
 from msgspec.structs import replace
 
 from raycons.machines.contract import Command
-from raycons.machines.kv.additions import PushOnce, TakeBeside
-from raycons.machines.kv.commands import Failed, Failure, TxnDone
-from raycons.machines.kv.coordination import Claimed, Ended, Push, Pushed, Settle, Settled, Take
+from raycons.machines.kv.additions import PushDeduplicated, TakeAnother
+from raycons.machines.kv.commands import Failed, FailureCode, TxnDone
+from raycons.machines.kv.coordination import (
+    ClaimState,
+    Push,
+    Pushed,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
+    Revoked,
+    Take,
+)
 from raycons.machines.kv.queues.messages import (
-    Advance,
-    Advanced,
     ClaimedMany,
-    Ending,
+    Disposition,
     Enqueue,
     Enqueued,
-    Finish,
-    Finished,
-    Reject,
-    Replaced,
+    FinishItems,
+    FireTimers,
+    ItemsFinished,
+    ItemState,
+    QueueTransaction,
+    QueueTransactionDone,
+    RejectItems,
     ReplaceSchedule,
+    RetryOrDiscard,
+    ScheduleReplaced,
+    ScheduleState,
     SetSchedule,
-    SettleSome,
-    Stage,
     StartSchedule,
     TakeMany,
     Tick,
-    Ticked,
-    Together,
-    TogetherDone,
+    TimersFired,
     Unschedule,
     ids_needed,
 )
@@ -50,15 +58,15 @@ class QueueOracle(CoordinationOracle):
         self._term = 0
 
     def applied(self, command: Command, answer: bytes) -> None:
-        """See Oracle, which passes over housekeeping, and so over an `Advance` beside it."""
+        """See Oracle, which passes over housekeeping, and so over an `FireTimers` beside it."""
         self._term = command.term
         super().applied(command, answer)
-        if self.index != command.index and Advance() in self._decode_operations(command.data):
-            self._carry_out(Advance())
+        if self.index != command.index and FireTimers() in self._decode_operations(command.data):
+            self._carry_out(FireTimers())
 
     def counted(self, got: Any, expected: Any) -> Any:
         """See Oracle; the model has no timers to count."""
-        return Advanced(0) if isinstance(got, Advanced) else super().counted(got, expected)
+        return TimersFired(0) if isinstance(got, TimersFired) else super().counted(got, expected)
 
     def _coordinate(self, operation: Any, id: int) -> Any:
         self._next_id = id + ids_needed(operation)
@@ -66,7 +74,7 @@ class QueueOracle(CoordinationOracle):
         match operation:
             case Push(name, value):
                 return Pushed(self._enqueue(Enqueue(name, (value,)), id).first)
-            case PushOnce(name, value, key):
+            case PushDeduplicated(name, value, key):
                 if self._enqueue(Enqueue(name, (value,), (key,)), id).known:
                     return Pushed(0)
                 lines[name].keys[key] = 0
@@ -75,21 +83,21 @@ class QueueOracle(CoordinationOracle):
                 return self._enqueue(operation, id)
             case TakeMany():
                 return self._take_many(operation)
-            case TakeBeside():
+            case TakeAnother():
                 return self._take_beside(operation)
-            case Finish():
+            case FinishItems():
                 return self._finish(operation)
-            case Settle(name, retry):
-                return self._settle(name, lines[name].all_in(Stage.ASIDE), retry)
-            case SettleSome(name, places, retry):
+            case RetryOrDiscardAll(name, retry):
+                return self._settle(name, lines[name].all_in(ItemState.ASIDE), retry)
+            case RetryOrDiscard(name, places, retry):
                 items = lines[name].items
                 return self._settle(name, [items[at] for at in places if at in items], retry)
-            case Advance():
+            case FireTimers():
                 for name, line in lines.items():
                     line.advance(self._time_us)
                     self._grant(name)
-                return Advanced(0)
-            case Together():
+                return TimersFired(0)
+            case QueueTransaction():
                 return self._together(operation, id)
             case SetSchedule():
                 return self._set_schedule(operation, id)
@@ -97,7 +105,7 @@ class QueueOracle(CoordinationOracle):
                 return self._start_schedule(operation)
             case Unschedule(queue, name):
                 self._earliest_us.pop((queue, name), None)
-                return Ended(self.revision, self._schedules.pop((queue, name), None) is not None)
+                return Revoked(self.revision, self._schedules.pop((queue, name), None) is not None)
             case Tick():
                 return self._tick(operation, id)
             case _:
@@ -119,22 +127,22 @@ class QueueOracle(CoordinationOracle):
             work.tick_us = ticks_us[position] if ticks_us else 0
             work.expires_us = terms.expires_us and self._time_us + terms.expires_us
             if terms.after_us:
-                work.stage, work.due_us = Stage.DELAYED, self._time_us + terms.after_us
+                work.stage, work.due_us = ItemState.DELAYED, self._time_us + terms.after_us
                 self.counts["items delayed"] += 1
         self._grant(asked.name)
         return Enqueued(first, tuple(known))
 
-    def _settle(self, name: bytes, chosen: list[Work], retry: bool) -> Settled:
+    def _settle(self, name: bytes, chosen: list[Work], retry: bool) -> RetriedOrDiscarded:
         settled = self._now.lines[name].settle(chosen, retry=retry)
         self._grant(name)
-        return Settled(settled)
+        return RetriedOrDiscarded(settled)
 
-    def _take_beside(self, wanted: TakeBeside) -> Claimed | Failed:
+    def _take_beside(self, wanted: TakeAnother) -> ClaimState | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
         take = Take(*id, wanted.name, False, wanted.at_most_us)
         if wanted.lease in now.leases and id not in now.claims:
             if id in now.released or not self._may_join((wanted.lease, wanted.beside), 0):
-                return Claimed(0, False)
+                return ClaimState(0, False)
         return self._claim(take)
 
     def _may_join(self, id: tuple[int, int], limit: int) -> bool:
@@ -150,7 +158,7 @@ class QueueOracle(CoordinationOracle):
         self.counts["items taken together"] += 1
         return True
 
-    def _take_many(self, wanted: TakeMany) -> Claimed | Failed:
+    def _take_many(self, wanted: TakeMany) -> ClaimState | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
         is_new = id not in now.claims
         first = self._claim(wanted)
@@ -168,27 +176,27 @@ class QueueOracle(CoordinationOracle):
             beside.append(other.item)
         return ClaimedMany(first.token, False, first.item, tuple(beside)) if beside else first
 
-    def _finish(self, asked: Finish) -> Finished:
+    def _finish(self, asked: FinishItems) -> ItemsFinished:
         now = self._now
         ids = [(asked.lease, number) for number in asked.numbers]
         found = [id for id in ids if id in now.claims]
-        if asked.ending is Ending.DECLINED:
+        if asked.ending is Disposition.DECLINED:
             for id in found:
                 self._decline(now.claims[id])
-        for claim in (now.claims[id] for id in found if isinstance(asked, Reject)):
+        for claim in (now.claims[id] for id in found if isinstance(asked, RejectItems)):
             assert isinstance(claim.wanted, Take)
             claim.wanted = replace(claim.wanted, most_deliveries=1)
-        self._remove_claims(found, released=True, done=asked.ending is Ending.DONE)
+        self._remove_claims(found, released=True, done=asked.ending is Disposition.DONE)
         now.released.update(ids)
-        return Finished(tuple(sorted(number for _, number in {*ids} - {*found})))
+        return ItemsFinished(tuple(sorted(number for _, number in {*ids} - {*found})))
 
-    def _together(self, asked: Together, id: int) -> TogetherDone | Failed:
+    def _together(self, asked: QueueTransaction, id: int) -> QueueTransactionDone | Failed:
         """The clients' transactions have no conditions."""
         for step in asked.then:
-            for number in step.numbers if isinstance(step, Finish) else ():
+            for number in step.numbers if isinstance(step, FinishItems) else ():
                 claim = self._now.claims.get((step.lease, number))  # type: ignore[union-attr]
                 if claim is None or not claim.token:
-                    return Failed(Failure.NOT_HELD, number, "")
+                    return Failed(FailureCode.NOT_HELD, number, "")
         done = self._carry_out(asked.operation)
         assert isinstance(done, TxnDone)
         results = []
@@ -196,9 +204,9 @@ class QueueOracle(CoordinationOracle):
             results.append(self._coordinate(step, id))
             id += ids_needed(step)
         self.counts["transactions with items"] += 1
-        return TogetherDone(done, tuple(results))
+        return QueueTransactionDone(done, tuple(results))
 
-    def _set_schedule(self, asked: SetSchedule, id: int) -> Ticked:
+    def _set_schedule(self, asked: SetSchedule, id: int) -> ScheduleState:
         key = asked.queue, asked.name
         _, old = self._schedules.get(key, (0, None))
         last_us = old.since_us if old else 0
@@ -211,14 +219,14 @@ class QueueOracle(CoordinationOracle):
             last_us = max(last_us, asked.since_us)
         self._schedules[key] = id, replace(asked, since_us=last_us)
         if old is None or not isinstance(asked, ReplaceSchedule):
-            return Ticked(id, last_us, self._time_us)
+            return ScheduleState(id, last_us, self._time_us)
         other = None if old.value == asked.value else old.value
-        return Replaced(id, last_us, self._time_us, old.rule, other)
+        return ScheduleReplaced(id, last_us, self._time_us, old.rule, other)
 
-    def _start_schedule(self, asked: StartSchedule) -> Ticked:
+    def _start_schedule(self, asked: StartSchedule) -> ScheduleState:
         key = asked.queue, asked.name
         if key not in self._schedules:
-            return Ticked(0, 0, self._time_us)
+            return ScheduleState(0, 0, self._time_us)
         id, schedule = self._schedules[key]
         if id == asked.id and key in self._earliest_us:
             since_us = max(self._earliest_us.pop(key), asked.since_us)
@@ -226,11 +234,11 @@ class QueueOracle(CoordinationOracle):
                 since_us = min(since_us, schedule.since_us)
             schedule = replace(schedule, since_us=since_us)
             self._schedules[key] = id, schedule
-        return Ticked(id, schedule.since_us, self._time_us)
+        return ScheduleState(id, schedule.since_us, self._time_us)
 
-    def _tick(self, asked: Tick, first: int) -> Ticked:
+    def _tick(self, asked: Tick, first: int) -> ScheduleState:
         if (asked.queue, asked.name) not in self._schedules:
-            return Ticked(0, 0, self._time_us)
+            return ScheduleState(0, 0, self._time_us)
         id, schedule = self._schedules[asked.queue, asked.name]
         new = tuple(tick_us for tick_us in asked.ticks_us if tick_us > schedule.since_us)
         self.counts["ticks known"] += len(asked.ticks_us) - len(new)
@@ -241,4 +249,4 @@ class QueueOracle(CoordinationOracle):
             self._schedules[asked.queue, asked.name] = id, schedule
             self._earliest_us.pop((asked.queue, asked.name), None)
             self.counts["ticks"] += len(new)
-        return Ticked(id, schedule.since_us, self._time_us)
+        return ScheduleState(id, schedule.since_us, self._time_us)

@@ -6,21 +6,21 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from raycons.machines.kv.additions import PushOnce
+from raycons.machines.kv.additions import PushDeduplicated
 from raycons.machines.kv.commands import Put, Txn
-from raycons.machines.kv.coordination import Push, Settle
+from raycons.machines.kv.coordination import Push, RetryOrDiscardAll
 from raycons.machines.kv.formats import Coordination
 from raycons.machines.kv.queues.messages import (
     Enqueue,
     Enqueued,
+    EnqueueOptions,
+    QueueTransaction,
     ReplaceSchedule,
+    RetryOrDiscard,
+    ScheduleState,
     SetSchedule,
-    SettleSome,
     StartSchedule,
-    Terms,
     Tick,
-    Ticked,
-    Together,
 )
 
 if TYPE_CHECKING:
@@ -41,7 +41,9 @@ class Supplier:
         self._end = end
         self._skew_s = client.random.uniform(0.0, 0.3)
         self._place = 0  # of the last item that it has put
-        self._schedule = Ticked(-1, 0, 0)  # as it last saw it; others may have proposed since
+        self._schedule = ScheduleState(
+            -1, 0, 0
+        )  # as it last saw it; others may have proposed since
 
     def act(self) -> None:
         """Begin an action."""
@@ -50,15 +52,17 @@ class Supplier:
         if kind < 0.1:
             self._submit(Push(QUEUE, unique()))
         elif kind < 0.15:
-            self._submit(PushOnce(QUEUE, unique(), self._key()))
+            self._submit(PushDeduplicated(QUEUE, unique(), self._key()))
         elif kind < 0.55:
             self._submit(self._put())
         elif kind < 0.6:
-            self._submit(Together(Txn((), (Put(b"with items", unique()),), ()), (self._put(),), ()))
+            self._submit(
+                QueueTransaction(Txn((), (Put(b"with items", unique()),), ()), (self._put(),), ())
+            )
         elif kind < 0.7:
-            self._submit(Settle(QUEUE, retry=random.random() < 0.5))
+            self._submit(RetryOrDiscardAll(QUEUE, retry=random.random() < 0.5))
         elif kind < 0.75:
-            self._submit(SettleSome(QUEUE, (self._place,), retry=random.random() < 0.5))
+            self._submit(RetryOrDiscard(QUEUE, (self._place,), retry=random.random() < 0.5))
         elif kind < 0.77 or not self._schedule.id:
             rule = random.choice([b"a rule", b"another"])
             operation = random.choice([SetSchedule, ReplaceSchedule])
@@ -72,7 +76,7 @@ class Supplier:
     def _put(self) -> Enqueue:
         random = self._random
         values = tuple(self._client.unique() for _ in range(random.choice([1, 1, 3])))
-        terms = Terms(
+        terms = EnqueueOptions(
             priority=random.choice([0, 0, 1, 1, -1]),
             after_us=random.choice([0, 0, 30_000, 500_000]),
             expires_us=random.choice([0, 0, 100_000, 1_000_000]),
@@ -101,7 +105,7 @@ class Supplier:
         client.begin(submit, client.scenario.timeout_s, self._answered)
 
     def _answered(self, result: Any) -> None:
-        if isinstance(result, Ticked):
+        if isinstance(result, ScheduleState):
             self._schedule = result
         elif isinstance(result, Enqueued):
             self._place = result.first

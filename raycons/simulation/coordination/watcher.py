@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from raycons.kv.watch_feed import Feed
-from raycons.machines.kv.commands import Failed, Failure, Range, RangeDone
-from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+from raycons.kv.watch_feed import WatchFeed
+from raycons.machines.kv.commands import Failed, FailureCode, Range, RangeDone
+from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
 from raycons.simulation.coordination.model import CoordinationOracle
 from raycons.simulation.world import Violation
 
@@ -41,7 +41,7 @@ class Watcher:
         if self._revision is None:
             self._client.read(Range(b"k"), self._read)
         else:
-            self._feed = Feed(self._key, self._end, self._revision)
+            self._feed = WatchFeed(self._key, self._end, self._revision)
             self._taken = []
             self._ask()
 
@@ -71,7 +71,7 @@ class Watcher:
             if result.revision >= self._newest:
                 self.served = self._asked_at
                 self._client.served()
-        elif isinstance(result, Failed) and result.reason is Failure.COMPACTED:
+        elif isinstance(result, Failed) and result.reason is FailureCode.COMPACTED:
             after = self._feed.question.after
             if after >= self._oracle.compacted:
                 raise Violation("watches", f"revision {after} is not compacted: {result}")
@@ -105,7 +105,7 @@ class Watcher:
         assert before is not None
         taken = self._taken
         up_to = max(now, taken[-1].revision if taken else now)
-        expected = self._oracle.changes(Changes(self._key, self._end, before), up_to)
+        expected = self._oracle.changes(GetChanges(self._key, self._end, before), up_to)
         whole = [change for change in expected if change.revision <= now]
         if now < before or taken != expected[: len(taken)] or len(taken) < len(whole):
             raise Violation(

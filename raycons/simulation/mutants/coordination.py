@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raycons.client.claims.leases import Leases as ClientLeases
-from raycons.client.claims.presence import Presence
-from raycons.kv.watch_feed import Feed
-from raycons.machines.kv.claiming import Claiming
-from raycons.machines.kv.claims import Claims
-from raycons.machines.kv.coordination import End, Lapse
-from raycons.machines.kv.leases import Leases
+from raycons.client.claims.leases import LeaseKeeper as ClientLeases
+from raycons.client.claims.presence import ClaimSession
+from raycons.kv.watch_feed import WatchFeed
+from raycons.machines.kv.claiming import ClaimOperations
+from raycons.machines.kv.claims import ClaimTable
+from raycons.machines.kv.coordination import ExpireDue, RevokeLease
+from raycons.machines.kv.leases import LeaseTable
 from raycons.machines.kv.mvcc import changes
-from raycons.machines.kv.queues.known import KnownKeys
-from raycons.machines.kv.queues.order import Order
-from raycons.machines.kv.queues.schedules import Timetable
-from raycons.machines.kv.queues.table import Queues
-from raycons.member.serving.service import Service
-from raycons.member.serving.watches import Watches
+from raycons.machines.kv.queues.known import IdempotencyKeys
+from raycons.machines.kv.queues.order import ReadyItems
+from raycons.machines.kv.queues.schedules import ScheduleTable
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.member.serving.service import ClientService
+from raycons.member.serving.watches import PendingPolls
 from raycons.simulation.mutants import shared_worlds as worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -27,41 +27,42 @@ from raycons.simulation.mutants.registry import mutant
 def expiry_by_the_leaders_clock(patch: Patch) -> None:
     """The leader decides which leases expired, and its entry ends them even after a renewal."""
 
-    def due(leases: Leases, time_us: int) -> End | Lapse | None:
+    def due(leases: LeaseTable, time_us: int) -> RevokeLease | ExpireDue | None:
         over = [id for id, lease in leases._leases.items() if lease.ends_us < time_us]
         if over:
-            return End(over[0])
-        return Lapse() if time_us > leases.next_end_us(time_us) else None
+            return RevokeLease(over[0])
+        return ExpireDue() if time_us > leases.next_end_us(time_us) else None
 
-    patch.attribute(Leases, "due", due)
+    patch.attribute(LeaseTable, "due", due)
 
 
 @mutant("an ended lease never comes back", worlds.shared)
 def presence_back_under_its_old_id(patch: Patch) -> None:
     """A keep-alive for an ended lease creates the lease again."""
     patch.edit(
-        Leases.renew,
+        LeaseTable.renew,
         "self._leases.get(id)",
-        "self._leases.get(id) or self._leases.setdefault(id, Lease(2_000_000, 0, 0, b'', ()))",
+        "self._leases.get(id) or self._leases.setdefault(id, StoredLease(2_000_000, 0, 0, b'', "
+        "()))",
     )
 
 
 @mutant("a keep-alive proves that the owner lives", worlds.shared)
 def death_though_the_owner_spoke(patch: Patch) -> None:
     """A leader ends a lease with the connection, though the owner has renewed it since."""
-    patch.edit(Leases.end, "asked.renewals != lease.renewals", "False")
+    patch.edit(LeaseTable.end, "asked.renewals != lease.renewals", "False")
 
 
 @mutant("a dropped connection does not prove that the owner is dead", worlds.shared)
 def death_though_the_owner_came_back(patch: Patch) -> None:
     """An owner that connects again within its grace period still counts as dead."""
-    patch.attribute(Watches, "returned", lambda watches, read: None)
+    patch.attribute(PendingPolls, "returned", lambda watches, read: None)
 
 
 @mutant("who holds the interpreter is not dead", worlds.shared)
 def busy_owner_counts_as_dead(patch: Patch) -> None:
     """The lease of a client that runs nothing for long expires, though it is connected."""
-    patch.attribute(Leases, "sustain", lambda leases, time_us, reaches: None)
+    patch.attribute(LeaseTable, "sustain", lambda leases, time_us, reaches: None)
 
 
 @mutant("a lease starts when its renewal is sent", worlds.shared_with_delays)
@@ -83,12 +84,12 @@ def lease_held_until_the_cluster_says_otherwise(patch: Patch) -> None:
 def grant_to_an_ended_lease(patch: Patch) -> None:
     """The waiting claims of an ended lease stay in their queues, and are granted later."""
     patch.edit(
-        Leases._end,
+        LeaseTable._end,
         "self._claimed.get(id, ()))]",
         "self._claimed.get(id, ())) if self.claims.get((id, number)).token]",
     )
     patch.edit(
-        Claiming.who,
+        ClaimOperations.who,
         "self._leases[lease].owner",
         "getattr(self._leases._leases.get(lease), 'owner', b'')",
     )
@@ -98,7 +99,7 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
 def release_by_name(patch: Patch) -> None:
     """A release frees the lock even if another client holds it by now."""
     patch.edit(
-        Claiming.release,
+        ClaimOperations.release,
         "self._end([id]",
         "self._end([next(iter(self._claims._names[self._claims.get(id).name].granted), id)]",
     )
@@ -107,26 +108,28 @@ def release_by_name(patch: Patch) -> None:
 @mutant("kazoo 732: a contender that gave up blocks everybody", worlds.shared)
 def lost_cancellation(patch: Patch) -> None:
     """A client that stops waiting does not tell the cluster, so its claim stays in the queue."""
-    patch.edit(Presence.release_all, "or tenure.lease.ended", "or tenure.lease.ended or not held")
+    patch.edit(
+        ClaimSession.release_all, "or tenure.lease.ended", "or tenure.lease.ended or not held"
+    )
 
 
 @mutant("finished work is not lost with the network", worlds.shared)
 def release_reported_as_a_loss(patch: Patch) -> None:
     """A client whose release is answered after its lease has ended reports the claim as lost."""
-    patch.edit(Presence._release, "then(True)", "then(not tenure.lease.ended)")
+    patch.edit(ClaimSession._release, "then(True)", "then(not tenure.lease.ended)")
 
 
 @mutant("a message may arrive twice, and late", worlds.shared)
 def claim_after_its_release(patch: Patch) -> None:
     """A delayed copy of a released claim makes the claim again, without an owner."""
-    patch.edit(Claiming.claim, "self._is_released(asked)", "False")
+    patch.edit(ClaimOperations.claim, "self._is_released(asked)", "False")
 
 
 @mutant("first come, first served", worlds.shared)
 def readers_pass_a_writer(patch: Patch) -> None:
     """A claim that fits is granted at once, though others were waiting before."""
     patch.edit(
-        Claims._grant,
+        ClaimTable._grant,
         "id, held = next(iter(name.waiting.items()))",
         "id, held = min(name.waiting.items(), key=lambda item: item[1].units)",
     )
@@ -135,13 +138,13 @@ def readers_pass_a_writer(patch: Patch) -> None:
 @mutant("the order of a queue survives a restart", worlds.shared)
 def queue_reordered_in_a_restart(patch: Patch) -> None:
     """A replica that opens its store sorts the waiting claims by their ids."""
-    patch.edit(Claims.load, "item[1].place", "item[0]")
+    patch.edit(ClaimTable.load, "item[1].place", "item[0]")
 
 
 @mutant("the write itself must check that the lock is still held", worlds.shared)
 def write_of_a_former_holder(patch: Patch) -> None:
     """A write that depends on a lock is executed after the lock was lost."""
-    patch.attribute(Claiming, "refuse_unheld", lambda claiming, ids: None)
+    patch.attribute(ClaimOperations, "refuse_unheld", lambda claiming, ids: None)
 
 
 # --- queues ---------------------------------------------------------------------------------------
@@ -150,43 +153,45 @@ def write_of_a_former_holder(patch: Patch) -> None:
 @mutant("an item of a queue belongs to a lease", worlds.shared_queue)
 def item_lost_with_its_worker(patch: Patch) -> None:
     """An item leaves its queue when the program that took it dies."""
-    patch.edit(Claims.end, "touched: dict", "results = results or {}; touched: dict")
+    patch.edit(ClaimTable.end, "touched: dict", "results = results or {}; touched: dict")
 
 
 @mutant("an item is with one worker at a time, also after a restart", worlds.shared_queue)
 def taken_item_forgotten_in_a_restart(patch: Patch) -> None:
     """A replica that opens its store considers all items free."""
-    patch.edit(Claims.load, "if held.item:", "if False:")
+    patch.edit(ClaimTable.load, "if held.item:", "if False:")
 
 
 @mutant("an item that returns keeps its place", worlds.shared_queue)
 def newest_item_first(patch: Patch) -> None:
     """An item that returns goes to the end of its queue."""
-    patch.edit(Order.add, "if ranks and rank < ranks[-1]:", "if False:")
+    patch.edit(ReadyItems.add, "if ranks and rank < ranks[-1]:", "if False:")
 
 
 @mutant("a key is remembered longer than a repeated put can take", worlds.shared_queue)
 def key_forgotten_with_its_item(patch: Patch) -> None:
     """A queue forgets a key as soon as its item has left, so a repeated put adds another."""
-    patch.edit(KnownKeys.add, "if known is not None:", "if known and known[:8] == _time(0):")
+    patch.edit(
+        IdempotencyKeys.add, "if known is not None:", "if known and known[:8] == _encode_time(0):"
+    )
 
 
 @mutant("a delay ends in replicated time", worlds.shared_queue)
 def delay_ended_early(patch: Patch) -> None:
     """The entry that ends one delay also ends those that are nearly over."""
-    patch.edit(Queues.advance, "due(time_us,", "due(time_us + 200_000,")
+    patch.edit(QueueTable.advance, "due(time_us,", "due(time_us + 200_000,")
 
 
 @mutant("an item that returns has its old place within its priority", worlds.shared_queue)
 def priority_lost_in_a_return(patch: Patch) -> None:
     """An item that returns joins those without a priority."""
-    patch.edit(Queues.give_back, "item.error = error", "item.error, item.priority = error, 0")
+    patch.edit(QueueTable.give_back, "item.error = error", "item.error, item.priority = error, 0")
 
 
 @mutant("a tick is named by its time", worlds.shared_queue)
 def tick_of_a_second_proposer(patch: Patch) -> None:
     """The last tick of a schedule enters again when another proposer has computed it, too."""
-    patch.edit(Timetable.tick, "tick_us > schedule.last_us", "tick_us >= schedule.last_us")
+    patch.edit(ScheduleTable.tick, "tick_us > schedule.last_us", "tick_us >= schedule.last_us")
 
 
 # --- watches --------------------------------------------------------------------------------------
@@ -195,25 +200,25 @@ def tick_of_a_second_proposer(patch: Patch) -> None:
 @mutant("etcd 15220: a progress notice before the changes", worlds.watched)
 def notice_overtakes_a_change(patch: Patch) -> None:
     """A watch skips changes because it considers their revision already reported."""
-    patch.edit(Feed.told, "if not self._changes:", "if True:")
+    patch.edit(WatchFeed.told, "if not self._changes:", "if True:")
 
 
 @mutant("all changes of a transaction are reported together", worlds.watched)
 def transaction_parted(patch: Patch) -> None:
     """A watch that stops within a transaction misses the rest of it."""
-    patch.edit(Feed.take, "if last:", "if True:")
+    patch.edit(WatchFeed.take, "if last:", "if True:")
 
 
 @mutant("etcd 18089, 19179: deletions lost in a compaction", worlds.shared)
 def deletion_swallowed_by_compaction(patch: Patch) -> None:
     """A watch resumes below the compacted revision, without a notice of the missing changes."""
-    patch.edit(changes.refused_changes, "asked.after < compacted", "False")
+    patch.edit(changes.validate_changes, "asked.after < compacted", "False")
 
 
 @mutant("a member's state may be older than what a client saw", worlds.watched_with_lagging_states)
 def watch_back_in_time(patch: Patch) -> None:
     """A member answers a watch that has already seen newer revisions."""
-    patch.edit(changes.refused_changes, "asked.after > revision", "False")
+    patch.edit(changes.validate_changes, "asked.after > revision", "False")
     _take_up_at_once(patch, only_watches=True)
 
 
@@ -228,7 +233,7 @@ def _take_up_at_once(patch: Patch, *, only_watches: bool = False) -> None:
     confirmed = "self._replica.read(self._requests.add_read(client, message), now)\n        "
     early = "message.payload[2] == 18" if only_watches else "True"  # the tag of `Changes`
     patch.edit(
-        Service._read,
+        ClientService._read,
         confirmed,
         f"if {early}:\n"
         "                self.watches.add(client, message, now)\n"

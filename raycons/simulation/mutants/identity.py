@@ -5,7 +5,7 @@ from __future__ import annotations
 from raycons.consensus import membership
 from raycons.member import admission
 from raycons.member.serving import management
-from raycons.member.storage.peers import PeerBook
+from raycons.member.storage.peers import PeerTable
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -20,16 +20,16 @@ def removed_replica_re_added_under_its_old_id(patch: Patch) -> None:
         "(*configuration.reserved, configuration.next_id)[-8:]",
         f"(*configuration.reserved, {lowest})[-8:]",
     )
-    patch.edit(management.plan, "configuration.next_id, lambda", f"{lowest}, lambda")
+    patch.edit(management.plan_change, "configuration.next_id, lambda", f"{lowest}, lambda")
 
 
 @mutant("a member that was restored from an old disk image votes again", worlds.copied)
 def twin_not_fenced(patch: Patch) -> None:
     """Members accept connections from an old copy of a store."""
-    patch.edit(PeerBook.refusal, "known.nonce != greeting.nonce", "True")
+    patch.edit(PeerTable.refusal, "known.nonce != greeting.nonce", "True")
 
 
 @mutant("Ray may restart an actor where its disk is missing", worlds.copied)
 def restart_on_an_empty_store_under_its_old_identity(patch: Patch) -> None:
     """Members accept a new, empty store in place of the one with the same id that was lost."""
-    patch.edit(admission.refusal, "listed.nonce != greeting.nonce", "False")
+    patch.edit(admission.rejection_reason, "listed.nonce != greeting.nonce", "False")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raycons.client.requests.core import ClientCore
-from raycons.member.serving.bounded_reads import BoundedReads
+from raycons.member.serving.bounded_reads import BoundedStalenessReads
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -25,10 +25,10 @@ def session_lost_on_a_reconnect(patch: Patch) -> None:
 )
 def snapshot_served_half_installed(patch: Patch) -> None:
     """A member counts a snapshot as its state while the pieces still arrive."""
-    patch.edit(BoundedReads.asked, "if self._replica.incoming:", "if False:")
-    patch.edit(BoundedReads._serve_waiting, "if self._replica.incoming:", "if False:")
+    patch.edit(BoundedStalenessReads.asked, "if self._replica.incoming:", "if False:")
+    patch.edit(BoundedStalenessReads._serve_waiting, "if self._replica.incoming:", "if False:")
     patch.edit(
-        BoundedReads.serve,
+        BoundedStalenessReads.serve,
         "self._index <= self._state.applied[0]",
         "(self._index <= self._state.applied[0] or self._replica.incoming)",
     )
@@ -39,4 +39,4 @@ def snapshot_served_half_installed(patch: Patch) -> None:
 )
 def lag_counted_from_the_receipt(patch: Patch) -> None:
     """The age of a state counts from the leader's answer, not from the question before it."""
-    patch.edit(BoundedReads.serve, "self._asked_at)", "now)")
+    patch.edit(BoundedStalenessReads.serve, "self._asked_at)", "now)")

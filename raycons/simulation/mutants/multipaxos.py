@@ -14,7 +14,7 @@ from raycons.consensus.paxos.multipaxos.reads import Reads
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.shapes import Sizes
-from raycons.member.storage.slot_ledger import SlotLedger
+from raycons.member.storage.slot_ledger import MultiPaxosStorage
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -170,7 +170,7 @@ def era_opened_without_its_past(patch: Patch) -> None:
 def snapshot_empties_the_slots_above(patch: Patch) -> None:
     """Installing a snapshot also drops the slots after it."""
     patch.edit(Slots.reset, "if slot > base.index", "if False")
-    patch.edit(SlotLedger._replace_log, "self._keys.entry(last + 1)", "self._keys.log_end")
+    patch.edit(MultiPaxosStorage._replace_log, "self._keys.entry(last + 1)", "self._keys.log_end")
 
 
 @mutant("a deposed leader may not know it yet", worlds.torn)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from raycons.consensus.raft.reads import Reads
 from raycons.consensus.reads import ReadRequests
-from raycons.member.serving.requests import Requests
-from raycons.member.serving.service import Service
+from raycons.member.serving.requests import PendingRequests
+from raycons.member.serving.service import ClientService
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -48,10 +48,12 @@ def read_quorum_one_short(patch: Patch) -> None:
 @mutant("dissertation, section 6.4, step 4; etcd 3879", worlds.lagging_states)
 def read_before_it_is_applied(patch: Patch) -> None:
     """A confirmed read does not wait until the state includes its index."""
-    patch.edit(Service.serve_reads, "self._state.applied[0]", "2**62")
+    patch.edit(ClientService.serve_reads, "self._state.applied[0]", "2**62")
 
 
 @mutant("dissertation, section 6.4, step 4", worlds.lagging_states)
 def early_answer_of_an_older_state(patch: Patch) -> None:
     """A read returns a value that was looked up before the state included its index."""
-    patch.edit(Requests.take_readable, "found.answer_holds >= index > 0", "found.answer_holds > 0")
+    patch.edit(
+        PendingRequests.take_readable, "found.answer_holds >= index > 0", "found.answer_holds > 0"
+    )

@@ -6,12 +6,12 @@ from raycons.consensus.paxos.caspaxos.acceptor import Acceptor
 from raycons.consensus.paxos.caspaxos.collection import Collector
 from raycons.consensus.paxos.caspaxos.proposer import Proposer
 from raycons.consensus.quorum import Flexible
-from raycons.machines.register import Registry
+from raycons.machines.register import RegisterMachine
 from raycons.member.caspaxos.copying import RegisterCopier
-from raycons.member.caspaxos.electorate import Electorate, quorums_of
+from raycons.member.caspaxos.electorate import ConfigurationManager, quorums_of
 from raycons.member.caspaxos.engine import RegisterEngine
-from raycons.member.caspaxos.ledger import Ledger
-from raycons.member.caspaxos.service import Service
+from raycons.member.caspaxos.ledger import RegisterStorage
+from raycons.member.caspaxos.service import RegisterService
 from raycons.member.caspaxos.tombstones import Tombstones
 from raycons.simulation.mutants import register_worlds as worlds
 from raycons.simulation.mutants.patch import Patch
@@ -134,14 +134,14 @@ def read_of_the_new_voters(patch: Patch) -> None:
 @mutant("Raft paper, section 8", worlds.contended_registers)
 def change_applied_twice_on_a_retry(patch: Patch) -> None:
     """A register executes a retry again instead of returning the earlier answer."""
-    patch.edit(Registry._once, "if known is not None:", "if False:")
+    patch.edit(RegisterMachine._once, "if known is not None:", "if False:")
 
 
 @mutant("a request of a dropped session may have been executed", worlds.forgetful_registers)
 def forgotten_requests_done_again(patch: Patch) -> None:
     """A session that a register dropped for lack of space counts as a new one."""
     patch.edit(
-        Registry._once,
+        RegisterMachine._once,
         "request.number < mark or (not mark and request.session <= draft.forgotten)",
         "request.number < mark",
     )
@@ -209,7 +209,7 @@ def ballots_below_the_tombstone(patch: Patch) -> None:
 @mutant("CASPaxos, section 3.1, step 2b", worlds.deleting_registers)
 def age_and_round_not_persisted(patch: Patch) -> None:
     """A proposer forgets its age in a restart, and begins with the lowest ballots."""
-    patch.edit(Ledger.keep_proposer, "self.proposer = state", "return")
+    patch.edit(RegisterStorage.keep_proposer, "self.proposer = state", "return")
 
 
 @mutant("a proposer that forgets its age uses it again", worlds.crashing_registers)
@@ -262,9 +262,9 @@ def registers_of_one_phase_carried_over(patch: Patch) -> None:
 def voters_changed_at_once(patch: Patch) -> None:
     """The voters change without a joint configuration."""
     patch.edit(
-        Electorate._order,
-        "successor = successor_of(configuration, action)",
-        "successor = successor_of(configuration, action)\n"
+        ConfigurationManager._order,
+        "successor = next_configuration(configuration, action)",
+        "successor = next_configuration(configuration, action)\n"
         "        if successor.joint:\n"
         "            successor = membership.leave_joint(successor)",
     )
@@ -273,7 +273,7 @@ def voters_changed_at_once(patch: Patch) -> None:
 @mutant("ids are never used twice", worlds.churning_registers)
 def change_claimed_by_two(patch: Patch) -> None:
     """Two members that ask for the same configuration both report that they made the change."""
-    patch.edit(Electorate._order, "self._random.getrandbits(48)", "0")
+    patch.edit(ConfigurationManager._order, "self._random.getrandbits(48)", "0")
 
 
 @mutant("a member may forget what it has reported", worlds.crashing_electorates)
@@ -298,4 +298,4 @@ def removed_member_goes_on_proposing(patch: Patch) -> None:
 @mutant("the forgotten change may be the client's own", worlds.forgetful_registers)
 def own_forgotten_change_called_undone(patch: Patch) -> None:
     """A client repeats a change in a new session though the first attempt was chosen."""
-    patch.edit(Service.decided, "outcome == FORGOTTEN and effect.repeated", "False")
+    patch.edit(RegisterService.decided, "outcome == FORGOTTEN and effect.repeated", "False")

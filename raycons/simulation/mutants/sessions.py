@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from raycons.client.requests import outcome
-from raycons.client.requests.routing import Routing
+from raycons.client.requests.routing import Router
 from raycons.consensus.raft.replication import Replication
 from raycons.machines.sessions.records import Session
-from raycons.machines.sessions.table import Sessions
+from raycons.machines.sessions.table import SessionTable
 from raycons.member.serving.applier import Applier
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
@@ -33,7 +33,7 @@ def only_the_highest_number_remembered(patch: Patch) -> None:
 def unknown_session_registered_by_a_retry(patch: Patch) -> None:
     """A command of an expired session creates the session again."""
     patch.edit(
-        Sessions._do,
+        SessionTable._do,
         "return self._encoder.encode(UnknownSession(do.session))",
         "nonce = do.session.to_bytes(16, 'big')\n"
         "        session = Session(self._state, do.session, nonce, 10**6, command.time_us)\n"
@@ -78,7 +78,7 @@ def unknown_outcome_called_certain(patch: Patch) -> None:
 def members_missed_by_a_search_forgotten(patch: Patch) -> None:
     """A client forgets a member that was down during a search, and never connects to it again."""
     patch.edit(
-        Routing.update_addresses,
+        Router.update_addresses,
         "self.addresses = {**self.addresses, **found}",
         "self.addresses = found | {id: self.addresses[id] for id in self.connected if id not in "
         "found}",

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from raycons.consensus.raft.snapshot import Snapshots
 from raycons.member.serving.applier import Applier
-from raycons.member.storage.ledger import Ledger
-from raycons.member.storage.raft_ledger import RaftLedger
-from raycons.member.storage.state_view import Pieces, Staging
+from raycons.member.storage.ledger import ReplicaStorage
+from raycons.member.storage.raft_ledger import RaftStorage
+from raycons.member.storage.state_view import SnapshotEncoder, SnapshotInstaller
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -15,14 +15,14 @@ from raycons.simulation.mutants.registry import mutant
 @mutant("redisraft 43, 53: gap between snapshot and log", worlds.small_logs)
 def piece_lost(patch: Patch) -> None:
     """The last record of each piece is not written."""
-    patch.edit(Staging.add, "in decode_piece(data)", "in decode_piece(data)[:-1]")
+    patch.edit(SnapshotInstaller.add, "in decode_chunk(data)", "in decode_chunk(data)[:-1]")
 
 
 @mutant("Raft paper, section 7, figure 13", worlds.small_logs)
 def snapshot_leaves_the_old_log(patch: Patch) -> None:
     """The log entries that a snapshot replaces stay on disk."""
     patch.edit(
-        RaftLedger._replace_log, "batch.delete_range(Space.LOG, keys.log, keys.log_end)", "pass"
+        RaftStorage._replace_log, "batch.delete_range(Space.LOG, keys.log, keys.log_end)", "pass"
     )
 
 
@@ -77,7 +77,7 @@ def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
         "    if message.snapshot != self.incoming:\n        if message.sequence:",
     )
     patch.edit(
-        Ledger.stage,
+        ReplicaStorage.stage,
         "assert self.staging",
         "self.staging = effect.snapshot, self.staging[1]\n    assert self.staging",
     )
@@ -87,7 +87,7 @@ def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
 def sessions_left_out_of_the_snapshot(patch: Patch) -> None:
     """A snapshot does not contain the sessions."""
     patch.edit(
-        Pieces.read,
+        SnapshotEncoder.read,
         "self._piece.append(record)",
         "if record[1][:1] not in (b'\\x10', b'\\x11'):\n            self._piece.append(record)",
     )
@@ -97,7 +97,7 @@ def sessions_left_out_of_the_snapshot(patch: Patch) -> None:
 def snapshot_installed_in_two_batches(patch: Patch) -> None:
     """A crash may leave the new log base without the new state."""
     patch.edit(
-        Ledger.install,
+        ReplicaStorage.install,
         "batch.put(Space.META, keys.state, _encode(header))",
         "self._store.write(batch)\n    batch = Batch()\n"
         "    batch.put(Space.META, keys.state, _encode(header))",
@@ -114,7 +114,7 @@ def snapshot_acknowledged_before_fsync(patch: Patch) -> None:
 def snapshot_named_by_what_is_committed(patch: Patch) -> None:
     """A snapshot's index includes entries that are committed but not applied yet."""
     patch.edit(
-        Ledger.snapshot_meta,
+        ReplicaStorage.snapshot_meta,
         "SnapshotMeta(\n        self.state.applied,",
         "SnapshotMeta(\n        self.log.last,",
     )

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.machines.kv.mvcc.deferred_puts import Drafts
-from raycons.machines.kv.mvcc.range_deletions import Erasures
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.deferred_puts import DeferredPuts
+from raycons.machines.kv.mvcc.range_deletions import RangeDeletions
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.member.storage import layout
-from raycons.member.storage.ledger import Ledger
-from raycons.member.storage.raft_ledger import RaftLedger
+from raycons.member.storage.ledger import ReplicaStorage
+from raycons.member.storage.raft_ledger import RaftStorage
 from raycons.member.storage.state import WriteBehindState
-from raycons.member.storage.state_view import Staging
+from raycons.member.storage.state_view import SnapshotInstaller
 from raycons.simulation.mutants import worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
@@ -34,7 +34,7 @@ def state_written_without_its_index(patch: Patch) -> None:
 def state_written_before_the_log(patch: Patch) -> None:
     """Entries reach the store one write late, after their effects on the state."""
     patch.edit(
-        Ledger._write,
+        ReplicaStorage._write,
         "self._store.write(batch)",
         "late, self._late = getattr(self, '_late', None), batch\n"
         "    if late is not None:\n        self._store.write(late)",
@@ -55,7 +55,7 @@ def log_end_dropped_at_recovery(patch: Patch) -> None:
 def cut_entries_stay_on_disk(patch: Patch) -> None:
     """Truncated entries reappear after a restart."""
     patch.edit(
-        RaftLedger.persist,
+        RaftStorage.persist,
         "batch.delete_range(Space.LOG, keys.entry(effect.truncate_from), keys.log_end)",
         "pass",
     )
@@ -65,7 +65,7 @@ def cut_entries_stay_on_disk(patch: Patch) -> None:
 def log_cut_above_the_durable_state(patch: Patch) -> None:
     """Log entries are deleted before their effects are in the durable state."""
     patch.edit(
-        Ledger._cut_log,
+        ReplicaStorage._cut_log,
         "cut = self._size.cut(self._state_durable, needed_after)",
         "self._size.note(self.state.applied[0])\n"
         "    cut = self._size.cut(self.state.applied[0], needed_after)",
@@ -76,11 +76,11 @@ def log_cut_above_the_durable_state(patch: Patch) -> None:
 def staged_state_not_swept(patch: Patch) -> None:
     """The pieces of an interrupted snapshot are still there when the next one begins."""
     patch.edit(
-        Staging.__init__,
-        "batch.delete_range(space, self._prefix, after(self._prefix))",
+        SnapshotInstaller.__init__,
+        "batch.delete_range(space, self._prefix, prefix_end(self._prefix))",
         "pass",
     )
-    patch.attribute(Ledger, "unstage", lambda ledger: setattr(ledger, "staging", None))
+    patch.attribute(ReplicaStorage, "unstage", lambda ledger: setattr(ledger, "staging", None))
 
 
 @mutant("a batch is on disk as a whole, or not at all", worlds.crashing)
@@ -102,16 +102,16 @@ def long_operations(drawn: Scenario) -> Scenario:
 @mutant("what is set after a deletion stays", long_operations)
 def put_lost_in_an_earlier_deletion(patch: Patch) -> None:
     """A key that is set again before its old record is deleted stays hidden, and is deleted."""
-    patch.attribute(Versions, "_delete_erased", lambda versions, key: None)
+    patch.attribute(MvccStore, "_delete_erased", lambda versions, key: None)
 
 
 @mutant("a deletion takes effect at once, however long it takes", long_operations)
 def deletion_seen_half_done(patch: Patch) -> None:
     """Reads return the keys of a deleted range until their records are deleted, too."""
-    patch.attribute(Erasures, "hides", lambda erasures, key, revision=0: False)
+    patch.attribute(RangeDeletions, "hides", lambda erasures, key, revision=0: False)
 
 
 @mutant("a transaction is the last change of a key until another one", long_operations)
 def draft_written_over_a_later_change(patch: Patch) -> None:
     """A long transaction that is carried out later replaces what others have set since."""
-    patch.attribute(Drafts, "take", lambda drafts, key: drafts.value(key))
+    patch.attribute(DeferredPuts, "take", lambda drafts, key: drafts.value(key))

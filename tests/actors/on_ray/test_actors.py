@@ -19,10 +19,10 @@ import ray
 
 import raycons
 from raycons.actors import listing
-from raycons.actors.host import Asked, Host, encode_asked
+from raycons.actors.host import CallHeader, Host, encode_header
 from raycons.actors.order import MISSING_S
 from raycons.api.blocking import Cluster
-from raycons.autostart import end_program, key_of, running_programs
+from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cli.main import run
 from raycons.serialization.pickles import loads
 from tests.cluster.yard import Yard, eventually
@@ -125,7 +125,7 @@ def test_fields_outlive_the_process_and_a_method_that_raises_changes_nothing(
 def test_the_timeout_of_a_start_does_not_limit_later_ones(cluster: Cluster) -> None:
     timed = accounts().options(name="timed", cluster=cluster.name, timeout=60)
     assert ray.get(timed.remote(7).spend.remote(3)) == 4
-    [stored] = cluster.kv().range(prefix=key_of("timed"))
+    [stored] = cluster.kv().range(prefix=program_key("timed"))
     assert loads(stored.value).__self__.__durable__[1].keys().isdisjoint({"timeout"})
 
 
@@ -179,7 +179,7 @@ def test_classes_of_the_main_program_are_the_same_after_a_restart(
         assert ray.get(door.look.remote()) == (True, Status.OPEN)
         os.kill(ray.get(door.pid.remote()), signal.SIGKILL)
         assert ray.get(door.look.remote()) == (True, Status.OPEN)
-        end_program(cluster.name, "door")
+        kill_program(cluster.name, "door")
         eventually(lambda: not _running(cluster, "door"), within_s=10, what="the name is free")
 
 
@@ -283,7 +283,7 @@ def test_a_stored_handle_finds_its_actor_again(cluster: Cluster) -> None:
     shop = Shop.options(name="shop of till", cluster=cluster.name).remote(till)
     assert ray.get(shop.sell.remote()) == 99
     os.kill(ray.get(shop.pid.remote()), signal.SIGKILL)
-    end_program(cluster.name, "till")  # as in a new Ray, which has no actor with the old id
+    kill_program(cluster.name, "till")  # as in a new Ray, which has no actor with the old id
     eventually(lambda: not _running(cluster, "till"), within_s=10, what="the till has ended")
     assert ray.get(shop.sell.remote(), timeout=30) == 98
 
@@ -296,7 +296,7 @@ def test_a_stored_handle_finds_its_actor_again(cluster: Cluster) -> None:
     def sell() -> int:
         return ray.get(till.spend.remote(1))  # type: ignore[no-any-return]
 
-    end_program(cluster.name, "till")  # as after a start that failed
+    kill_program(cluster.name, "till")  # as after a start that failed
     eventually(lambda: not _running(cluster, "till"), within_s=10, what="the till has ended")
     eventually(lambda: sold() == 97, within_s=10, what="the next call restarts it")
 
@@ -320,10 +320,16 @@ def test_of_two_copies_only_the_later_one_counts(cluster: Cluster) -> None:
         cluster.name, "twice", second.__wrapped__, 0, b"not revived in this test"
     )
     label = first._label
-    assert ray.get(copy.call.remote(encode_asked(Asked(label, "spend", "", "me", 1, 0)), 1)) == 98
+    assert (
+        ray.get(copy.call.remote(encode_header(CallHeader(label, "spend", "", "me", 1, 0)), 1))
+        == 98
+    )
     with pytest.raises(ray.exceptions.ActorDiedError):
         ray.get(first.look.remote())
-    assert ray.get(copy.call.remote(encode_asked(Asked(label, "spend", "", "me", 2, 1)), 1)) == 97
+    assert (
+        ray.get(copy.call.remote(encode_header(CallHeader(label, "spend", "", "me", 2, 1)), 1))
+        == 97
+    )
     ray.kill(copy)
 
 
@@ -334,7 +340,7 @@ def test_a_replaced_copy_ends_for_good_even_if_its_process_takes_long_to_end(
         def __init__(self, *arguments: Any) -> None:
             from raycons.actors import runner
 
-            runner.LAST_WORDS_S = 0.001  # far less than Ray needs
+            runner.EXIT_GRACE_S = 0.001  # far less than Ray needs
             super().__init__(*arguments)
 
     kind = accounts()
@@ -345,10 +351,10 @@ def test_a_replaced_copy_ends_for_good_even_if_its_process_takes_long_to_end(
         copies.append(
             host.remote(cluster.name, "slow end", kind.__wrapped__, 0, b"not revived here")
         )
-        ray.get(copies[-1].call.remote(encode_asked(Asked(label, "pid", "", caller, 1, 0))))
+        ray.get(copies[-1].call.remote(encode_header(CallHeader(label, "pid", "", caller, 1, 0))))
     with pytest.raises(ray.exceptions.ActorDiedError):
-        ray.get(copies[0].call.remote(encode_asked(Asked(label, "pid", "", "first", 2, 1))))
-    spend = copies[1].call.remote(encode_asked(Asked(label, "spend", "", "second", 2, 1)), 1)
+        ray.get(copies[0].call.remote(encode_header(CallHeader(label, "pid", "", "first", 2, 1))))
+    spend = copies[1].call.remote(encode_header(CallHeader(label, "spend", "", "second", 2, 1)), 1)
     assert ray.get(spend) == 99
     ray.kill(copies[1])
 
@@ -376,10 +382,10 @@ def test_an_actor_restarts_again_if_the_cluster_fails_while_it_loads(
         cluster.name, "unlucky", kind.__wrapped__, 0, b"not revived in this test"
     )
     label = f"{kind.__module__}.{kind.__name__}"
-    pid = ray.get(actor.call.remote(encode_asked(Asked(label, "pid", "", "me", 1, 0))))
+    pid = ray.get(actor.call.remote(encode_header(CallHeader(label, "pid", "", "me", 1, 0))))
     (tmp_path / "unlucky").touch()
     os.kill(pid, signal.SIGKILL)
-    spend = actor.call.remote(encode_asked(Asked(label, "spend", "", "me", 2, 1)), 1)
+    spend = actor.call.remote(encode_header(CallHeader(label, "spend", "", "me", 2, 1)), 1)
     assert ray.get(spend, timeout=60) == 99
     ray.kill(actor)
 

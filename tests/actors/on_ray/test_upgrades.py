@@ -19,7 +19,7 @@ from raycons.actors import listing
 from raycons.actors.handles import DurableActor
 from raycons.actors.host import Host
 from raycons.api.blocking import Cluster
-from raycons.autostart import NAMESPACE, end_program, ray_name, running_programs
+from raycons.autostart import NAMESPACE, kill_program, ray_name, running_programs
 from raycons.serialization.pickles import dumps, loads
 from tests.cluster.yard import Yard, eventually
 
@@ -147,7 +147,7 @@ def test_an_upgrade_that_was_killed_leaves_the_old_version_usable(
     ray.get(raycons.durable(version=2)(Old).options(**options).remote().look.remote())
     raycons.durable(version=3)(New).options(**options).remote()
     eventually((tmp_path / "upgrades").exists, within_s=30, what="the upgrade has begun")
-    end_program(cluster.name, "booth")  # as when the whole of Ray ends
+    kill_program(cluster.name, "booth")  # as when the whole of Ray ends
     eventually(
         lambda: "booth" not in running_programs(cluster.name),
         within_s=10,
@@ -252,7 +252,7 @@ def test_only_older_versions_of_a_program_are_ended(cluster: Cluster) -> None:
         for version in (1, 2, 3)
     ]
     ray.get([copy.ready.remote() for copy in copies])
-    end_program(cluster.name, "idle", before=2)
+    kill_program(cluster.name, "idle", before=2)
     eventually(
         lambda: sorted(running_programs(cluster.name)["idle"]) == [2, 3],
         within_s=10,

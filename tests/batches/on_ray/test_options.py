@@ -7,14 +7,14 @@ import pickle
 from typing import Any
 
 from raycons.batches.running.ray_options import RayOptions
-from raycons.batches.storage.spec import Description
+from raycons.batches.storage.spec import BatchSpec
 
 JOB = {"pip": ["torch"], "env_vars": {"A": "1"}, "working_dir": "gcs://files.zip"}
 OWN = {"num_gpus": 1, "runtime_env": {"env_vars": {"B": "2"}}}
 
 
-def described(job: object) -> Description:
-    return Description("a", 1, options=pickle.dumps(OWN), environment=json.dumps(job).encode())
+def described(job: object) -> BatchSpec:
+    return BatchSpec("a", 1, options=pickle.dumps(OWN), environment=json.dumps(job).encode())
 
 
 def environment(options: RayOptions, job: object) -> dict[str, Any]:

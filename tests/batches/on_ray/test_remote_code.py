@@ -51,7 +51,7 @@ def test_an_option_without_an_effect_is_refused(code: Any, options: dict[str, An
 
 def test_no_option_of_ray_is_forgotten() -> None:
     refused = {name for each in REFUSED_FOR_TASKS + REFUSED_FOR_ACTORS for name in each}
-    known = {*remote_code._OF_WORKERS, *remote_code._OF_UNITS, *refused}
+    known = {*remote_code._WORKER_OPTIONS, *remote_code._UNIT_OPTIONS, *refused}
     assert (task_options | actor_options).keys() <= known
 
 

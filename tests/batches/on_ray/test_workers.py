@@ -15,7 +15,7 @@ from ray.util.scheduling_strategies import PlacementGroupSchedulingStrategy
 
 import raycons
 from raycons.api.blocking import Cluster
-from raycons.autostart import end_program, run_actor, running_programs
+from raycons.autostart import kill_program, run_actor, running_programs
 from raycons.batches.running.coordinator import PROGRAM
 from raycons.batches.storage.records import DATA, DRAFTS
 
@@ -207,7 +207,7 @@ def test_a_batch_waits_for_a_program_if_a_reference_is_lost(
 
 def test_a_batch_that_is_asked_for_gets_a_coordinator(cluster: Cluster, tmp_path: Path) -> None:
     def end_coordinator() -> None:
-        end_program("workers", PROGRAM)
+        kill_program("workers", PROGRAM)
         eventually(lambda: PROGRAM not in running_programs("workers"))
 
     batch = cluster.map(
@@ -263,6 +263,6 @@ def test_the_coordinator_of_an_earlier_release_is_replaced(cluster: Cluster) -> 
         def __init__(self, cluster: str) -> None:
             """It runs nothing."""
 
-    end_program("workers", PROGRAM)
+    kill_program("workers", PROGRAM)
     run_actor(PROGRAM, Earlier, "workers")
     assert list(cluster.map("replaced", abs, [-1], timeout=DEADLINE_S)) == [1]

@@ -17,11 +17,11 @@ import ray
 
 import raycons
 from raycons import EtcdSettings
-from raycons.api.arguments import wish_for_etcd
+from raycons.api.arguments import parse_etcd_argument
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import ClusterError, Unsupported
 from raycons.etcd.hosting.actor import running_gateways
-from raycons.etcd.hosting.orders import Order, gateway_urls
+from raycons.etcd.hosting.orders import GatewayConfig, gateway_urls
 from raycons.member.runtime.lookup import actor_named
 from raycons.member.runtime.naming import supervisor_name
 from tests.cluster.etcd_http import free_port, listens, post, value_at
@@ -57,20 +57,23 @@ def test_a_new_cluster_without_a_log_is_refused_before_it_starts() -> None:
 
 def test_files_are_named_from_the_root_and_lists_become_tuples() -> None:
     loose: Any = {"users": Path("users.txt"), "advertise": ["http://a:1"]}
-    assert wish_for_etcd(EtcdSettings(**loose), ClusterSettings()) == EtcdSettings(
+    assert parse_etcd_argument(EtcdSettings(**loose), ClusterSettings()) == EtcdSettings(
         users=os.path.abspath("users.txt"), advertise=("http://a:1",)
     )
 
 
 def test_the_newest_order_gives_one_url_for_each_host() -> None:
-    def member(address: str, order: Order) -> dict[str, Any]:
+    def member(address: str, order: GatewayConfig) -> dict[str, Any]:
         said = {"state": "serving", "node": "n", "node_address": address}
         return said | {"gateways": order.encoded()}
 
-    old, new = Order(1, EtcdSettings(port=1)), Order(2, EtcdSettings(host="::", port=2))
+    old, new = (
+        GatewayConfig(1, EtcdSettings(port=1)),
+        GatewayConfig(2, EtcdSettings(host="::", port=2)),
+    )
     statuses = {1: member("a", old), 2: member("b", new), 3: member("b", new)}
     assert gateway_urls(statuses) == ("http://a:2", "http://b:2")
-    assert gateway_urls({**statuses, 4: member("c", Order(3))}) == ()
+    assert gateway_urls({**statuses, 4: member("c", GatewayConfig(3))}) == ()
 
 
 def test_other_programs_do_not_import_the_gateway() -> None:

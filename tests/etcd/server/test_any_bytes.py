@@ -12,7 +12,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raycons.etcd.server import frames
-from raycons.etcd.server.frames import CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from raycons.etcd.server.frames import (
+    CONTINUATION,
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    encode_frame,
+)
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.http2 import Http2
 
@@ -43,15 +50,20 @@ def http2_frames(random: Random) -> list[bytes]:
         if path in JSON:
             head, body = head[:4], JSON[path]
         first, second = pieces(encoder.encode(head), random, 1)
-        sent += frame(HEADERS, 0, stream, first), frame(CONTINUATION, END_HEADERS, stream, second)
+        sent += (
+            encode_frame(HEADERS, 0, stream, first),
+            encode_frame(CONTINUATION, END_HEADERS, stream, second),
+        )
         *parts, last = pieces(body, random, random.randrange(3))
-        sent += [frame(DATA, frames.PADDED, stream, b"\1" + part + b"\0") for part in parts]
-        sent.append(frame(DATA, END_STREAM, stream, last))
+        sent += [encode_frame(DATA, frames.PADDED, stream, b"\1" + part + b"\0") for part in parts]
+        sent.append(encode_frame(DATA, END_STREAM, stream, last))
         control = [
-            frame(frames.PING, 0, 0, bytes(8)),
-            frame(frames.RST_STREAM, 0, stream, bytes(4)),
-            frame(frames.WINDOW_UPDATE, 0, stream, b"\0\0\0\7"),
-            frame(frames.SETTINGS, 0, 0, frames.SETTING.pack(4, random.choice([9999, 70_000]))),
+            encode_frame(frames.PING, 0, 0, bytes(8)),
+            encode_frame(frames.RST_STREAM, 0, stream, bytes(4)),
+            encode_frame(frames.WINDOW_UPDATE, 0, stream, b"\0\0\0\7"),
+            encode_frame(
+                frames.SETTINGS, 0, 0, frames.SETTING.pack(4, random.choice([9999, 70_000]))
+            ),
         ]
         sent.append(random.choice(control))
     return sent
@@ -98,8 +110,9 @@ def corrupted(parts: list[bytes], random: Random) -> bytes:
                 part[:place] + byte + part[place:],
                 part[:place],
                 part + random.choice(parts),
-                part + frame(*header, random.randbytes(random.choice([0, 4, 5, 6, 8]))),
-                part + frame(frames.SETTINGS, 0, 0, frames.SETTING.pack(4, random.randrange(9))),
+                part + encode_frame(*header, random.randbytes(random.choice([0, 4, 5, 6, 8]))),
+                part
+                + encode_frame(frames.SETTINGS, 0, 0, frames.SETTING.pack(4, random.randrange(9))),
             ]
         )
     return b"".join(parts)

@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from raycons.errors import BadArgument
-from raycons.etcd.server.listening import Tls, listen
+from raycons.etcd.server.listening import TlsFiles, listen
 from tests.etcd.certificates import Authority, Pair
 
 from .toys import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, LOOPS, WHO, ZEROS, Running, running
@@ -101,7 +101,7 @@ def secure(toys: Running, authority: Authority, pair: Pair | None = None) -> grp
 @pytest.mark.parametrize("loop", LOOPS)
 def test_tls_serves_both_versions_of_http(tmp_path: Path, loop: str) -> None:
     authority = Authority(tmp_path)
-    with running(loop, tls=Tls(*authority.issue("server"))) as toys:
+    with running(loop, tls=TlsFiles(*authority.issue("server"))) as toys:
         with socket.create_connection(toys.address, DEADLINE_S) as plain:
             plain.sendall(b"GET /health HTTP/1.1\r\nHost: a\r\n\r\n")
             assert b"well" not in plain.makefile("rb").read()
@@ -117,7 +117,7 @@ def test_tls_serves_both_versions_of_http(tmp_path: Path, loop: str) -> None:
 
 def test_only_clients_of_the_authority_are_served(tmp_path: Path) -> None:
     authority, other = Authority(tmp_path), Authority(tmp_path, "other")
-    with running(tls=Tls(*authority.issue("server"), authority.certificate)) as toys:
+    with running(tls=TlsFiles(*authority.issue("server"), authority.certificate)) as toys:
         for pair in None, other.issue("alice"):
             with secure(toys, authority, pair) as channel:
                 assert refusal(channel, ECHO, b"a")[0] == "UNAVAILABLE"
@@ -130,10 +130,10 @@ def test_unusable_files_are_named(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     certificate, key = authority.issue("server")
     for tls, name in (
-        (Tls(str(tmp_path / "missing"), key), "missing"),
-        (Tls(certificate, authority.issue("another").key), "another.key"),
-        (Tls(certificate, key, key), "the authority .*server.key"),
-        (Tls(certificate, key, ""), "the authority"),
+        (TlsFiles(str(tmp_path / "missing"), key), "missing"),
+        (TlsFiles(certificate, authority.issue("another").key), "another.key"),
+        (TlsFiles(certificate, key, key), "the authority .*server.key"),
+        (TlsFiles(certificate, key, ""), "the authority"),
     ):
         with pytest.raises(BadArgument, match=name), running(tls=tls):
             pass

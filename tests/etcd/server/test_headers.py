@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from raycons.etcd.server.frames import Violation
-from raycons.etcd.server.headers import Decoder, encode, response, timeout_s
+from raycons.etcd.server.frames import ProtocolViolation
+from raycons.etcd.server.headers import HpackDecoder, encode, response_head, timeout_s
 
 from .wires import block, fields
 
@@ -27,7 +27,7 @@ REQUEST = st.tuples(
 @settings(max_examples=120)
 @given(st.lists(REQUEST, max_size=10), st.booleans())
 def test_heads_agree_with_hpack_whatever_the_table_does(requests: list, huffman: bool) -> None:
-    encoder, judge, decoder = hpack.Encoder(), hpack.Decoder(), Decoder(16384)
+    encoder, judge, decoder = hpack.Encoder(), hpack.Decoder(), HpackDecoder(16384)
     for path, more, table_size, repetitions in requests:
         if table_size is not None:
             encoder.header_table_size = table_size
@@ -48,18 +48,18 @@ def test_heads_agree_with_hpack_whatever_the_table_does(requests: list, huffman:
 
 @pytest.mark.parametrize("timeout", [b"", encode(("grpc-timeout", "1S"))])
 def test_the_same_bytes_mean_something_else_after_the_table_has_changed(timeout: bytes) -> None:
-    decoder, newest = Decoder(16384), block() + timeout + b"\xbe"
+    decoder, newest = HpackDecoder(16384), block() + timeout + b"\xbe"
     for value in "12":
         decoder.decode(block() + b"\x40\x01a\x01" + value.encode())
         for _ in range(2):
             assert decoder.decode(newest)[0].fields["a"] == value
     decoder.decode(b"\x20" + block())
-    with pytest.raises(Violation, match="not valid HPACK"):
+    with pytest.raises(ProtocolViolation, match="not valid HPACK"):
         decoder.decode(newest)
 
 
 def test_the_first_of_two_timeouts_counts_also_when_it_comes_from_the_table() -> None:
-    decoder = Decoder(16384)
+    decoder = HpackDecoder(16384)
     decoder.decode(block() + b"\x40\x0cgrpc-timeout\x021S")
     for second in "2S", "3S":
         assert (
@@ -68,7 +68,7 @@ def test_the_first_of_two_timeouts_counts_also_when_it_comes_from_the_table() ->
 
 
 def test_the_caches_are_bounded() -> None:
-    decoder = Decoder(16384)
+    decoder = HpackDecoder(16384)
     for number in range(300):
         decoder.decode(block() + encode(("trace", str(number))))
     assert 0 < len(decoder._whole) < 64
@@ -81,8 +81,8 @@ def test_the_caches_are_bounded() -> None:
 def test_what_hpack_refuses_is_refused(data: bytes) -> None:
     with pytest.raises(hpack.HPACKError):
         hpack.Decoder().decode(data)
-    with pytest.raises(Violation, match="not valid HPACK"):
-        Decoder(16384).decode(data)
+    with pytest.raises(ProtocolViolation, match="not valid HPACK"):
+        HpackDecoder(16384).decode(data)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_what_hpack_refuses_is_refused(data: bytes) -> None:
     ],
 )
 def test_a_malformed_request_has_no_head(malformed: list[tuple[str, str]]) -> None:
-    assert Decoder(16384).decode(encode(*malformed))[0] is None
+    assert HpackDecoder(16384).decode(encode(*malformed))[0] is None
 
 
 def test_every_unit_of_a_timeout_is_read() -> None:
@@ -110,7 +110,7 @@ def test_every_unit_of_a_timeout_is_read() -> None:
 @pytest.mark.parametrize("status", [200, 429])
 def test_hpack_reads_a_response(status: int) -> None:
     field = ("name", "v" * 300)
-    assert hpack.Decoder().decode(response(status, field).block) == [
+    assert hpack.Decoder().decode(response_head(status, field).block) == [
         (":status", str(status)),
         field,
     ]

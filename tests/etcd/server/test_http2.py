@@ -11,7 +11,7 @@ from h2.settings import SettingCodes
 from raycons.etcd.server.calls import TURN_MESSAGES
 from raycons.etcd.server.contract import Code, Status
 from raycons.etcd.server.exchange import CONGESTED_BYTES
-from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, frame
+from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, encode_frame
 from raycons.etcd.server.streams import STREAM_WINDOW
 from tests.work import counted_calls
 
@@ -205,8 +205,10 @@ def test_a_paused_call_slows_its_client_and_no_other_call() -> None:
 
 def test_a_burst_of_requests_takes_several_turns_and_other_streams_go_on() -> None:
     wire, burst = Wire(), [b"%d" % number for number in range(1500)]
-    data = opening(1, CHAT) + frame(DATA, END_STREAM, 1, prefixed(*burst))
-    wire.session.receive(GREETING + data + opening(3, CHAT) + frame(DATA, 0, 3, prefixed(b"other")))
+    data = opening(1, CHAT) + encode_frame(DATA, END_STREAM, 1, prefixed(*burst))
+    wire.session.receive(
+        GREETING + data + opening(3, CHAT) + encode_frame(DATA, 0, 3, prefixed(b"other"))
+    )
     assert wire.seen == [*burst[:TURN_MESSAGES], b"other"]
     wire.exchange()
     assert wire.seen[TURN_MESSAGES + 1 :] == [*burst[TURN_MESSAGES:], b"finished"]
@@ -247,8 +249,10 @@ def test_closing_sends_the_replies_and_disowns_no_call() -> None:
 def test_a_call_with_a_new_deadline_takes_few_steps() -> None:
     wire = Wire()
     calls = [
-        frame(HEADERS, END_HEADERS, stream, block(ECHO, ("grpc-timeout", f"{stream}u"), ("a", "b")))
-        + frame(DATA, END_STREAM, stream, prefixed(b"m"))
+        encode_frame(
+            HEADERS, END_HEADERS, stream, block(ECHO, ("grpc-timeout", f"{stream}u"), ("a", "b"))
+        )
+        + encode_frame(DATA, END_STREAM, stream, prefixed(b"m"))
         for stream in range(1, 203, 2)
     ]
     wire.exchange(GREETING + calls[0])

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from raycons.etcd.schema import METHODS, message
+from raycons.etcd.schema import METHODS, message_class
 from raycons.etcd.server.contract import Code, Status
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.json_messages import BadJson, from_json
@@ -83,7 +83,7 @@ def test_the_v2_api_and_websockets_are_refused_by_name(web: Connection) -> None:
 
 @pytest.mark.parametrize("key", [b"a", b"ab", b"\xfb\xff", b"\xfb\xff\xfe", b"\xfb\xff\xfe\xff"])
 def test_base64_may_be_url_safe_and_unpadded(key: bytes) -> None:
-    kind = message("RangeRequest")
+    kind = message_class("RangeRequest")
     for padded in (base64.b64encode(key), base64.urlsafe_b64encode(key)):
         for text in (padded, padded.rstrip(b"=")):
             assert kind.FromString(from_json(kind, b'{"key":"%b"}' % text)).key == key
@@ -93,14 +93,17 @@ def test_both_spellings_and_enums_by_name_or_number_are_read() -> None:
     text = b"""{"compare": [{"target": "CREATE", "createRevision": "0", "key": "YQ\\n=="},
         {"target": 2, "result": "LESS", "mod_revision": 5, "range_end": null}], "unknown": [1],
         "success": [{"requestPut": {"lease": "-3"}}, {"request_range": {}}]} and more"""
-    expected = message("TxnRequest")(
+    expected = message_class("TxnRequest")(
         compare=[
             {"target": 1, "create_revision": 0, "key": b"a"},
             {"target": 2, "result": 2, "mod_revision": 5},
         ],
-        success=[{"request_put": {"lease": -3}}, {"request_range": message("RangeRequest")()}],
+        success=[
+            {"request_put": {"lease": -3}},
+            {"request_range": message_class("RangeRequest")()},
+        ],
     )
-    assert from_json(message("TxnRequest"), text) == expected.SerializeToString()
+    assert from_json(message_class("TxnRequest"), text) == expected.SerializeToString()
 
 
 @pytest.mark.parametrize(
@@ -118,7 +121,7 @@ def test_both_spellings_and_enums_by_name_or_number_are_read() -> None:
 )
 def test_nothing_mistyped_is_taken_for_something_else(compare: bytes) -> None:
     with pytest.raises(BadJson):
-        from_json(message("TxnRequest"), b'{"compare":[%b]}' % compare)
+        from_json(message_class("TxnRequest"), b'{"compare":[%b]}' % compare)
 
 
 def test_errors_have_the_statuses_and_the_body_of_etcd(web: Connection) -> None:
@@ -166,7 +169,9 @@ def test_a_watch_outlasts_its_request_and_ends_with_its_client(loop: str) -> Non
             response.begin()
             assert response.readline() == b'{"result":{"created":true}}\n'
             call = toys.held.get_nowait()
-            toys.do(lambda: call.send(message("WatchResponse")(watch_id=3).SerializeToString()))
+            toys.do(
+                lambda: call.send(message_class("WatchResponse")(watch_id=3).SerializeToString())
+            )
             assert response.readline() == b'{"result":{"watch_id":"3"}}\n'
         assert toys.seen[-1] == b"finished"
         client.shutdown(socket.SHUT_WR)

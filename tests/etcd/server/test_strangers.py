@@ -14,8 +14,16 @@ import grpc
 import pytest
 
 from raycons.errors import BadArgument
-from raycons.etcd.server.frames import DATA, PING, PREFACE, SETTING, SETTINGS, WINDOW_UPDATE, frame
-from raycons.etcd.server.listening import Limits, Tls
+from raycons.etcd.server.frames import (
+    DATA,
+    PING,
+    PREFACE,
+    SETTING,
+    SETTINGS,
+    WINDOW_UPDATE,
+    encode_frame,
+)
+from raycons.etcd.server.listening import ServerLimits, TlsFiles
 from tests.etcd.certificates import Authority
 
 from .toys import CHAT, DEADLINE_S, ECHO, HOLD, LOOPS, ZEROS, Running, running
@@ -23,8 +31,8 @@ from .wires import GREETING, farewell, opening, request
 
 Dial = Callable[..., socket.socket]
 HELLO = PREFACE + GREETING
-WIDE_OPEN = frame(SETTINGS, 0, 0, SETTING.pack(4, 1 << 30))
-WIDE_OPEN += frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4))
+WIDE_OPEN = encode_frame(SETTINGS, 0, 0, SETTING.pack(4, 1 << 30))
+WIDE_OPEN += encode_frame(WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4))
 MIB = 1 << 20
 
 
@@ -67,7 +75,7 @@ def held_bytes(toys: Running) -> int:
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial) -> None:
-    with running(loop, limits=Limits(handshake_s=0.4)) as toys:
+    with running(loop, limits=ServerLimits(handshake_s=0.4)) as toys:
         known = dial(toys.address, HELLO)
         is_served(known)
         for junk in b"\x16\x03\x01\x02\0\1", b"SSH-2.0-scan\r\n\r\n", b"x" * 100_000:
@@ -79,15 +87,15 @@ def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial)
 
 
 def test_half_a_handshake_of_tls_is_dismissed(tmp_path: Path, dial: Dial) -> None:
-    tls = Tls(*Authority(tmp_path).issue("server"))
-    with running(tls=tls, limits=Limits(handshake_s=0.1)) as toys:
+    tls = TlsFiles(*Authority(tmp_path).issue("server"))
+    with running(tls=tls, limits=ServerLimits(handshake_s=0.1)) as toys:
         for client in dial(toys.address), dial(toys.address, b"\x16\x03\x01\x02\0\1"):
             until_end(client)
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_new_connection_replaces_an_idle_one_and_never_a_busy_one(loop: str, dial: Dial) -> None:
-    with running(loop, limits=Limits(connections=3)) as toys:
+    with running(loop, limits=ServerLimits(connections=3)) as toys:
         busy = dial(toys.address, HELLO + request(1, HOLD))
         toys.held.get(timeout=DEADLINE_S)
         slow = dial(toys.address, HELLO + opening(1))
@@ -106,7 +114,7 @@ def test_a_new_connection_replaces_an_idle_one_and_never_a_busy_one(loop: str, d
 
 
 def test_a_flood_of_strangers_displaces_only_strangers(dial: Dial) -> None:
-    with running(limits=Limits(connections=16)) as toys:
+    with running(limits=ServerLimits(connections=16)) as toys:
         known = dial(toys.address, HELLO)
         is_served(known)
         for _ in range(100):
@@ -145,8 +153,11 @@ def test_ten_thousand_idle_connections_leave_descriptors_for_others(loop: str, d
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_unfinished_requests_of_all_connections_are_bounded(loop: str, dial: Dial) -> None:
-    start = frame(DATA, 0, 1, (2 * MIB).to_bytes(5)) + frame(DATA, 0, 1, bytes(16384)) * 60
-    with running(loop, limits=Limits(buffered_bytes=4 * MIB)) as toys:
+    start = (
+        encode_frame(DATA, 0, 1, (2 * MIB).to_bytes(5))
+        + encode_frame(DATA, 0, 1, bytes(16384)) * 60
+    )
+    with running(loop, limits=ServerLimits(buffered_bytes=4 * MIB)) as toys:
         modest = dial(toys.address, HELLO + request(1, HOLD))
         for _ in range(12):
             is_served(dial(toys.address, HELLO + opening(1) + start), 3)
@@ -157,7 +168,7 @@ def test_unfinished_requests_of_all_connections_are_bounded(loop: str, dial: Dia
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_unread_responses_end_their_own_calls(loop: str, dial: Dial) -> None:
-    with running(loop, limits=Limits(buffered_bytes=8 * MIB)) as toys:
+    with running(loop, limits=ServerLimits(buffered_bytes=8 * MIB)) as toys:
         client = dial(toys.address, HELLO + WIDE_OPEN + opening(1, CHAT) + opening(3, CHAT))
         flooded, _ = (toys.held.get(timeout=DEADLINE_S) for _ in range(2))
         for _ in range(100):
@@ -190,7 +201,7 @@ def test_a_slow_reader_of_json_congests_its_call(loop: str, dial: Dial) -> None:
 def test_one_reply_may_exceed_the_limit() -> None:
     options = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
     with (
-        running(limits=Limits(buffered_bytes=MIB)) as toys,
+        running(limits=ServerLimits(buffered_bytes=MIB)) as toys,
         grpc.insecure_channel(f"127.0.0.1:{toys.server.port}", options) as channel,
     ):
         assert len(channel.unary_unary(ZEROS)(b"9000000", timeout=DEADLINE_S)) == 9_000_000
@@ -201,7 +212,7 @@ def test_a_flood_from_a_client_that_never_reads_ends(loop: str, dial: Dial) -> N
     with running(loop) as toys:
         flooder = dial(toys.address, HELLO)
         with pytest.raises(ConnectionError):
-            flooder.sendall(frame(PING, 0, 0, bytes(8)) * 3_000_000)
+            flooder.sendall(encode_frame(PING, 0, 0, bytes(8)) * 3_000_000)
         is_served(dial(toys.address, HELLO))
 
 
@@ -214,4 +225,4 @@ def test_closing_does_not_wait_for_a_client_that_never_reads(dial: Dial) -> None
 
 def test_a_limit_must_be_positive() -> None:
     with pytest.raises(BadArgument, match="streams must be above 0"):
-        Limits(streams=0)
+        ServerLimits(streams=0)

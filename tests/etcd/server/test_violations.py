@@ -21,72 +21,73 @@ from raycons.etcd.server.frames import (
     SETTING,
     SETTINGS,
     WINDOW_UPDATE,
-    Error,
-    frame,
+    ErrorCode,
+    encode_frame,
 )
 from raycons.etcd.server.http2 import IDLE_FRAMES
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.limits import ServerLimits
 
 from .toys import CHAT, ECHO, FAIL, HOLD
 from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
 
-A_PING = frame(PING, 0, 0, bytes(8))
+A_PING = encode_frame(PING, 0, 0, bytes(8))
 LARGEST = (2**31 - 1).to_bytes(4)
 BIG_FIELD = b"\x40\x01a\x7f\x81\x1e" + b"v" * 3968  # enters the table
 # Each follows a finished request on stream 1, and an open one on stream 3.
 VIOLATIONS = {
     "PROTOCOL_ERROR": [
-        frame(DATA, 0, 0, b"a"),
-        frame(DATA, 0, 2, b"a"),
-        frame(DATA, 0, 5, b"a"),
-        frame(DATA, PADDED, 3, b"\2a"),
-        frame(DATA, PADDED, 3),
+        encode_frame(DATA, 0, 0, b"a"),
+        encode_frame(DATA, 0, 2, b"a"),
+        encode_frame(DATA, 0, 5, b"a"),
+        encode_frame(DATA, PADDED, 3, b"\2a"),
+        encode_frame(DATA, PADDED, 3),
         opening(0),
         opening(4),
         opening(3),
-        frame(HEADERS, 0, 5, block()) + A_PING,
-        frame(HEADERS, 0, 5, block()) + frame(CONTINUATION, END_HEADERS, 7),
-        frame(CONTINUATION, END_HEADERS, 3),
-        frame(PUSH_PROMISE, END_HEADERS, 3, bytes(4)),
-        frame(PING, 0, 1, bytes(8)),
-        frame(SETTINGS, 0, 1),
-        frame(GOAWAY, 0, 1, bytes(8)),
-        frame(PRIORITY, 0, 0, bytes(5)),
-        frame(RST_STREAM, 0, 0, bytes(4)),
-        frame(RST_STREAM, 0, 5, bytes(4)),
-        frame(WINDOW_UPDATE, 0, 0, bytes(4)),
-        frame(WINDOW_UPDATE, 0, 5, LARGEST),
-        frame(SETTINGS, 0, 0, SETTING.pack(2, 2)),
-        frame(SETTINGS, 0, 0, SETTING.pack(5, 100)),
+        encode_frame(HEADERS, 0, 5, block()) + A_PING,
+        encode_frame(HEADERS, 0, 5, block()) + encode_frame(CONTINUATION, END_HEADERS, 7),
+        encode_frame(CONTINUATION, END_HEADERS, 3),
+        encode_frame(PUSH_PROMISE, END_HEADERS, 3, bytes(4)),
+        encode_frame(PING, 0, 1, bytes(8)),
+        encode_frame(SETTINGS, 0, 1),
+        encode_frame(GOAWAY, 0, 1, bytes(8)),
+        encode_frame(PRIORITY, 0, 0, bytes(5)),
+        encode_frame(RST_STREAM, 0, 0, bytes(4)),
+        encode_frame(RST_STREAM, 0, 5, bytes(4)),
+        encode_frame(WINDOW_UPDATE, 0, 0, bytes(4)),
+        encode_frame(WINDOW_UPDATE, 0, 5, LARGEST),
+        encode_frame(SETTINGS, 0, 0, SETTING.pack(2, 2)),
+        encode_frame(SETTINGS, 0, 0, SETTING.pack(5, 100)),
     ],
     "FRAME_SIZE_ERROR": [
-        frame(DATA, 0, 3, bytes(16385))[:9],
-        frame(HEADERS, END_HEADERS | PRIORITIZED, 5, bytes(4)),
-        frame(PING, 0, 0, bytes(7)),
-        frame(PRIORITY, 0, 1, bytes(4)),
-        frame(RST_STREAM, 0, 1, bytes(5)),
-        frame(WINDOW_UPDATE, 0, 0, b"\1"),
-        frame(GOAWAY, 0, 0, bytes(7)),
-        frame(SETTINGS, 0, 0, bytes(5)),
-        frame(SETTINGS, ACK, 0, bytes(6)),
+        encode_frame(DATA, 0, 3, bytes(16385))[:9],
+        encode_frame(HEADERS, END_HEADERS | PRIORITIZED, 5, bytes(4)),
+        encode_frame(PING, 0, 0, bytes(7)),
+        encode_frame(PRIORITY, 0, 1, bytes(4)),
+        encode_frame(RST_STREAM, 0, 1, bytes(5)),
+        encode_frame(WINDOW_UPDATE, 0, 0, b"\1"),
+        encode_frame(GOAWAY, 0, 0, bytes(7)),
+        encode_frame(SETTINGS, 0, 0, bytes(5)),
+        encode_frame(SETTINGS, ACK, 0, bytes(6)),
     ],
     "FLOW_CONTROL_ERROR": [
-        frame(WINDOW_UPDATE, 0, 0, LARGEST),
-        frame(WINDOW_UPDATE, 0, 1, LARGEST),
-        frame(SETTINGS, 0, 0, SETTING.pack(4, 2**31)),
-        frame(WINDOW_UPDATE, 0, 1, b"\0\0\0\1") + frame(SETTINGS, 0, 0, b"\0\4" + LARGEST),
-        frame(DATA, 0, 3, prefixed(b"pause")) + frame(DATA, 0, 3, bytes(16384)) * 64,
+        encode_frame(WINDOW_UPDATE, 0, 0, LARGEST),
+        encode_frame(WINDOW_UPDATE, 0, 1, LARGEST),
+        encode_frame(SETTINGS, 0, 0, SETTING.pack(4, 2**31)),
+        encode_frame(WINDOW_UPDATE, 0, 1, b"\0\0\0\1")
+        + encode_frame(SETTINGS, 0, 0, b"\0\4" + LARGEST),
+        encode_frame(DATA, 0, 3, prefixed(b"pause")) + encode_frame(DATA, 0, 3, bytes(16384)) * 64,
     ],
-    "STREAM_CLOSED": [frame(DATA, 0, 1, b"a")],
-    "COMPRESSION_ERROR": [frame(HEADERS, END_HEADERS, 5, b"\xff")],
+    "STREAM_CLOSED": [encode_frame(DATA, 0, 1, b"a")],
+    "COMPRESSION_ERROR": [encode_frame(HEADERS, END_HEADERS, 5, b"\xff")],
     "ENHANCE_YOUR_CALM": [
-        frame(HEADERS, END_HEADERS, 5, block() + BIG_FIELD + b"\xbe" * 10_000),
-        frame(HEADERS, 0, 5) + frame(CONTINUATION, 0, 5) * 100,
-        frame(HEADERS, 0, 5) + frame(CONTINUATION, 0, 5, bytes(10_000)) * 2,
+        encode_frame(HEADERS, END_HEADERS, 5, block() + BIG_FIELD + b"\xbe" * 10_000),
+        encode_frame(HEADERS, 0, 5) + encode_frame(CONTINUATION, 0, 5) * 100,
+        encode_frame(HEADERS, 0, 5) + encode_frame(CONTINUATION, 0, 5, bytes(10_000)) * 2,
         A_PING * (IDLE_FRAMES + 1),
-        frame(SETTINGS, 0, 0) * 300,
-        frame(DATA, 0, 3) * (IDLE_FRAMES + 1),
-        frame(200, 0, 0) * (IDLE_FRAMES + 1),
+        encode_frame(SETTINGS, 0, 0) * 300,
+        encode_frame(DATA, 0, 3) * (IDLE_FRAMES + 1),
+        encode_frame(200, 0, 0) * (IDLE_FRAMES + 1),
     ],
 }
 
@@ -109,25 +110,28 @@ def test_the_preface_must_end_with_settings() -> None:
 
 def test_what_the_standard_says_to_ignore_is_ignored() -> None:
     wire = Wire()
-    late = frame(DATA, 0, 1, b"a") + frame(RST_STREAM, 0, 1, bytes(4))
-    late += frame(WINDOW_UPDATE, 0, 1, LARGEST) + frame(GOAWAY, 0, 0, bytes(8))
-    unknown = frame(200, 0xFF, 9, b"?") + frame(SETTINGS, 0, 0, SETTING.pack(99, 1))
-    padded = frame(HEADERS, END_HEADERS | PADDED | 0x40, 3, b"\2" + block() + b"\0\0")
-    with_reserved_bit = frame(DATA, 1, 3 | 1 << 31, prefixed(b"b"))
+    late = encode_frame(DATA, 0, 1, b"a") + encode_frame(RST_STREAM, 0, 1, bytes(4))
+    late += encode_frame(WINDOW_UPDATE, 0, 1, LARGEST) + encode_frame(GOAWAY, 0, 0, bytes(8))
+    unknown = encode_frame(200, 0xFF, 9, b"?") + encode_frame(SETTINGS, 0, 0, SETTING.pack(99, 1))
+    padded = encode_frame(HEADERS, END_HEADERS | PADDED | 0x40, 3, b"\2" + block() + b"\0\0")
+    with_reserved_bit = encode_frame(DATA, 1, 3 | 1 << 31, prefixed(b"b"))
     wire.exchange(GREETING + request(1, ECHO, b"a") + late + unknown + padded + with_reserved_bit)
     assert (wire.seen, wire.session.closed) == ([b"a", b"b"], False)
 
 
 def test_only_streams_that_no_handler_has_seen_are_refused() -> None:
     wire = Wire(streams=2)
-    malformed = frame(HEADERS, END_HEADERS, 1, b"\x82")
+    malformed = encode_frame(HEADERS, END_HEADERS, 1, b"\x82")
     output = wire.exchange(GREETING + malformed + b"".join(request(n, HOLD) for n in (3, 5, 7)))
     resets = {n: int.from_bytes(why) for kind, _, n, why in parsed(output) if kind == RST_STREAM}
-    assert (resets, wire.held.qsize()) == ({1: Error.PROTOCOL_ERROR, 7: Error.REFUSED_STREAM}, 2)
+    assert (resets, wire.held.qsize()) == (
+        {1: ErrorCode.PROTOCOL_ERROR, 7: ErrorCode.REFUSED_STREAM},
+        2,
+    )
 
 
 def cancelled(streams: range) -> bytes:
-    return b"".join(request(n, HOLD) + frame(RST_STREAM, 0, n, bytes(4)) for n in streams)
+    return b"".join(request(n, HOLD) + encode_frame(RST_STREAM, 0, n, bytes(4)) for n in streams)
 
 
 def test_a_client_may_cancel_all_its_calls_every_second_but_no_faster() -> None:
@@ -150,7 +154,7 @@ def test_pings_between_responses_are_no_flood() -> None:
 
 def more_window(stream: int) -> bytes:
     """What grpcio sends once or twice with every call."""
-    return frame(WINDOW_UPDATE, 0, stream, (5).to_bytes(4))
+    return encode_frame(WINDOW_UPDATE, 0, stream, (5).to_bytes(4))
 
 
 def test_calls_that_all_fail_are_no_flood() -> None:
@@ -162,9 +166,11 @@ def test_calls_that_all_fail_are_no_flood() -> None:
 
 def test_opening_all_allowed_calls_and_cancelling_them_at_once_is_no_flood() -> None:
     wire = Wire()
-    streams = range(1, 2 * Limits().streams, 2)
+    streams = range(1, 2 * ServerLimits().streams, 2)
     wire.exchange(GREETING + b"".join(request(n, HOLD) + more_window(n) for n in streams))
-    wire.exchange(b"".join(more_window(n) + frame(RST_STREAM, 0, n, bytes(4)) for n in streams))
+    wire.exchange(
+        b"".join(more_window(n) + encode_frame(RST_STREAM, 0, n, bytes(4)) for n in streams)
+    )
     assert (wire.cancelled.qsize(), wire.session.closed) == (len(streams), False)
 
 
@@ -196,7 +202,7 @@ def test_a_slow_message_ends_its_call_and_a_silent_stream_stays() -> None:
     assert client.status(slow) == (Code.CANCELLED, b"the request did not arrive within 5 s")
 
 
-@pytest.mark.parametrize("start", [opening(1)[:20], frame(HEADERS, 0, 1, block())])
+@pytest.mark.parametrize("start", [opening(1)[:20], encode_frame(HEADERS, 0, 1, block())])
 def test_a_frame_or_block_without_end_ends_the_connection(start: bytes) -> None:
     wire = Wire(request_s=5)
     wire.exchange(GREETING + start)

@@ -11,8 +11,8 @@ from typing import Any, TypeVar
 
 import uvloop
 
-from raycons.etcd.schema import METHODS, message
-from raycons.etcd.server.contract import Call, Code, Page, Routes, Status, StatusError
+from raycons.etcd.schema import METHODS, message_class
+from raycons.etcd.server.contract import Call, Code, HttpPage, Routes, Status, StatusError
 from raycons.etcd.server.listening import Server, listen
 
 T = TypeVar("T")
@@ -88,29 +88,29 @@ class Toys:
 
     def put(self, call: Call, request: bytes) -> None:
         self.seen.append(request)
-        put = message("PutRequest").FromString(request)
+        put = message_class("PutRequest").FromString(request)
         previous = {"key": put.key, "value": put.value, "lease": put.lease}
-        call.reply(message("PutResponse")(prev_kv=previous).SerializeToString())
+        call.reply(message_class("PutResponse")(prev_kv=previous).SerializeToString())
 
     def refuse(self, call: Call, request: bytes) -> None:
-        code = Code(message("CompactionRequest").FromString(request).revision)
+        code = Code(message_class("CompactionRequest").FromString(request).revision)
         raise StatusError(Status(code, "refused"))
 
     def keep_alive(self, request: bytes) -> bytes:
-        lease = message("LeaseId").FromString(request).ID
-        return message("LeaseResponse")(ID=lease, TTL=5).SerializeToString()
+        lease = message_class("LeaseId").FromString(request).ID
+        return message_class("LeaseResponse")(ID=lease, TTL=5).SerializeToString()
 
     def watch(self, call: Call) -> Chat:
         chat = Chat(
-            self, call, lambda _: message("WatchResponse")(created=True).SerializeToString()
+            self, call, lambda _: message_class("WatchResponse")(created=True).SerializeToString()
         )
         chat.ends_with_requests = False
         return chat
 
-    async def health(self, query: str) -> Page:
-        return Page(200, "text/plain", f"well {query}".encode())
+    async def health(self, query: str) -> HttpPage:
+        return HttpPage(200, "text/plain", f"well {query}".encode())
 
-    async def broken(self, query: str) -> Page:
+    async def broken(self, query: str) -> HttpPage:
         raise RuntimeError("broken")
 
 

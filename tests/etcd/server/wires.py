@@ -12,16 +12,23 @@ import h2.events
 import hpack
 
 from raycons.etcd.server import frames
-from raycons.etcd.server.calls import Calls
+from raycons.etcd.server.calls import CallContext
 from raycons.etcd.server.contract import Peer
-from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, frame
+from raycons.etcd.server.frames import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    SETTINGS,
+    encode_frame,
+)
 from raycons.etcd.server.http2 import Http2
-from raycons.etcd.server.limits import Limits
+from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.routing import route
 
 from .toys import ECHO, Toys
 
-GREETING = frame(SETTINGS, 0, 0)
+GREETING = encode_frame(SETTINGS, 0, 0)
 
 
 def fields(path: str = ECHO, *more: tuple[str, str]) -> list[tuple[str, str]]:
@@ -40,11 +47,11 @@ def prefixed(*messages: bytes) -> bytes:
 
 
 def opening(stream: int, path: str = ECHO) -> bytes:
-    return frame(HEADERS, END_HEADERS, stream, block(path))
+    return encode_frame(HEADERS, END_HEADERS, stream, block(path))
 
 
 def request(stream: int, path: str = ECHO, message: bytes = b"") -> bytes:
-    return opening(stream, path) + frame(DATA, END_STREAM, stream, prefixed(message))
+    return opening(stream, path) + encode_frame(DATA, END_STREAM, stream, prefixed(message))
 
 
 def parsed(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
@@ -60,7 +67,7 @@ def parsed(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
 def farewell(data: bytes) -> tuple[int, str]:
     """The last stream and the reason of the one GOAWAY."""
     (payload,) = [payload for kind, _, _, payload in parsed(data) if kind == frames.GOAWAY]
-    return int.from_bytes(payload[:4]), frames.Error(int.from_bytes(payload[4:8])).name
+    return int.from_bytes(payload[:4]), frames.ErrorCode(int.from_bytes(payload[4:8])).name
 
 
 class Wire(Toys):
@@ -70,7 +77,7 @@ class Wire(Toys):
         super().__init__()
         self.later: list[Callable[[], None]] = []
         self.woken = False
-        self.calls = Calls(self.routes, Limits(**limits), self.later.append)
+        self.calls = CallContext(self.routes, ServerLimits(**limits), self.later.append)
         opener = functools.partial(route, self.calls)
         self.session = protocol(opener, self.calls.limits, Peer(), self.wake)
 
@@ -145,7 +152,7 @@ class Client(Wire):
                 elif isinstance(event, h2.events.StreamEnded):
                     self.ended.add(event.stream_id)
                 elif isinstance(event, h2.events.StreamReset):
-                    self.resets[event.stream_id] = frames.Error(event.error_code).name
+                    self.resets[event.stream_id] = frames.ErrorCode(event.error_code).name
 
     def _received(self, stream: int, data: bytes) -> None:
         self.bodies[stream] += data

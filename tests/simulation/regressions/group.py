@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
 from raycons.machines.kv.commands import Put, Range, RangeDone
-from raycons.member.protocol import Action, Add, Managed, ReadLevel, Reserve
+from raycons.member.protocol import Action, AddLearner, MembershipChanged, ReadLevel, ReserveId
 from raycons.simulation import network as shapes
 from raycons.simulation.clients import ClientProcess
 from raycons.simulation.members import VirtualMember
@@ -79,18 +79,18 @@ class Group:
 
     def replace(self, member: VirtualMember) -> None:
         """Put a fresh replica in a member's place. The member's process goes on."""
-        reserved = self._manage(Reserve(), self._run.operator.latest()[0])
+        reserved = self._manage(ReserveId(), self._run.operator.latest()[0])
         joiner = self._run._build_joiner(reserved.value)
         joiner.start()
-        add = Add(joiner.id, joiner.nonce, f"host-{joiner.id}", replaces=member.id)
+        add = AddLearner(joiner.id, joiner.nonce, f"host-{joiner.id}", replaces=member.id)
         self._manage(add, reserved.configuration_index)
 
-    def _manage(self, action: Action, based_on: int) -> Managed:
+    def _manage(self, action: Action, based_on: int) -> MembershipChanged:
         operator, told = self._run.operator, list[Any]()
         operator.core.manage(action, based_on, operator.now + PATIENCE_S, told.append)
         operator.end_turn()
         [managed] = self._wait_for(told, PATIENCE_S)
-        assert isinstance(managed, Managed), managed
+        assert isinstance(managed, MembershipChanged), managed
         return managed
 
     # --- faults ---------------------------------------------------------------------------------

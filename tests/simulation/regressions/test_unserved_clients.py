@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raycons.client.requests.searching import Searching
+from raycons.client.requests.searching import DiscoverySchedule
 from raycons.errors import Unavailable
 from raycons.machines.kv.commands import PutDone
 from raycons.simulation.mutants.patch import Patch
@@ -26,5 +26,5 @@ def put_after_every_member_was_replaced() -> object:
 def test_a_client_finds_the_present_members_though_the_former_ones_answer() -> None:
     assert isinstance(put_after_every_member_was_replaced(), PutDone)
     with Patch() as patch:
-        patch.edit(Searching.due, "return max(", "return float('inf') + max(")
+        patch.edit(DiscoverySchedule.due, "return max(", "return float('inf') + max(")
         assert isinstance(put_after_every_member_was_replaced(), Unavailable)

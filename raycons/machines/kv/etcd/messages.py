@@ -14,9 +14,9 @@ import enum
 import msgspec
 
 from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart, Relation
-from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
 
-MOST_DEEP = 16  # transactions within each other. Part of the log's format
+MAX_DEPTH = 16  # transactions within each other. Part of the log's format
 
 # The values below this prefix hold passwords, environments and code, so they are empty for clients
 # of etcd. The gateway leaves them out of its responses. From format 5 on, conditions do, too.
@@ -31,11 +31,11 @@ class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
 # --- operations -----------------------------------------------------------------------------------
 
 
-class Begin(_Wire, tag=60, frozen=True):
+class InitRevision(_Wire, tag=60, frozen=True):
     """Take revision 1 if there is none yet: to clients of etcd, revision 0 means "now"."""
 
 
-class Set(_Wire, tag=61, frozen=True):
+class EtcdPut(_Wire, tag=61, frozen=True):
     """A step that sets `key` to `value`, and attaches it to the lease of this name, if any."""
 
     key: bytes
@@ -46,7 +46,7 @@ class Set(_Wire, tag=61, frozen=True):
     keep_lease: bool = False  # the key must exist
 
 
-class Remove(_Wire, tag=62, frozen=True):
+class EtcdDelete(_Wire, tag=62, frozen=True):
     """A step that deletes keys, as `Delete`."""
 
     key: bytes
@@ -54,11 +54,11 @@ class Remove(_Wire, tag=62, frozen=True):
     previous: bool = False  # return what the keys held
 
 
-class Show(Range, tag=63, frozen=True):
+class EtcdRange(Range, tag=63, frozen=True):
     """A step or a query: as `Range`, with the lease of each key."""
 
 
-class Subject(enum.IntEnum):
+class CompareTarget(enum.IntEnum):
     """The property of a key to test; the numbers are etcd's."""
 
     VERSION = 0
@@ -68,83 +68,90 @@ class Subject(enum.IntEnum):
     LEASE = 4
 
 
-class Condition(_Wire, frozen=True):
+class EtcdCompare(_Wire, frozen=True):
     """Holds if all keys in the range meet it. Without keys, all numbers are 0 and no value fits."""
 
     key: bytes
     end: bytes | None
-    subject: Subject
+    subject: CompareTarget
     relation: Relation
     operand: int | bytes
 
 
-class Transact(_Wire, tag=64, frozen=True):
+class EtcdTxn(_Wire, tag=64, frozen=True):
     """As `Txn`, and also a step. All conditions, also inner ones, see the state before it."""
 
-    conditions: tuple[Condition, ...]
-    then: tuple[Set | Remove | Show | Transact, ...]
-    otherwise: tuple[Set | Remove | Show | Transact, ...] = ()
+    conditions: tuple[EtcdCompare, ...]
+    then: tuple[EtcdPut | EtcdDelete | EtcdRange | EtcdTxn, ...]
+    otherwise: tuple[EtcdPut | EtcdDelete | EtcdRange | EtcdTxn, ...] = ()
 
 
-class Retire(_Wire, tag=65, frozen=True):
+class EtcdCompact(_Wire, tag=65, frozen=True):
     """As `Compact`, but a watch may still begin with the changes of `revision` itself."""
 
     revision: int
 
 
-class GrantNamed(_Wire, tag=66, frozen=True):
-    """As `Grant`, unless a lease has this name."""
+class EtcdLeaseGrant(_Wire, tag=66, frozen=True):
+    """As `GrantLease`, unless a lease has this name."""
 
     name: int
     ttl_us: int
     owner: bytes = b""
 
 
-class RenewNamed(_Wire, tag=67, frozen=True):
+class EtcdLeaseRenew(_Wire, tag=67, frozen=True):
     """Renew the lease of this name, if its id is `lease`; 0: whatever its id."""
 
     name: int
     lease: int = 0
 
 
-class EndNamed(_Wire, tag=68, frozen=True):
+class EtcdLeaseRevoke(_Wire, tag=68, frozen=True):
     """End the lease of this name."""
 
     name: int
 
 
-class InspectNamed(_Wire, tag=69, frozen=True):
+class EtcdLeaseInspect(_Wire, tag=69, frozen=True):
     """Describe the lease of this name. It is logged, because only an entry has the present time."""
 
     name: int
     keys: bool = False
 
 
-class ListNames(_Wire, tag=70, frozen=True):
+class EtcdLeaseList(_Wire, tag=70, frozen=True):
     """List the names of all leases."""
 
 
-Step = Set | Remove | Show | Transact
+Step = EtcdPut | EtcdDelete | EtcdRange | EtcdTxn
 EtcdOperation = (
-    Begin | Transact | Retire | GrantNamed | RenewNamed | EndNamed | InspectNamed | ListNames
+    InitRevision
+    | EtcdTxn
+    | EtcdCompact
+    | EtcdLeaseGrant
+    | EtcdLeaseRenew
+    | EtcdLeaseRevoke
+    | EtcdLeaseInspect
+    | EtcdLeaseList
 )
 
 
 # --- questions ------------------------------------------------------------------------------------
 
 
-class Events(Changes, tag=60, frozen=True):
-    """As `Changes`, with the lease of each change and its place in its transaction."""
+class GetEvents(GetChanges, tag=60, frozen=True):
+    """As `GetChanges`, with the lease of each change and its place in its transaction."""
 
     waits: bool = True  # False: answer at once, also if nothing has changed
     # The client has followed all changes so far, so a compaction does not concern it as long as the
     # changes are in memory.
     follows: bool = False
-    asker: int = 0  # a random number, for `Hurry`
+    asker: int = 0  # a random number, for `RequestProgress`
 
 
-class Hurry(_Wire, tag=61, frozen=True):
-    """Answer the `Events` of this asker now, also if nothing has changed."""
+class RequestProgress(_Wire, tag=61, frozen=True):
+    """Answer the `GetEvents` of this asker now, also if nothing has changed."""
 
     asker: int
 
@@ -152,51 +159,53 @@ class Hurry(_Wire, tag=61, frozen=True):
 # --- results --------------------------------------------------------------------------------------
 
 
-class Pair(KeyValue, frozen=True):
+class EtcdKeyValue(KeyValue, frozen=True):
     """A key with the name of its lease; 0: it has none."""
 
     lease: int
 
 
-class Shown(RangeDone, tag=60, frozen=True):
-    """The result of `Show`."""
+class EtcdRangeResult(RangeDone, tag=60, frozen=True):
+    """The result of `EtcdRange`."""
 
-    pairs: tuple[Pair, ...]
+    pairs: tuple[EtcdKeyValue, ...]
 
 
-class ShownPart(RangePart, tag=61, frozen=True):
+class EtcdRangePart(RangePart, tag=61, frozen=True):
     """The result for the beginning of a long range."""
 
-    pairs: tuple[Pair, ...]
+    pairs: tuple[EtcdKeyValue, ...]
 
 
-class Postponed(_Wire, tag=62, frozen=True):
+class RangeDeferred(_Wire, tag=62, frozen=True):
     """In place of pairs that would take too long: read them at revision `at`."""
 
     revision: int
     at: int
 
 
-class SetDone(_Wire, tag=63, frozen=True):
-    """The result of `Set`."""
+class EtcdPutResult(_Wire, tag=63, frozen=True):
+    """The result of `EtcdPut`."""
 
     revision: int
-    previous: Pair | None
+    previous: EtcdKeyValue | None
 
 
-class Removed(_Wire, tag=64, frozen=True):
-    """The result of `Remove`. With an `erasure`, `Erased` asks for the number of keys."""
+class EtcdDeleteResult(_Wire, tag=64, frozen=True):
+    """The result of `EtcdDelete`. With an `erasure`, `GetDeletedCount` asks for the number of
+    keys.
+    """
 
     revision: int
     deleted: int
     erasure: int | None
-    previous: Shown | Postponed | None
+    previous: EtcdRangeResult | RangeDeferred | None
 
 
-StepResult = SetDone | Removed | Shown | Postponed
+StepResult = EtcdPutResult | EtcdDeleteResult | EtcdRangeResult | RangeDeferred
 
 
-class Transacted(_Wire, tag=65, frozen=True):
+class EtcdTxnResult(_Wire, tag=65, frozen=True):
     """Whether the conditions of each transaction on the way held, and the other steps' results.
 
     Both are in the order of a depth-first walk through the branches that were taken.
@@ -207,13 +216,13 @@ class Transacted(_Wire, tag=65, frozen=True):
     results: tuple[StepResult, ...]
 
 
-class Revised(_Wire, tag=66, frozen=True):
-    """The result of `Begin` and `Retire`: the store's revision afterwards."""
+class RevisionResult(_Wire, tag=66, frozen=True):
+    """The result of `InitRevision` and `EtcdCompact`: the store's revision afterwards."""
 
     revision: int
 
 
-class NamedLease(_Wire, tag=67, frozen=True):
+class EtcdLeaseResult(_Wire, tag=67, frozen=True):
     """The lease that an operation has found; `lease` is its id, or 0 if there was none."""
 
     revision: int
@@ -223,14 +232,14 @@ class NamedLease(_Wire, tag=67, frozen=True):
     keys: tuple[bytes, ...] = ()
 
 
-class Names(_Wire, tag=68, frozen=True):
+class EtcdLeaseListResult(_Wire, tag=68, frozen=True):
     """The names of all leases, in the order in which they were granted."""
 
     revision: int
     names: tuple[int, ...]
 
 
-class Event(Change, frozen=True):
+class EtcdEvent(Change, frozen=True):
     """A change, with the name of the key's lease; the steps of a transaction have rising places."""
 
     lease: int
@@ -238,19 +247,26 @@ class Event(Change, frozen=True):
 
 
 class EventsDone(ChangesDone, tag=60, frozen=True):
-    """The reply to `Events`."""
+    """The reply to `GetEvents`."""
 
-    changes: tuple[Event, ...]
+    changes: tuple[EtcdEvent, ...]
 
 
 class EventsPart(ChangesPart, tag=61, frozen=True):
-    """A part of the reply to `Events`."""
+    """A part of the reply to `GetEvents`."""
 
-    changes: tuple[Event, ...]
-
-
-class Hurried(_Wire, tag=62, frozen=True):
-    """The reply to `Hurry`."""
+    changes: tuple[EtcdEvent, ...]
 
 
-EtcdResult = Shown | ShownPart | Transacted | Revised | NamedLease | Names
+class ProgressRequested(_Wire, tag=62, frozen=True):
+    """The reply to `RequestProgress`."""
+
+
+EtcdResult = (
+    EtcdRangeResult
+    | EtcdRangePart
+    | EtcdTxnResult
+    | RevisionResult
+    | EtcdLeaseResult
+    | EtcdLeaseListResult
+)

@@ -5,32 +5,32 @@ from __future__ import annotations
 from itertools import islice
 from typing import assert_never
 
-from raycons.machines.kv.commands import Compact, Failed, Failure
-from raycons.machines.kv.coordination import End, Grant, Renew
+from raycons.machines.kv.commands import Compact, Failed, FailureCode
+from raycons.machines.kv.coordination import GrantLease, RenewLeases, RevokeLease
 from raycons.machines.kv.etcd.messages import (
-    Begin,
-    EndNamed,
+    EtcdCompact,
+    EtcdLeaseGrant,
+    EtcdLeaseInspect,
+    EtcdLeaseList,
+    EtcdLeaseListResult,
+    EtcdLeaseRenew,
+    EtcdLeaseResult,
+    EtcdLeaseRevoke,
     EtcdOperation,
     EtcdResult,
-    GrantNamed,
-    InspectNamed,
-    ListNames,
-    NamedLease,
-    Names,
-    RenewNamed,
-    Retire,
-    Revised,
-    Transact,
+    EtcdTxn,
+    InitRevision,
+    RevisionResult,
 )
-from raycons.machines.kv.etcd.transactions import Transaction
-from raycons.machines.kv.etcd.views import Views
-from raycons.machines.kv.leases import Leases
+from raycons.machines.kv.etcd.transactions import EtcdTransaction
+from raycons.machines.kv.etcd.views import EtcdReads
+from raycons.machines.kv.leases import LeaseTable
 from raycons.machines.kv.mvcc.compaction import Compaction
 from raycons.machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES
-from raycons.machines.kv.mvcc.versions import Versions
-from raycons.machines.kv.settings import KeyValueSettings, invalid
+from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure
 
-_LONGEST_US = 2**62  # so that the end of a lease fits 64 bits
+_MAX_US = 2**62  # so that the end of a lease fits 64 bits
 _MAX_RENEWED = 1000  # leases in one command of a new leader
 
 
@@ -39,9 +39,9 @@ class EtcdOperations:
 
     def __init__(
         self,
-        versions: Versions,
-        views: Views,
-        leases: Leases,
+        versions: MvccStore,
+        views: EtcdReads,
+        leases: LeaseTable,
         compaction: Compaction,
         settings: KeyValueSettings,
     ) -> None:
@@ -59,7 +59,7 @@ class EtcdOperations:
         """
         self._unrenewed = {id: self._leases[id].renewals for id in self._leases.names}
 
-    def renewal(self) -> Renew | None:
+    def renewal(self) -> RenewLeases | None:
         """For named leases without a renewal since the leader changed; the same until applied."""
         leases = self._leases
         self._unrenewed = {
@@ -67,58 +67,64 @@ class EtcdOperations:
             for id, renewals in self._unrenewed.items()
             if id in leases and leases[id].renewals == renewals
         }
-        return Renew(tuple(islice(self._unrenewed, _MAX_RENEWED))) if self._unrenewed else None
+        return (
+            RenewLeases(tuple(islice(self._unrenewed, _MAX_RENEWED))) if self._unrenewed else None
+        )
 
     def carry_out(self, asked: EtcdOperation, id: int, time_us: int) -> EtcdResult | Failed:
         """Carry out one operation; `id` is never used twice."""
         versions, leases = self._versions, self._leases
         match asked:
-            case Transact():
-                return Transaction(versions, self._views, leases, self._settings).carry_out(asked)
-            case RenewNamed():
+            case EtcdTxn():
+                return EtcdTransaction(versions, self._views, leases, self._settings).carry_out(
+                    asked
+                )
+            case EtcdLeaseRenew():
                 return self._renew(asked, time_us)
-            case GrantNamed():
+            case EtcdLeaseGrant():
                 return self._grant(asked, id, time_us)
-            case EndNamed(name):
+            case EtcdLeaseRevoke(name):
                 lease = leases.named(name)
-                leases.end(End(lease), time_us)
-                return NamedLease(versions.revision, lease)
-            case InspectNamed():
+                leases.end(RevokeLease(lease), time_us)
+                return EtcdLeaseResult(versions.revision, lease)
+            case EtcdLeaseInspect():
                 return self._inspect(asked, time_us)
-            case ListNames():
-                return Names(versions.revision, tuple(map(leases.names.of, leases)))
-            case Retire(revision):
+            case EtcdLeaseList():
+                return EtcdLeaseListResult(versions.revision, tuple(map(leases.names.of, leases)))
+            case EtcdCompact(revision):
                 return self._retire(revision)
-            case Begin():
+            case InitRevision():
                 versions.revision = versions.revision or 1
-                return Revised(versions.revision)
+                return RevisionResult(versions.revision)
             case _:
                 assert_never(asked)
 
-    def _grant(self, asked: GrantNamed, id: int, time_us: int) -> NamedLease | Failed:
-        if not asked.name or not -(2**63) <= asked.name < 2**63 or asked.ttl_us > _LONGEST_US:
-            return invalid("the name of a lease and its time to live fit 64 bits, and are not 0")
+    def _grant(self, asked: EtcdLeaseGrant, id: int, time_us: int) -> EtcdLeaseResult | Failed:
+        if not asked.name or not -(2**63) <= asked.name < 2**63 or asked.ttl_us > _MAX_US:
+            return invalid_failure(
+                "the name of a lease and its time to live fit 64 bits, and are not 0"
+            )
         if self._leases.named(asked.name):
-            return Failed(Failure.LEASE_EXISTS, asked.name, "a lease has this name already")
-        granted = self._leases.grant(Grant(asked.ttl_us, asked.owner), id, time_us)
+            return Failed(FailureCode.LEASE_EXISTS, asked.name, "a lease has this name already")
+        granted = self._leases.grant(GrantLease(asked.ttl_us, asked.owner), id, time_us)
         if isinstance(granted, Failed):
             return granted
         self._leases.names.add(id, asked.name)
-        return NamedLease(self._versions.revision, id, asked.ttl_us, asked.ttl_us)
+        return EtcdLeaseResult(self._versions.revision, id, asked.ttl_us, asked.ttl_us)
 
-    def _renew(self, asked: RenewNamed, time_us: int) -> NamedLease:
+    def _renew(self, asked: EtcdLeaseRenew, time_us: int) -> EtcdLeaseResult:
         id = self._leases.named(asked.name)
         if not id or asked.lease not in (0, id):
-            return NamedLease(self._versions.revision, 0)
-        self._leases.renew(Renew((id,)), time_us)
+            return EtcdLeaseResult(self._versions.revision, 0)
+        self._leases.renew(RenewLeases((id,)), time_us)
         ttl_us = self._leases[id].ttl_us
-        return NamedLease(self._versions.revision, id, ttl_us, ttl_us)
+        return EtcdLeaseResult(self._versions.revision, id, ttl_us, ttl_us)
 
-    def _inspect(self, asked: InspectNamed, time_us: int) -> NamedLease | Failed:
+    def _inspect(self, asked: EtcdLeaseInspect, time_us: int) -> EtcdLeaseResult | Failed:
         versions = self._versions
         id = self._leases.named(asked.name)
         if not id:
-            return NamedLease(versions.revision, 0)
+            return EtcdLeaseResult(versions.revision, 0)
         keys: list[bytes] = []
         room_bytes = self._settings.max_value_bytes
         for key in versions.bonds.of_lease(id) if asked.keys else ():
@@ -126,22 +132,22 @@ class EtcdOperations:
             if room_bytes < 0:
                 bound = self._settings.max_value_bytes
                 text = f"the keys of the lease have more than {bound} bytes: read them as a range"
-                return Failed(Failure.ANSWER_TOO_LARGE, bound, text)
+                return Failed(FailureCode.ANSWER_TOO_LARGE, bound, text)
             if not versions.unfinished or versions.record(key) is not None:
                 keys.append(key)
         lease = self._leases[id]
         left_us = max(0, lease.ends_us - time_us)
-        return NamedLease(versions.revision, id, lease.ttl_us, left_us, tuple(keys))
+        return EtcdLeaseResult(versions.revision, id, lease.ttl_us, left_us, tuple(keys))
 
-    def _retire(self, revision: int) -> Revised | Failed:
+    def _retire(self, revision: int) -> RevisionResult | Failed:
         now, oldest = self._versions.revision, self._views.oldest
         if revision > now:
             text = f"cannot compact revision {revision}; the newest is {now}"
-            return Failed(Failure.FUTURE_REVISION, now, text)
+            return Failed(FailureCode.FUTURE_REVISION, now, text)
         if revision < 0 or (oldest and revision <= oldest):
             text = f"revisions below {oldest} are compacted already"
-            return Failed(Failure.COMPACTED, oldest, text)
+            return Failed(FailureCode.COMPACTED, oldest, text)
         self._views.raise_floor(revision)
         if revision - 1 > self._versions.compacted:
             self._compaction.compact(Compact(revision - 1))
-        return Revised(now)
+        return RevisionResult(now)

@@ -21,41 +21,46 @@ from msgspec.structs import replace
 
 from raycons.machines.kv.commands import (
     Delete,
-    Erasing,
+    DeleteDeferred,
     Failed,
-    Failure,
+    FailureCode,
     RangePart,
     Relation,
 )
 from raycons.machines.kv.etcd.messages import (
     HIDDEN,
     HIDES_FROM_FORMAT,
-    MOST_DEEP,
-    Condition,
-    Postponed,
-    Remove,
-    Removed,
-    Set,
-    SetDone,
-    Show,
-    Shown,
+    MAX_DEPTH,
+    CompareTarget,
+    EtcdCompare,
+    EtcdDelete,
+    EtcdDeleteResult,
+    EtcdPut,
+    EtcdPutResult,
+    EtcdRange,
+    EtcdRangeResult,
+    EtcdTxn,
+    EtcdTxnResult,
+    RangeDeferred,
     StepResult,
-    Subject,
-    Transact,
-    Transacted,
 )
-from raycons.machines.kv.etcd.views import Views
-from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.mvcc.history_details import includes
+from raycons.machines.kv.etcd.views import EtcdReads
+from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.mvcc.history_details import in_span
 from raycons.machines.kv.mvcc.ranges import PAIR_OVERHEAD_BYTES, pairs_bytes, read_range
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
-from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_pair, refused_span
+from raycons.machines.kv.settings import (
+    KeyValueSettings,
+    invalid_failure,
+    validate_pair,
+    validate_span,
+)
 
 # Limit the work of one transaction. Part of the log's format.
-MOST_STEPS = 4096
-MOST_TESTED = 20_000  # keys in the ranges of its conditions
-MOST_READ = 10_000  # keys in ranges that cannot be postponed
+MAX_STEPS = 4096
+MAX_TESTED = 20_000  # keys in the ranges of its conditions
+MAX_READ = 10_000  # keys in ranges that cannot be postponed
 _WORTH_READING = 1000  # keys in ranges that can
 _WORTH_BYTES = 512 * 1024
 _STEP_BYTES = 64  # of a result in the answer, without its pairs
@@ -67,18 +72,18 @@ _RELATIONS: dict[Relation, Callable[[Any, Any], bool]] = {
     Relation.GREATER: operator.gt,
 }
 
-_Plain = Set | Remove | Show
+_Plain = EtcdPut | EtcdDelete | EtcdRange
 
 
 class _RefusedError(Exception):
     """Ends the checks; its argument is the answer."""
 
 
-class Transaction:
+class EtcdTransaction:
     """One transaction, from its conditions to its results."""
 
     def __init__(
-        self, versions: Versions, views: Views, leases: Leases, settings: KeyValueSettings
+        self, versions: MvccStore, views: EtcdReads, leases: LeaseTable, settings: KeyValueSettings
     ) -> None:
         self._versions = versions
         self._views = views
@@ -86,17 +91,19 @@ class Transaction:
         self._settings = settings
         self._succeeded: list[bool] = []
         self._steps: list[_Plain] = []
-        self._untested = MOST_TESTED
+        self._untested = MAX_TESTED
         self._worth_keys, self._worth_bytes = _WORTH_READING, _WORTH_BYTES
         self._deletable = settings.short_range  # keys that it may still delete at once
         self._now = versions.revision  # as the next step sees it
 
-    def carry_out(self, asked: Transact) -> Transacted | Failed:
+    def carry_out(self, asked: EtcdTxn) -> EtcdTxnResult | Failed:
         """Carry it out; increments the revision if it changes something."""
         try:
             self._choose(asked, 1)
-            writes = [step for step in self._steps if not isinstance(step, Show)]
-            for step in sorted(self._steps, key=lambda step: isinstance(step, Show)):  # as etcd
+            writes = [step for step in self._steps if not isinstance(step, EtcdRange)]
+            for step in sorted(
+                self._steps, key=lambda step: isinstance(step, EtcdRange)
+            ):  # as etcd
                 self._check(step)
             _check_overlaps(writes)
             movable = self._movable(writes)
@@ -109,37 +116,39 @@ class Transaction:
         if self._now > versions.revision and _in_key_order(writes) < len(writes):
             versions.annals.add_order(self._now, [*map(_span, writes)])
         versions.revision = self._now
-        return Transacted(self._now, tuple(self._succeeded), results)
+        return EtcdTxnResult(self._now, tuple(self._succeeded), results)
 
     # --- conditions -------------------------------------------------------------------------------
 
-    def _choose(self, asked: Transact, depth: int) -> None:
+    def _choose(self, asked: EtcdTxn, depth: int) -> None:
         succeeded = all(map(self._holds, asked.conditions))
         self._succeeded.append(succeeded)
         branch = asked.then if succeeded else asked.otherwise
-        if depth > MOST_DEEP or len(self._steps) + len(self._succeeded) + len(branch) > MOST_STEPS:
-            text = f"a transaction has at most {MOST_STEPS} steps, on {MOST_DEEP} levels"
-            raise _RefusedError(invalid(text))
+        if depth > MAX_DEPTH or len(self._steps) + len(self._succeeded) + len(branch) > MAX_STEPS:
+            text = f"a transaction has at most {MAX_STEPS} steps, on {MAX_DEPTH} levels"
+            raise _RefusedError(invalid_failure(text))
         for step in branch:
-            if isinstance(step, Transact):
+            if isinstance(step, EtcdTxn):
                 self._choose(step, depth + 1)
             else:
                 self._steps.append(step)
 
-    def _holds(self, condition: Condition) -> bool:
-        _require(refused_span(condition.key, condition.end))
+    def _holds(self, condition: EtcdCompare) -> bool:
+        _require(validate_span(condition.key, condition.end))
         subject, operand = condition.subject, condition.operand
-        if isinstance(operand, bytes) is not (subject is Subject.VALUE):
-            raise _RefusedError(invalid("a value is compared with bytes, the rest with numbers"))
+        if isinstance(operand, bytes) is not (subject is CompareTarget.VALUE):
+            raise _RefusedError(
+                invalid_failure("a value is compared with bytes, the rest with numbers")
+            )
         related = _RELATIONS[condition.relation]
         found = False
         for key, record in self._tested(condition):
             found = True
             if not related(self._property(subject, key, record), operand):
                 return False
-        return found or (subject is not Subject.VALUE and related(0, operand))
+        return found or (subject is not CompareTarget.VALUE and related(0, operand))
 
-    def _tested(self, condition: Condition) -> Iterator[tuple[bytes, bytes]]:
+    def _tested(self, condition: EtcdCompare) -> Iterator[tuple[bytes, bytes]]:
         key, end = condition.key, condition.end
         if end is None:
             rows = iter([(key, self._versions.record(key))])
@@ -148,15 +157,15 @@ class Transaction:
         for each, record in rows:
             self._untested -= 1 + len(record or b"") // 4096
             if self._untested < 0:
-                raise _too_much(f"its conditions would test more than {MOST_TESTED} keys")
+                raise _limit_error(f"its conditions would test more than {MAX_TESTED} keys")
             if record is not None:
                 yield each, record
 
-    def _property(self, subject: Subject, key: bytes, record: bytes) -> int | bytes:
-        if subject is Subject.VALUE:
+    def _property(self, subject: CompareTarget, key: bytes, record: bytes) -> int | bytes:
+        if subject is CompareTarget.VALUE:
             hides = self._versions.command_format >= HIDES_FROM_FORMAT
             return b"" if hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
-        if subject is Subject.LEASE:
+        if subject is CompareTarget.LEASE:
             return self._versions.bonds.name(key)
         mod, create, version = unpack_numbers(record)
         return int((version, create, mod)[subject])
@@ -165,55 +174,55 @@ class Transaction:
 
     def _check(self, step: _Plain) -> None:
         match step:
-            case Set():
-                _require(refused_pair(self._settings, step.key, step.value))
+            case EtcdPut():
+                _require(validate_pair(self._settings, step.key, step.value))
                 if (step.keep_value or step.keep_lease) and not self._versions.record(step.key):
                     text = f"there is no key {step.key[:64]!r}; nothing was done"
-                    raise _RefusedError(Failed(Failure.NO_SUCH_KEY, 0, text))
+                    raise _RefusedError(Failed(FailureCode.NO_SUCH_KEY, 0, text))
                 if step.lease and not self._leases.named(step.lease):
                     text = f"there is no lease {step.lease}; nothing was done"
-                    raise _RefusedError(Failed(Failure.LEASE_ENDED, step.lease, text))
-            case Remove():
-                _require(refused_span(step.key, step.end))
-            case Show():
+                    raise _RefusedError(Failed(FailureCode.LEASE_ENDED, step.lease, text))
+            case EtcdDelete():
+                _require(validate_span(step.key, step.end))
+            case EtcdRange():
                 _require(self._views.refused(step))
 
-    def _movable(self, writes: Sequence[Set | Remove]) -> list[bool]:
+    def _movable(self, writes: Sequence[EtcdPut | EtcdDelete]) -> list[bool]:
         """For each step, whether a revision shows what it reads."""
         apart = _in_key_order(writes)  # none of these reaches the next
         movable: list[bool] = []
         written = 0
         for step in self._steps:
-            if isinstance(step, Show):
+            if isinstance(step, EtcdRange):
                 movable.append(bool(step.revision) or written in (0, len(writes)))
             else:
-                movable.append(isinstance(step, Remove) and written < apart)
+                movable.append(isinstance(step, EtcdDelete) and written < apart)
                 written += 1
         return movable
 
     def _check_reads(self, movable: Sequence[bool]) -> None:
         """Refuse the transaction if what it cannot postpone may be too much."""
-        keys, room_bytes = MOST_READ, self._settings.max_txn_read_bytes - _WORTH_BYTES
+        keys, room_bytes = MAX_READ, self._settings.max_txn_read_bytes - _WORTH_BYTES
         room_bytes -= _STEP_BYTES * len(self._steps)
-        sets = [step for step in self._steps if isinstance(step, Set)]
+        sets = [step for step in self._steps if isinstance(step, EtcdPut)]
         for step, can_move in zip(self._steps, movable, strict=True):
-            copies = isinstance(step, Set) and step.keep_value
-            if can_move or not (isinstance(step, Show) or step.previous or copies):
+            copies = isinstance(step, EtcdPut) and step.keep_value
+            if can_move or not (isinstance(step, EtcdRange) or step.previous or copies):
                 continue
             # Its limit does not count: earlier steps may change which keys are within it.
-            found = self._read(Show(*_span(step)), keys, room_bytes)
+            found = self._read(EtcdRange(*_span(step)), keys, room_bytes)
             if found is not None:
                 keys -= found.count
                 room_bytes -= pairs_bytes(found)
-                if isinstance(step, Show):
+                if isinstance(step, EtcdRange):
                     room_bytes -= sum(
                         len(each.key) + len(each.value) + PAIR_OVERHEAD_BYTES
                         for each in sets
-                        if includes(_span(step), each.key)
+                        if in_span(_span(step), each.key)
                     )
             if found is None or room_bytes < 0:
-                raise _too_much(
-                    f"it would read more than {MOST_READ} keys or "
+                raise _limit_error(
+                    f"it would read more than {MAX_READ} keys or "
                     f"{self._settings.max_txn_read_bytes} bytes between its writes"
                 )
 
@@ -221,14 +230,14 @@ class Transaction:
 
     def _step(self, step: _Plain, movable: bool) -> StepResult:
         match step:
-            case Set():
+            case EtcdPut():
                 return self._set(step)
-            case Remove():
+            case EtcdDelete():
                 return self._remove(step, movable)
-            case Show():
+            case EtcdRange():
                 return self._show(step, movable)
 
-    def _set(self, step: Set) -> SetDone:
+    def _set(self, step: EtcdPut) -> EtcdPutResult:
         versions, key = self._versions, step.key
         old = self._views.get(key) if step.previous or step.keep_value else None
         bond = versions.bonds.kept(key) if step.keep_lease else None
@@ -238,23 +247,23 @@ class Transaction:
             versions.bonds.tie(*bond)
         elif step.lease:
             versions.bonds.tie(key, self._leases.named(step.lease), name=step.lease)
-        return SetDone(self._now, old if step.previous else None)
+        return EtcdPutResult(self._now, old if step.previous else None)
 
-    def _remove(self, step: Remove, movable: bool) -> Removed:
+    def _remove(self, step: EtcdDelete, movable: bool) -> EtcdDeleteResult:
         versions = self._versions
-        previous = self._show(Show(step.key, step.end), movable) if step.previous else None
-        if isinstance(previous, Postponed):
-            previous = Postponed(self._now, versions.revision)
+        previous = self._show(EtcdRange(step.key, step.end), movable) if step.previous else None
+        if isinstance(previous, RangeDeferred):
+            previous = RangeDeferred(self._now, versions.revision)
         versions.deletes_at_once = max(1, self._deletable)
         done = versions.delete_all(Delete(step.key, step.end), self._now, versions.revision + 1)
         versions.deletes_at_once = 0
         self._now = done.revision
-        if isinstance(done, Erasing):
-            return Removed(self._now, 0, done.erasure, previous)
+        if isinstance(done, DeleteDeferred):
+            return EtcdDeleteResult(self._now, 0, done.erasure, previous)
         self._deletable -= done.deleted
-        return Removed(self._now, done.deleted, None, previous)
+        return EtcdDeleteResult(self._now, done.deleted, None, previous)
 
-    def _show(self, step: Show, movable: bool) -> Shown | Postponed:
+    def _show(self, step: EtcdRange, movable: bool) -> EtcdRangeResult | RangeDeferred:
         whole = replace(step, partial=False, uncounted=False)
         if not movable:
             found = read_range(self._versions, self._settings, whole, self._now, 2**62)
@@ -262,12 +271,12 @@ class Transaction:
         shown = self._read(whole, self._worth_keys, self._worth_bytes)
         if shown is None:
             self._worth_keys = self._worth_bytes = 0
-            return Postponed(self._now, step.revision or self._now)
+            return RangeDeferred(self._now, step.revision or self._now)
         self._worth_keys -= shown.count
         self._worth_bytes -= pairs_bytes(shown)
         return shown
 
-    def _read(self, asked: Show, keys: int, room_bytes: int) -> Shown | None:
+    def _read(self, asked: EtcdRange, keys: int, room_bytes: int) -> EtcdRangeResult | None:
         """The whole result; None if there are more keys or bytes than these."""
         versions = self._versions
         if room_bytes <= 0:
@@ -290,31 +299,31 @@ def _require(refused: Failed | None) -> None:
         raise _RefusedError(refused)
 
 
-def _too_much(why: str) -> _RefusedError:
+def _limit_error(why: str) -> _RefusedError:
     text = f"the transaction is too large: {why}; nothing was done"
-    return _RefusedError(Failed(Failure.ANSWER_TOO_LARGE, 0, text))
+    return _RefusedError(Failed(FailureCode.ANSWER_TOO_LARGE, 0, text))
 
 
 def _span(step: _Plain) -> tuple[bytes, bytes | None]:
-    return step.key, None if isinstance(step, Set) else step.end
+    return step.key, None if isinstance(step, EtcdPut) else step.end
 
 
-def _check_overlaps(writes: Sequence[Set | Remove]) -> None:
+def _check_overlaps(writes: Sequence[EtcdPut | EtcdDelete]) -> None:
     """A key has one value at one revision."""
     if len(writes) < 2:
         return
-    keys = sorted(step.key for step in writes if isinstance(step, Set))
+    keys = sorted(step.key for step in writes if isinstance(step, EtcdPut))
     twice = [key for key, following in pairwise(keys) if key == following]
     for step in writes:
-        if isinstance(step, Remove):
+        if isinstance(step, EtcdDelete):
             nearest = bisect_left(keys, step.key)
-            twice += [key for key in keys[nearest : nearest + 1] if includes(_span(step), key)]
+            twice += [key for key in keys[nearest : nearest + 1] if in_span(_span(step), key)]
     if twice:
         text = f"the transaction changes the key {twice[0][:64]!r} twice"
-        raise _RefusedError(Failed(Failure.CHANGED_TWICE, 0, text))
+        raise _RefusedError(Failed(FailureCode.CHANGED_TWICE, 0, text))
 
 
-def _in_key_order(writes: Sequence[Set | Remove]) -> int:
+def _in_key_order(writes: Sequence[EtcdPut | EtcdDelete]) -> int:
     """For how many of the first writes each begins after the one before."""
     for count, ((key, end), (following, _)) in enumerate(pairwise(map(_span, writes)), 1):
         if key >= following or not (end is None or b"" < end <= following):

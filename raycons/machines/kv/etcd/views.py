@@ -7,33 +7,33 @@ from functools import cache
 from itertools import chain
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.commands import Failed, Failure, KeyValue, RangeDone, RangePart
+from raycons.machines.kv.commands import Failed, FailureCode, KeyValue, RangeDone, RangePart
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart
 from raycons.machines.kv.etcd.messages import (
-    Event,
+    EtcdEvent,
+    EtcdKeyValue,
+    EtcdRange,
+    EtcdRangePart,
+    EtcdRangeResult,
     EventsDone,
     EventsPart,
-    Pair,
-    Show,
-    Shown,
-    ShownPart,
 )
 from raycons.machines.kv.keys import FLOOR, PAIR
 from raycons.machines.kv.mvcc.history_details import Span
-from raycons.machines.kv.mvcc.ranges import read_range, refused_range
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.ranges import read_range, validate_range
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import HEADER_BYTES, pack_revision, unpack_numbers, unpack_revision
 from raycons.machines.kv.settings import KeyValueSettings
 
 
-class Views:
+class EtcdReads:
     """Reads for clients of etcd.
 
     A watch of theirs may begin at the revision of a compaction, and so needs the history of one
-    revision more than their ranges may read. So `Retire` compacts one less, and sets a floor.
+    revision more than their ranges may read. So `EtcdCompact` compacts one less, and sets a floor.
     """
 
-    def __init__(self, versions: Versions, state: State, settings: KeyValueSettings) -> None:
+    def __init__(self, versions: MvccStore, state: State, settings: KeyValueSettings) -> None:
         self._versions = versions
         self._state = state
         self._settings = settings
@@ -54,49 +54,49 @@ class Views:
         self._floor = revision
         self._state.put(Table.CURRENT, FLOOR, pack_revision(revision))
 
-    def refused(self, asked: Show) -> Failed | None:
+    def refused(self, asked: EtcdRange) -> Failed | None:
         """The reason to refuse the range, or None."""
         if 0 < asked.revision < self.oldest:
             text = f"revision {asked.revision} is compacted; the oldest is {self.oldest}"
-            return Failed(Failure.COMPACTED, self.oldest, text)
-        return refused_range(self._versions, asked)
+            return Failed(FailureCode.COMPACTED, self.oldest, text)
+        return validate_range(self._versions, asked)
 
-    def show(self, asked: Show) -> Shown | ShownPart | Failed:
+    def show(self, asked: EtcdRange) -> EtcdRangeResult | EtcdRangePart | Failed:
         """Answer a query."""
         now = self._versions.revision
         if asked.end is None and asked.key and not (asked.revision or asked.keys_only):
             # A fast path for the most frequent query: the current value of one key.
             pair = self.get(asked.key)
             if pair is None:
-                return Shown(now, (), 0, False)
-            return Shown(now, () if asked.count_only else (pair,), 1, False)
+                return EtcdRangeResult(now, (), 0, False)
+            return EtcdRangeResult(now, () if asked.count_only else (pair,), 1, False)
         refused = self.refused(asked)
         if refused is not None:
             return refused
         found = read_range(self._versions, self._settings, asked, now)
         shown = self.with_leases(found, asked.revision)
         if isinstance(found, RangePart):
-            return ShownPart(now, shown.pairs, found.count, found.more, found.reached)
+            return EtcdRangePart(now, shown.pairs, found.count, found.more, found.reached)
         return shown
 
-    def get(self, key: bytes) -> Pair | None:
+    def get(self, key: bytes) -> EtcdKeyValue | None:
         """The current pair of `key`."""
         record = self._versions.record(key)
         if record is None:
             return None
         mod, create, version = unpack_numbers(record)
         lease = self._versions.bonds.name(key)
-        return Pair(key, record[HEADER_BYTES:], create, mod, version, lease)
+        return EtcdKeyValue(key, record[HEADER_BYTES:], create, mod, version, lease)
 
-    def with_leases(self, found: RangeDone, revision: int) -> Shown:
+    def with_leases(self, found: RangeDone, revision: int) -> EtcdRangeResult:
         """What was found at `revision` (0: now), with the lease of each key."""
         pairs = tuple([self._with_lease(pair, revision) for pair in found.pairs])
-        return Shown(found.revision, pairs, found.count, found.more)
+        return EtcdRangeResult(found.revision, pairs, found.count, found.more)
 
-    def _with_lease(self, pair: KeyValue, revision: int) -> Pair:
+    def _with_lease(self, pair: KeyValue, revision: int) -> EtcdKeyValue:
         key, mod = pair.key, pair.mod_revision
         lease = self._lease(key, mod) if revision else self._versions.bonds.name(key)
-        return Pair(key, pair.value, pair.create_revision, mod, pair.version, lease)
+        return EtcdKeyValue(key, pair.value, pair.create_revision, mod, pair.version, lease)
 
     def _lease(self, key: bytes, mod: int) -> int:
         """The name of the lease of the record that set `key` at `mod`."""
@@ -110,10 +110,10 @@ class Views:
         """The changes, each with its lease and its place."""
         annals = self._versions.annals
         leased = annals.any or self._versions.bonds.any
-        order = cache(lambda revision: _Order(annals.order(revision)))
+        order = cache(lambda revision: _StepOrder(annals.order(revision)))
         events = tuple(
             [
-                Event(
+                EtcdEvent(
                     each.key,
                     each.value,
                     each.revision,
@@ -130,7 +130,7 @@ class Views:
         return EventsDone(found.revision, events, found.more)
 
 
-class _Order:
+class _StepOrder:
     """Which step of a transaction changed a key: the first one that includes it."""
 
     __slots__ = ("_bounds", "_places")

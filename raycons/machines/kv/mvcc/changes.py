@@ -12,53 +12,53 @@ from __future__ import annotations
 from itertools import groupby
 from operator import itemgetter
 
-from raycons.machines.kv.commands import Failed, Failure
-from raycons.machines.kv.coordination import Change, Changes, ChangesDone, ChangesPart
+from raycons.machines.kv.commands import Failed, FailureCode
+from raycons.machines.kv.coordination import Change, ChangesDone, ChangesPart, GetChanges
 from raycons.machines.kv.mvcc import history
-from raycons.machines.kv.mvcc.recent import Event, within
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.recent import Event, in_watch_range
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import HEADER_BYTES, unpack_numbers
-from raycons.machines.kv.settings import invalid, refused_span
+from raycons.machines.kv.settings import invalid_failure, validate_span
 
 _REVISION, _KEY = itemgetter(0), itemgetter(1)
 
 
-def refused_changes(asked: Changes, revision: int, compacted: int) -> Failed | None:
+def validate_changes(asked: GetChanges, revision: int, compacted: int) -> Failed | None:
     """The reason to refuse a request for changes, or None."""
-    refused = refused_span(asked.key, asked.end)
+    refused = validate_span(asked.key, asked.end)
     if refused is not None:
         return refused
     if asked.after < 0:
-        return invalid("the revision that a watch begins after is 0 or more")
+        return invalid_failure("the revision that a watch begins after is 0 or more")
     if asked.after < compacted:
         message = f"changes up to revision {compacted} are compacted: read the present state first"
-        return Failed(Failure.COMPACTED, compacted, message)
+        return Failed(FailureCode.COMPACTED, compacted, message)
     if asked.after > revision:
         message = f"revision {asked.after} has not happened yet; the newest is {revision}"
-        return Failed(Failure.FUTURE_REVISION, revision, message)
+        return Failed(FailureCode.FUTURE_REVISION, revision, message)
     return None
 
 
-def answered(
-    versions: Versions, asked: Changes, room_bytes: int, work: int
+def read_changes(
+    versions: MvccStore, asked: GetChanges, room_bytes: int, work: int
 ) -> ChangesDone | ChangesPart:
-    """The answer to a request that `refused_changes` accepted; `work` is for one part of it."""
+    """The answer to a request that `validate_changes` accepted; `work` is for one part of it."""
     recent, revision = versions.recent, versions.revision
     if asked.place:
         return _part(versions, asked, asked.place, asked.up_to, work)
     complete = recent.has(asked)
     if complete or (asked.parts and asked.after >= recent.complete_after):
-        events = [event for event in recent.after(asked.after) if within(event[1], asked)]
-        known = _answer_from(asked, events, revision, room_bytes)
+        events = [event for event in recent.after(asked.after) if in_watch_range(event[1], asked)]
+        known = _reply_from(asked, events, revision, room_bytes)
         # Otherwise only the deletions of long ranges are missing.
         return known if complete else ChangesPart(known.revision, known.changes, history.ERASURES)
     if asked.parts:
         return _part(versions, asked, history.WHOLE, revision, work)
-    return _answer_from(asked, history.read_all(versions, asked), revision, room_bytes)
+    return _reply_from(asked, history.read_all(versions, asked), revision, room_bytes)
 
 
 def _part(
-    versions: Versions, asked: Changes, place: bytes, up_to: int, work: int
+    versions: MvccStore, asked: GetChanges, place: bytes, up_to: int, work: int
 ) -> ChangesDone | ChangesPart:
     events, rest = history.read_part(versions, asked, place, up_to, work)
     changes = tuple(_change(*event) for event in events)
@@ -67,8 +67,8 @@ def _part(
     return ChangesDone(up_to, changes, up_to < versions.revision)
 
 
-def _answer_from(
-    asked: Changes, events: list[Event], revision: int, room_bytes: int
+def _reply_from(
+    asked: GetChanges, events: list[Event], revision: int, room_bytes: int
 ) -> ChangesDone:
     """The answer to `asked`, from all its `events` up to `revision`, in order.
 

@@ -22,19 +22,19 @@ from raycons.machines.kv.commands import (
     Compact,
     CompactDone,
     Failed,
-    Failure,
+    FailureCode,
     Sweep,
     SweepDone,
 )
 from raycons.machines.kv.keys import ERASED, PAGE, REPLACED, SIZES, SWEEP, page_key
 from raycons.machines.kv.mvcc import history_details
-from raycons.machines.kv.mvcc.undo import Item, items_of, landmark_of, listed_from
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.undo import Item, items_of, landmark_of, replaced_key_lists
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import REVISION_BYTES, pack_revision, unpack_revision
-from raycons.machines.kv.settings import MIB, KeyValueSettings, invalid
+from raycons.machines.kv.settings import MIB, KeyValueSettings, invalid_failure
 
 # Limits the work of one entry, regardless of the client's request. Part of the log's format.
-_MOST_RECORDS_A_SWEEP = 4096
+_MAX_SWEEP_RECORDS = 4096
 _MAX_SWEEP_BYTES = 4 * MIB  # of pages, since format 5
 
 # Landmarks are read in order to delete them as a range, which is worthwhile for many small ones.
@@ -45,7 +45,7 @@ GRACE_US = 30_000_000  # for which history beyond `keep_bytes` stays
 FAR_TOO_LARGE = 4  # times `keep_bytes`; a larger history is compacted at once
 
 
-class _Progress(msgspec.Struct, frozen=True, array_like=True):
+class _SweepProgress(msgspec.Struct, frozen=True, array_like=True):
     """The progress of the sweeps."""
 
     swept: int = 0  # the last compaction whose dead records are all deleted
@@ -56,33 +56,33 @@ class _Progress(msgspec.Struct, frozen=True, array_like=True):
 class Compaction:
     """Decides which records are dead, and deletes them."""
 
-    def __init__(self, versions: Versions, state: State, settings: KeyValueSettings) -> None:
+    def __init__(self, versions: MvccStore, state: State, settings: KeyValueSettings) -> None:
         self._versions = versions
         self._state = state
         self._settings = settings
-        self._progress = _Progress()
-        self._decoder = msgspec.msgpack.Decoder(_Progress)
+        self._progress = _SweepProgress()
+        self._decoder = msgspec.msgpack.Decoder(_SweepProgress)
         self._planned = (0, 0)  # a compaction by size, and its time; only this replica knows it
 
     def load(self) -> None:
         """Read the progress from the state."""
         stored = self._state.get(Table.CURRENT, SWEEP)
-        self._progress = _Progress() if stored is None else self._decoder.decode(stored)
+        self._progress = _SweepProgress() if stored is None else self._decoder.decode(stored)
 
     def compact(self, command: Compact) -> CompactDone | Failed:
         """Refuse reads below the command's revision from now on."""
         versions = self._versions
         if command.revision < 0:
-            return invalid("the revision of a compaction is 0 or more")
+            return invalid_failure("the revision of a compaction is 0 or more")
         if command.revision > versions.revision:
             return Failed(
-                Failure.FUTURE_REVISION,
+                FailureCode.FUTURE_REVISION,
                 versions.revision,
                 f"cannot compact revision {command.revision}; the newest is {versions.revision}",
             )
         if command.revision <= versions.compacted:
             return Failed(
-                Failure.COMPACTED,
+                FailureCode.COMPACTED,
                 versions.compacted,
                 f"revisions below {versions.compacted} are compacted already",
             )
@@ -92,12 +92,12 @@ class Compaction:
     def sweep(self, command: Sweep) -> SweepDone | Failed:
         """Check the next pages of overwritten records, and delete the dead ones."""
         if command.records < 1:
-            return invalid("a sweep looks at 1 record or more")
+            return invalid_failure("a sweep looks at 1 record or more")
         compacted = self._versions.compacted
         if self._progress.swept == compacted:
             return SweepDone(0, True)
         self._versions.undo.save()  # or the cursor could pass records that are not written yet
-        left = min(command.records, _MOST_RECORDS_A_SWEEP)
+        left = min(command.records, _MAX_SWEEP_RECORDS)
         left_bytes = _MAX_SWEEP_BYTES if self._versions.command_format >= 5 else inf
         dead: list[bytes] = []
         deleted = 0
@@ -126,7 +126,7 @@ class Compaction:
             deleted += swept_notes
             if noted or not finished:
                 swept = self._progress.swept
-        self._progress = _Progress(swept, cursor, noted)
+        self._progress = _SweepProgress(swept, cursor, noted)
         stored = self._progress if noted else (swept, cursor)  # as earlier releases store it
         self._state.put(Table.CURRENT, SWEEP, msgspec.msgpack.encode(stored))
         return SweepDone(deleted, swept == compacted)
@@ -135,13 +135,13 @@ class Compaction:
         """Delete the next lists of keys, and their landmarks.
 
         Returns the number of keys, and whether no dead lists are left. After a compaction, commands
-        that carry out earlier ones add nothing to these (`Versions`).
+        that carry out earlier ones add nothing to these (`MvccStore`).
         """
         lists: list[tuple[bytes, list[Item]]] = []
         deleted, finished = 0, True
         for how in (ERASED, REPLACED):
             end = how + pack_revision(self._versions.compacted + 1)
-            for stored_key, items in listed_from(self._state, how, end):
+            for stored_key, items in replaced_key_lists(self._state, how, end):
                 if deleted >= most:
                     finished = False
                     break

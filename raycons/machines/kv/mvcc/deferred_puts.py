@@ -5,7 +5,7 @@
     CURRENT  24 key                      and so is this one
 
 There is at most one such transaction. Its entry only stores the list of its puts, and readers look
-there first. Logged commands then write the records, a limited number at a time (`Versions`).
+there first. Logged commands then write the records, a limited number at a time (`MvccStore`).
 
 Rule: the transaction is the last change of every key that is still in its list, except that an
 erasure (`erasures`) may have deleted it since. A write to such a key first takes it out.
@@ -23,18 +23,18 @@ from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Put
 
 _CURRENT = Table.CURRENT
-_DRAFT = b"\x22"
+_DEFERRED = b"\x22"
 _REACHED = b"\x23"
 _TAKEN = b"\x24"
 _AFTER_TAKEN = b"\x25"
 
 
-class _Stored(msgspec.Struct, array_like=True):
+class _StoredPuts(msgspec.Struct, array_like=True):
     revision: int
     puts: tuple[Put, ...]
 
 
-class Drafts:
+class DeferredPuts:
     """The transaction whose puts are not all in their places, if there is one."""
 
     __slots__ = ("_keys", "_next", "_state", "_values", "any", "revision")
@@ -53,10 +53,10 @@ class Drafts:
     def load(self) -> None:
         """Read the transaction from the state."""
         self._forget()
-        stored = self._state.get(_CURRENT, _DRAFT)
+        stored = self._state.get(_CURRENT, _DEFERRED)
         if stored is None:
             return
-        draft = msgspec.msgpack.decode(stored, type=_Stored)
+        draft = msgspec.msgpack.decode(stored, type=_StoredPuts)
         self._begin(draft.puts, draft.revision)
         reached = self._state.get(_CURRENT, _REACHED)
         if reached is not None:
@@ -69,7 +69,7 @@ class Drafts:
     def begin(self, puts: Sequence[Put], revision: int) -> None:
         """Begin a transaction, whose puts have different keys."""
         stored = msgspec.msgpack.encode((revision, puts))
-        self._state.put(_CURRENT, _DRAFT, stored)
+        self._state.put(_CURRENT, _DEFERRED, stored)
         self._begin(puts, revision)
 
     def _begin(self, puts: Sequence[Put], revision: int) -> None:
@@ -119,7 +119,7 @@ class Drafts:
         if self._next < len(self._keys):
             self._state.put(_CURRENT, _REACHED, self._keys[self._next])
         else:
-            self._state.delete(_CURRENT, _DRAFT)
+            self._state.delete(_CURRENT, _DEFERRED)
             self._state.delete(_CURRENT, _REACHED)
             self._forget()
         return taken

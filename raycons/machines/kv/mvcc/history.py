@@ -16,7 +16,7 @@ from collections.abc import Iterator
 
 from raycons.errors import StoreCorrupt
 from raycons.machines.contract import Table
-from raycons.machines.kv.coordination import Changes
+from raycons.machines.kv.coordination import GetChanges
 from raycons.machines.kv.keys import (
     AFTER_REPLACED,
     ERASED,
@@ -26,9 +26,9 @@ from raycons.machines.kv.keys import (
     landmark_prefix,
     page_key,
 )
-from raycons.machines.kv.mvcc.recent import Event, within
-from raycons.machines.kv.mvcc.undo import Item, items_of, listed_from
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.recent import Event, in_watch_range
+from raycons.machines.kv.mvcc.undo import Item, items_of, replaced_key_lists
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.records import pack_revision, unpack_revision
 
 # The stages. A place is a stage, and the key in the state from which it goes on.
@@ -47,7 +47,7 @@ _Step = tuple[bytes, list[Event]]  # where the step begins, and what it found
 
 
 def read_part(
-    versions: Versions, asked: Changes, place: bytes, up_to: int, work: int
+    versions: MvccStore, asked: GetChanges, place: bytes, up_to: int, work: int
 ) -> tuple[list[Event], bytes]:
     """The next changes after `asked.after` up to revision `up_to`, from `place` on.
 
@@ -59,7 +59,7 @@ def read_part(
         for begin, found in _STAGES[stage](versions, asked, position):
             if work <= 0:
                 return _in_order(events), stage + begin
-            work -= 2 + sum(map(_work, found))
+            work -= 2 + sum(map(_cost, found))
             for event in found:
                 if asked.after < event[0] <= up_to:
                     events[event[:2]] = event
@@ -67,12 +67,12 @@ def read_part(
     return _in_order(events), b""
 
 
-def _work(event: Event) -> int:
+def _cost(event: Event) -> int:
     _, _, record = event
     return _DELETED_WORK if record is None else 2 + len(record) // _WORK_BYTES
 
 
-def read_all(versions: Versions, asked: Changes) -> list[Event]:
+def read_all(versions: MvccStore, asked: GetChanges) -> list[Event]:
     """All changes after `asked.after`, in order, for clients that do not ask for parts."""
     events, _ = read_part(versions, asked, WHOLE, versions.revision, work=2**62)
     return events
@@ -82,31 +82,31 @@ def _in_order(events: dict[tuple[int, bytes], Event]) -> list[Event]:
     return [events[place] for place in sorted(events)]
 
 
-def _present(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+def _scan_current(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or asked.key
     if asked.end is None:
-        yield first, _seen(versions, asked.key, versions.record(asked.key))
+        yield first, _events_of(versions, asked.key, versions.record(asked.key))
         return
     for key, record in versions.present(first, asked.end):
-        yield key, _seen(versions, key, record)
+        yield key, _events_of(versions, key, record)
 
 
-def _seen(versions: Versions, key: bytes, record: bytes | None) -> list[Event]:
-    events = [] if record is None else [_written(key, record)]
+def _events_of(versions: MvccStore, key: bytes, record: bytes | None) -> list[Event]:
+    events = [] if record is None else [_put_event(key, record)]
     if versions.drafts.any and versions.drafts.value(key) is not None:
         replaced = versions.state.get(Table.CURRENT, PAIR + key)
         if replaced is not None:
-            events.append(_written(key, replaced))
+            events.append(_put_event(key, replaced))
     return events
 
 
-def _hidden(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+def _scan_hidden(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     last = asked.key + b"\0" if asked.end is None else asked.end
     for until, key, record in versions.erased_after(position or asked.key, last, asked.after):
-        yield key, [(until, key, None), _written(key, record)]
+        yield key, [(until, key, None), _put_event(key, record)]
 
 
-def _overwritten(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+def _scan_overwritten(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     state, after = versions.state, asked.after
     first = position
     if not first:
@@ -118,26 +118,26 @@ def _overwritten(versions: Versions, asked: Changes, position: bytes) -> Iterato
                 break
             first = stored_key
     for stored_key, page in state.scan(Table.HISTORY, first, PAIR):
-        yield stored_key, _found(versions, asked, items_of(page))
+        yield stored_key, _events_of_items(versions, asked, items_of(page))
 
 
-def _erased(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+def _scan_deleted(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or ERASED + pack_revision(asked.after + 1)
-    for stored_key, items in listed_from(versions.state, first, REPLACED):
-        yield stored_key, _found(versions, asked, items)
+    for stored_key, items in replaced_key_lists(versions.state, first, REPLACED):
+        yield stored_key, _events_of_items(versions, asked, items)
 
 
-def _replaced(versions: Versions, asked: Changes, position: bytes) -> Iterator[_Step]:
+def _scan_replaced(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     first = position or REPLACED + pack_revision(asked.after + 1)
-    for stored_key, items in listed_from(versions.state, first, AFTER_REPLACED):
-        found = _found(versions, asked, items)
+    for stored_key, items in replaced_key_lists(versions.state, first, AFTER_REPLACED):
+        found = _events_of_items(versions, asked, items)
         yield stored_key, [event for event in found if event[2] is not None]
 
 
-def _found(versions: Versions, asked: Changes, items: list[Item]) -> list[Event]:
+def _events_of_items(versions: MvccStore, asked: GetChanges, items: list[Item]) -> list[Event]:
     events: list[Event] = []
     for until, key, record in items:
-        if until <= asked.after or not within(key, asked):
+        if until <= asked.after or not in_watch_range(key, asked):
             continue
         if record is None:  # it was deleted
             events.append((until, key, None))
@@ -148,21 +148,21 @@ def _found(versions: Versions, asked: Changes, items: list[Item]) -> list[Event]
                     f"the history lacks what the key {key[:64]!r} held before its deletion at "
                     f"revision {until}; replace this replica"
                 )
-        events.append(_written(key, record))
+        events.append(_put_event(key, record))
     return events
 
 
-def _written(key: bytes, record: bytes) -> Event:
+def _put_event(key: bytes, record: bytes) -> Event:
     (mod,) = unpack_revision(record)
     return mod, key, record
 
 
 _STAGES = {
-    WHOLE: _present,
-    _OVERWRITTEN: _overwritten,
-    _REPLACED: _replaced,
-    ERASURES: _hidden,
-    _ERASED: _erased,
+    WHOLE: _scan_current,
+    _OVERWRITTEN: _scan_overwritten,
+    _REPLACED: _scan_replaced,
+    ERASURES: _scan_hidden,
+    _ERASED: _scan_deleted,
 }
 _NEXT = {
     WHOLE: _OVERWRITTEN,

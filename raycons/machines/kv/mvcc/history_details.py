@@ -31,7 +31,7 @@ Span = tuple[bytes, bytes | None]  # as in `Range`
 _decode_spans = msgspec.msgpack.Decoder(list[Span]).decode
 
 
-class Annals:
+class HistoryDetails:
     """The leases of superseded records, and the orders of transactions."""
 
     __slots__ = ("_state", "any")
@@ -92,10 +92,10 @@ def needed_until(stored_key: bytes, value: bytes) -> int:
     return int(unpack_revision(stored_key, len(_ORDER))[0])
 
 
-def includes(span: Span, key: bytes) -> bool:
+def in_span(span: Span, key: bytes) -> bool:
     """Whether `key` is in the span.
 
-    >>> includes((b"a", b"c"), b"b"), includes((b"a", None), b"b"), includes((b"a", b""), b"z")
+    >>> in_span((b"a", b"c"), b"b"), in_span((b"a", None), b"b"), in_span((b"a", b""), b"z")
     (True, False, True)
     """
     start, end = span

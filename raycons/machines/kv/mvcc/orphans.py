@@ -4,7 +4,7 @@
 
 The entry that ends a lease with many keys only notes the revision. The bonds of the keys (`bonds`)
 then show that they are deleted. Logged commands delete the records, a limited number at a time
-(`Versions.carry_on`).
+(`MvccStore.carry_on`).
 
 Rule: before a write to such a key, its old record and its bond are deleted.
 """
@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.attachments import Bonds
+from raycons.machines.kv.attachments import Attachments
 from raycons.machines.kv.records import pack_revision, unpack_revision
 
 _CURRENT = Table.CURRENT
@@ -26,12 +26,12 @@ _AFTER_ENDED = b"\x26"
 _NOW = 2**64  # after all revisions
 
 
-class Orphans:
+class OrphanedKeys:
     """The keys of the leases that have ended."""
 
     __slots__ = ("_bonds", "_reached", "_revisions", "_state", "any")
 
-    def __init__(self, state: State, bonds: Bonds) -> None:
+    def __init__(self, state: State, bonds: Attachments) -> None:
         self._state = state
         self._bonds = bonds
         self.load()
@@ -48,7 +48,7 @@ class Orphans:
 
     def begin(self, lease: int, revision: int) -> tuple[bytes, bytes]:
         """Delete the keys of a lease at `revision`; returns a range that includes them."""
-        self._state.put(_CURRENT, _stored(lease), pack_revision(revision))
+        self._state.put(_CURRENT, _lease_key(lease), pack_revision(revision))
         self._revisions[lease] = revision
         self.any = True
         return self._bonds.span(lease)
@@ -89,9 +89,9 @@ class Orphans:
         lease = min(self._revisions)
         del self._revisions[lease]
         self._reached.pop(lease, None)
-        self._state.delete(_CURRENT, _stored(lease))
+        self._state.delete(_CURRENT, _lease_key(lease))
         self.any = bool(self._revisions)
 
 
-def _stored(lease: int) -> bytes:
+def _lease_key(lease: int) -> bytes:
     return _ENDED + lease.to_bytes(8)

@@ -12,17 +12,17 @@ from collections.abc import Iterator
 from operator import itemgetter
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.attachments import Bonds
+from raycons.machines.kv.attachments import Attachments
 from raycons.machines.kv.commands import KeyValue
 from raycons.machines.kv.keys import PAIR, current_bounds
-from raycons.machines.kv.mvcc.deferred_puts import Drafts
-from raycons.machines.kv.mvcc.orphans import Orphans
-from raycons.machines.kv.mvcc.range_deletions import Erasures
+from raycons.machines.kv.mvcc.deferred_puts import DeferredPuts
+from raycons.machines.kv.mvcc.orphans import OrphanedKeys
+from raycons.machines.kv.mvcc.range_deletions import RangeDeletions
 from raycons.machines.kv.records import (
     REVISION_BYTES,
     create_and_version,
+    decode_pair,
     pack_numbers,
-    pair,
 )
 
 _CURRENT = Table.CURRENT  # an attribute of an enum is slow to look up for hundreds of puts
@@ -30,7 +30,7 @@ _CURRENT = Table.CURRENT  # an attribute of an enum is slow to look up for hundr
 Examined = tuple[bytes, bytes | None]  # a key and its record; None: it is deleted
 
 
-class Present:
+class CurrentRecords:
     """The records of a group's keys, now and as far as they were the same at older revisions."""
 
     __slots__ = ("_get", "bonds", "drafts", "erasures", "orphans", "state")
@@ -38,10 +38,10 @@ class Present:
     def __init__(self, state: State) -> None:
         self.state = state
         self._get = state.get
-        self.bonds = Bonds(state)
-        self.drafts = Drafts(state)
-        self.erasures = Erasures(state)
-        self.orphans = Orphans(state, self.bonds)
+        self.bonds = Attachments(state)
+        self.drafts = DeferredPuts(state)
+        self.erasures = RangeDeletions(state)
+        self.orphans = OrphanedKeys(state, self.bonds)
 
     def load(self) -> None:
         """Read from the state what was left for later."""
@@ -53,7 +53,7 @@ class Present:
     def get(self, key: bytes) -> KeyValue | None:
         """The current pair of `key`."""
         record = self.record(key)
-        return None if record is None else pair(key, record)
+        return None if record is None else decode_pair(key, record)
 
     @property
     def unfinished(self) -> bool:

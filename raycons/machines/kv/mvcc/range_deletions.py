@@ -5,7 +5,7 @@
 
 An erasure is one such deletion, at one revision. Its entry only notes the interval. The records
 stay where they are, but nobody sees them at that revision or later. Logged commands then delete
-them, a limited number at a time, and shorten the interval (`Versions.carry_on`).
+them, a limited number at a time, and shorten the interval (`MvccStore.carry_on`).
 
 Rules of this file
 - Intervals never overlap, and every record in one is older than its erasure. A write to a key in an
@@ -24,31 +24,31 @@ from raycons.machines.contract import State, Table
 
 _CURRENT = Table.CURRENT
 _INTERVAL = b"\x20"
-_TALLY = b"\x21"
-_AFTER_TALLIES = b"\x22"
+_COUNT = b"\x21"
+_AFTER_COUNTS = b"\x22"
 _ID_BYTES = 8
 
 # How many erasures keep their numbers of deleted keys. Part of the log's format.
-_MOST_TALLIES = 1024
+_MAX_COUNTS = 1024
 
 Span = tuple[bytes, bytes]  # the first key, and the one after the last (b"": to the end)
 
 
-class Interval(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RangeTombstone(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An interval in its stored form."""
 
     end: bytes  # b"": it has none
     erasure: int
 
 
-class Tally(msgspec.Struct, array_like=True):
+class DeletionCount(msgspec.Struct, array_like=True):
     """An erasure in its stored form."""
 
     revision: int
     deleted: int = 0
 
 
-class Erasures:
+class RangeDeletions:
     """The erasures of a group."""
 
     __slots__ = ("_changed", "_intervals", "_left", "_state", "_tallies", "any", "finished")
@@ -60,14 +60,14 @@ class Erasures:
     def load(self) -> None:
         """Read the intervals and tallies from the state."""
         scan, first = self._state.scan, len(_INTERVAL)
-        decode_interval = msgspec.msgpack.Decoder(Interval).decode
-        decode_tally = msgspec.msgpack.Decoder(Tally).decode
-        self._intervals: SortedDict[bytes, Interval] = SortedDict(
-            (key[first:], decode_interval(row)) for key, row in scan(_CURRENT, _INTERVAL, _TALLY)
+        decode_interval = msgspec.msgpack.Decoder(RangeTombstone).decode
+        decode_tally = msgspec.msgpack.Decoder(DeletionCount).decode
+        self._intervals: SortedDict[bytes, RangeTombstone] = SortedDict(
+            (key[first:], decode_interval(row)) for key, row in scan(_CURRENT, _INTERVAL, _COUNT)
         )
         self._tallies = {
             int.from_bytes(key[first:]): decode_tally(row)
-            for key, row in scan(_CURRENT, _TALLY, _AFTER_TALLIES)
+            for key, row in scan(_CURRENT, _COUNT, _AFTER_COUNTS)
         }
         self._left: dict[int, int] = {}  # the number of intervals of each erasure
         for interval in self._intervals.values():
@@ -79,7 +79,7 @@ class Erasures:
     def save(self) -> None:
         """Write the tallies that a command changed."""
         for id in sorted(self._changed):
-            self._state.put(_CURRENT, _tally_key(id), msgspec.msgpack.encode(self._tallies[id]))
+            self._state.put(_CURRENT, _count_key(id), msgspec.msgpack.encode(self._tallies[id]))
         self._changed.clear()
 
     # --- what readers see -------------------------------------------------------------------------
@@ -147,10 +147,10 @@ class Erasures:
         """Whether there is an interval in the range that was deleted before `revision`."""
         return any(until < revision for _, _, until in self.after(span, 0))
 
-    def _counts(self, interval: Interval, revision: int) -> bool:
+    def _counts(self, interval: RangeTombstone, revision: int) -> bool:
         return not revision or revision >= self._tallies[interval.erasure].revision
 
-    def _around(self, key: bytes) -> tuple[bytes, Interval] | None:
+    def _around(self, key: bytes) -> tuple[bytes, RangeTombstone] | None:
         """The interval with `key`, and its beginning."""
         place = self._intervals.bisect_right(key) - 1
         if place < 0:
@@ -163,15 +163,15 @@ class Erasures:
     def begin(self, span: Span, revision: int) -> int:
         """Delete all present records in a range at `revision`; returns the erasure's id."""
         id = max(self._tallies, default=0) + 1
-        self._tallies[id] = Tally(revision)
+        self._tallies[id] = DeletionCount(revision)
         self._changed.add(id)
         for (start, end), _ in [*self._upwards(*span, 0)]:
-            self._add(start, Interval(end, id))
-        for old in sorted(self._tallies)[:-_MOST_TALLIES]:
+            self._add(start, RangeTombstone(end, id))
+        for old in sorted(self._tallies)[:-_MAX_COUNTS]:
             if old not in self._left:
                 del self._tallies[old]
                 self._changed.discard(old)
-                self._state.delete(_CURRENT, _tally_key(old))
+                self._state.delete(_CURRENT, _count_key(old))
         return id
 
     def take(self, key: bytes) -> int | None:
@@ -183,7 +183,7 @@ class Erasures:
         after = key + b"\0"
         self._remove(start)
         if start < key:
-            self._add(start, Interval(key, interval.erasure))
+            self._add(start, RangeTombstone(key, interval.erasure))
         if after != interval.end:
             self._add(after, interval)
         self._note_end(interval.erasure)
@@ -216,7 +216,7 @@ class Erasures:
         tally = self._tallies.get(id)
         return None if tally is None else (tally.deleted, id not in self._left)
 
-    def _add(self, start: bytes, interval: Interval) -> None:
+    def _add(self, start: bytes, interval: RangeTombstone) -> None:
         self._intervals[start] = interval
         self._left[interval.erasure] = self._left.get(interval.erasure, 0) + 1
         self._state.put(_CURRENT, _INTERVAL + start, msgspec.msgpack.encode(interval))
@@ -233,5 +233,5 @@ class Erasures:
             self.any = bool(self._intervals)
 
 
-def _tally_key(id: int) -> bytes:
-    return _TALLY + id.to_bytes(_ID_BYTES)
+def _count_key(id: int) -> bytes:
+    return _COUNT + id.to_bytes(_ID_BYTES)

@@ -19,7 +19,7 @@ import msgspec
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import (
     Failed,
-    Failure,
+    FailureCode,
     KeyValue,
     Range,
     RangeDone,
@@ -27,8 +27,14 @@ from raycons.machines.kv.commands import (
     Result,
     TxnDone,
 )
-from raycons.machines.kv.coordination import Claimed, PlainItem
-from raycons.machines.kv.etcd.messages import NamedLease, Names, Removed, SetDone, Transacted
+from raycons.machines.kv.coordination import ClaimState, ItemV2
+from raycons.machines.kv.etcd.messages import (
+    EtcdDeleteResult,
+    EtcdLeaseListResult,
+    EtcdLeaseResult,
+    EtcdPutResult,
+    EtcdTxnResult,
+)
 from raycons.machines.kv.keys import (
     landmark_bounds,
     landmark_prefix,
@@ -36,16 +42,16 @@ from raycons.machines.kv.keys import (
 )
 from raycons.machines.kv.mvcc.present import Examined
 from raycons.machines.kv.mvcc.undo import UndoLog
-from raycons.machines.kv.mvcc.versions import Versions
-from raycons.machines.kv.records import REVISION_BYTES, pack_revision, pair, unpack_revision
-from raycons.machines.kv.settings import KIB, KeyValueSettings, invalid, refused_span
+from raycons.machines.kv.mvcc.versions import MvccStore
+from raycons.machines.kv.records import REVISION_BYTES, decode_pair, pack_revision, unpack_revision
+from raycons.machines.kv.settings import KIB, KeyValueSettings, invalid_failure, validate_span
 
 # Added to the size of each key and value, so that the size limit also bounds the number of tiny
 # pairs.
 PAIR_OVERHEAD_BYTES = 32
 # The most records to trace back in one pass over the pages, which takes a few milliseconds.
-_TOGETHER = 64
-_TOGETHER_BYTES = 64 * KIB
+_CHUNK_ROWS = 64
+_CHUNK_BYTES = 64 * KIB
 _AFTER_REVISIONS = b"\xff" * (REVISION_BYTES + 1)
 # Of `part_work`: counting a record takes less than half the time of returning it.
 _COUNTED_WORK = 2
@@ -58,22 +64,22 @@ _HISTORY = Table.HISTORY
 _Row = tuple[bytes, bytes]  # a key and a record of it
 
 
-def refused_range(versions: Versions, asked: Range) -> Failed | None:
+def validate_range(versions: MvccStore, asked: Range) -> Failed | None:
     """The reason to refuse the range, or None."""
-    refused = refused_span(asked.key, asked.end)
+    refused = validate_span(asked.key, asked.end)
     if refused is not None:
         return refused
     if asked.limit < 0 or asked.revision < 0:
-        return invalid("the limit and the revision of a range are 0 or more")
+        return invalid_failure("the limit and the revision of a range are 0 or more")
     if asked.revision > versions.revision:
         return Failed(
-            Failure.FUTURE_REVISION,
+            FailureCode.FUTURE_REVISION,
             versions.revision,
             f"revision {asked.revision} has not happened yet; the newest is {versions.revision}",
         )
     if 0 < asked.revision < versions.compacted:
         return Failed(
-            Failure.COMPACTED,
+            FailureCode.COMPACTED,
             versions.compacted,
             f"revision {asked.revision} is compacted; the oldest is {versions.compacted}",
         )
@@ -87,23 +93,23 @@ def pairs_bytes(result: object) -> int:
             return sum(map(_pair_bytes, pairs))
         case TxnDone(_, _, results):
             return sum([pairs_bytes(each) for each in results if type(each) is RangeDone])
-        case Claimed(_, _, PlainItem(_, _, value)):
+        case ClaimState(_, _, ItemV2(_, _, value)):
             return len(value)
-        case Transacted(_, _, steps):
+        case EtcdTxnResult(_, _, steps):
             return sum(map(pairs_bytes, steps))
-        case SetDone(_, KeyValue() as previous):
+        case EtcdPutResult(_, KeyValue() as previous):
             return _pair_bytes(previous)
-        case Removed(previous=found):
+        case EtcdDeleteResult(previous=found):
             return pairs_bytes(found)
-        case NamedLease(keys=keys):
+        case EtcdLeaseResult(keys=keys):
             return sum(map(len, keys)) + PAIR_OVERHEAD_BYTES * len(keys)
-        case Names(_, names):
+        case EtcdLeaseListResult(_, names):
             return PAIR_OVERHEAD_BYTES * len(names)
         case _:
             return 0
 
 
-def answered_at_once(results: Sequence[Result], room_bytes: int) -> Sequence[Result]:
+def results_that_fit(results: Sequence[Result], room_bytes: int) -> Sequence[Result]:
     """The first results, up to the one that exceeds `room_bytes`."""
     for place, result in enumerate(results, 1):
         room_bytes -= pairs_bytes(result)
@@ -117,33 +123,35 @@ def _pair_bytes(pair: KeyValue) -> int:
 
 
 def read_range(
-    versions: Versions,
+    versions: MvccStore,
     settings: KeyValueSettings,
     asked: Range,
     now: int,
     room_bytes: int | None = None,
 ) -> RangeDone:
-    """The pairs of a range that `refused_range` accepted; `now` is the revision to report.
+    """The pairs of a range that `validate_range` accepted; `now` is the revision to report.
 
     It ends with the pair that exceeds `room_bytes`; None: `max_range_bytes`.
     """
-    rows = _examined(versions, asked)
+    rows = _scan_rows(versions, asked)
     if asked.partial:
         return _read_part(versions, settings, asked, now, rows)
     if room_bytes is None:
         room_bytes = settings.max_range_bytes
-    return _read(versions, settings, asked, now, _Counted(rows), room_bytes)
+    return _read(versions, settings, asked, now, _CountingIterator(rows), room_bytes)
 
 
 def _read_part(
-    versions: Versions,
+    versions: MvccStore,
     settings: KeyValueSettings,
     asked: Range,
     now: int,
     rows: Iterator[Examined],
 ) -> RangeDone:
     """The result, or that of the beginning of the range, if the rest is too much work at once."""
-    part = _Part(rows, settings.part_work, _COUNTED_WORK if asked.count_only else _SHOWN_WORK)
+    part = _BoundedScan(
+        rows, settings.part_work, _COUNTED_WORK if asked.count_only else _SHOWN_WORK
+    )
     done = _read(versions, settings, asked, now, part, min(PART_BYTES, settings.max_range_bytes))
     # Several parts in one request share its limit, too.
     versions.undo.read_bytes += (settings.part_work - part.left) * _WORK_BYTES
@@ -153,11 +161,11 @@ def _read_part(
 
 
 def _read(
-    versions: Versions,
+    versions: MvccStore,
     settings: KeyValueSettings,
     asked: Range,
     now: int,
-    visible: _Counted,
+    visible: _CountingIterator,
     room_bytes: int,
 ) -> RangeDone:
     if asked.count_only:
@@ -165,9 +173,9 @@ def _read(
     undo = versions.undo
     pairs: list[KeyValue] = []
     more = False
-    for rows in _together(visible, asked.limit):
+    for rows in _in_chunks(visible, asked.limit):
         read_before = undo.read_bytes
-        for found in _led_back(undo, rows, asked.revision, settings.max_range_bytes):
+        for found in _rolled_back(undo, rows, asked.revision, settings.max_range_bytes):
             more = room_bytes <= 0 or len(pairs) == asked.limit > 0
             if more:
                 break
@@ -183,7 +191,7 @@ def _read(
     return RangeDone(now, tuple(pairs), count, more)
 
 
-class _Counted:
+class _CountingIterator:
     """An iterator over the keys that existed, which counts them."""
 
     def __init__(self, rows: Iterator[Examined]) -> None:
@@ -202,7 +210,7 @@ class _Counted:
         return self._taken
 
 
-class _Part(_Counted):
+class _BoundedScan(_CountingIterator):
     """Ends before the key `reached` if there is more work than `left`."""
 
     def __init__(self, rows: Iterator[Examined], left: int, each: int) -> None:
@@ -223,38 +231,38 @@ class _Part(_Counted):
                 yield key, record
 
 
-def _together(rows: _Counted, limit: int) -> Iterator[list[_Row]]:
+def _in_chunks(rows: _CountingIterator, limit: int) -> Iterator[list[_Row]]:
     """The rows in lists of limited size."""
-    most = min(limit + 1, _TOGETHER) if limit else _TOGETHER
+    most = min(limit + 1, _CHUNK_ROWS) if limit else _CHUNK_ROWS
     together: list[_Row] = []
     size_bytes = 0
     for row in rows:
         together.append(row)
         size_bytes += len(row[1])
-        if len(together) >= most or size_bytes >= _TOGETHER_BYTES:
+        if len(together) >= most or size_bytes >= _CHUNK_BYTES:
             yield together
             together, size_bytes = [], 0
     if together:
         yield together
 
 
-def _led_back(
+def _rolled_back(
     undo: UndoLog, rows: list[_Row], revision: int, room_bytes: int
 ) -> Iterator[KeyValue]:
-    """The pairs at `revision` (0: now), from the rows of `_examined`."""
+    """The pairs at `revision` (0: now), from the rows of `_scan_rows`."""
     if not revision:
-        yield from starmap(pair, rows)
+        yield from starmap(decode_pair, rows)
         return
     found = undo.as_of(revision, dict(rows), room_bytes)
     if found is not None:
-        yield from starmap(pair, found.items())
+        yield from starmap(decode_pair, found.items())
         return
     half = len(rows) // 2
-    yield from _led_back(undo, rows[:half], revision, room_bytes)
-    yield from _led_back(undo, rows[half:], revision, room_bytes)
+    yield from _rolled_back(undo, rows[:half], revision, room_bytes)
+    yield from _rolled_back(undo, rows[half:], revision, room_bytes)
 
 
-def _examined(versions: Versions, asked: Range) -> Iterator[Examined]:
+def _scan_rows(versions: MvccStore, asked: Range) -> Iterator[Examined]:
     """The keys of the range, in its order and without its limit, each with a record.
 
     For a read at an older revision, this is the requested record, or a later one from before the
@@ -264,39 +272,39 @@ def _examined(versions: Versions, asked: Range) -> Iterator[Examined]:
     if end is None:
         record = versions.record(key, revision)
         if revision:
-            record = _lived_at(versions.state, key, revision, record)
+            record = _record_at(versions.state, key, revision, record)
         return iter(()) if record is None else iter(((key, record),))
     if end and end <= key:
         return iter(())
     present = versions.present(key, end, revision, reverse=asked.descending)
-    return _lived_in(versions.state, asked, end, present) if revision else present
+    return _records_at(versions.state, asked, end, present) if revision else present
 
 
-def _lived_at(state: State, key: bytes, revision: int, present: bytes | None) -> bytes | None:
+def _record_at(state: State, key: bytes, revision: int, present: bytes | None) -> bytes | None:
     """The record of `key` at `revision`, or a later one from which the undo log leads back to it.
 
     The later record was written before the key's next deletion. None: the key did not exist.
     """
-    if present is not None and _written(present) <= revision:
+    if present is not None and _mod_revision(present) <= revision:
         return present
     prefix = landmark_prefix(key)
     landmarks = state.scan(
         _HISTORY, prefix + pack_revision(revision + 1), prefix + _AFTER_REVISIONS
     )
     _, record = next(landmarks, (b"", present))
-    return record if record is not None and _created(record) <= revision else None
+    return record if record is not None and _create_revision(record) <= revision else None
 
 
-def _lived_in(
+def _records_at(
     state: State, asked: Range, end: bytes, present: Iterator[Examined]
 ) -> Iterator[Examined]:
-    """As `_lived_at`, for all keys of a range that have ever existed."""
+    """As `_record_at`, for all keys of a range that have ever existed."""
     landmarks = _landmarks_after(state, asked, end)
     # If a key is in both, the merge returns the landmark first, which is older.
     rows = heapq.merge(landmarks, present, key=itemgetter(0), reverse=asked.descending)
     for key, of_one_key in groupby(rows, key=itemgetter(0)):
         record = next((record for _, record in of_one_key if record is not None), None)
-        lived = record is not None and _created(record) <= asked.revision
+        lived = record is not None and _create_revision(record) <= asked.revision
         yield key, record if lived else None
 
 
@@ -313,11 +321,11 @@ def _landmarks_after(state: State, asked: Range, end: bytes) -> Iterator[Examine
         yield user_key(prefix), first
 
 
-def _written(record: bytes) -> int:
+def _mod_revision(record: bytes) -> int:
     (mod,) = unpack_revision(record)
     return int(mod)
 
 
-def _created(record: bytes) -> int:
+def _create_revision(record: bytes) -> int:
     (create,) = unpack_revision(record, REVISION_BYTES)
     return int(create)

@@ -13,19 +13,19 @@ from itertools import chain
 from operator import attrgetter, itemgetter
 
 from raycons.machines.kv.commands import Put
-from raycons.machines.kv.coordination import Changes
+from raycons.machines.kv.coordination import GetChanges
 
 # One change: the revision, the key, and the new record (None: the key was deleted).
 Event = tuple[int, bytes, bytes | None]
 
 _EVENT_BYTES = 200  # the memory of an event, without its key and record
 _IDLE_BYTES = 1024 * 1024  # of events, while there are no watches
-_MOST_ERASED = 100  # deletions of long ranges that are remembered
+_MAX_ERASED = 100  # deletions of long ranges that are remembered
 _REVISION = itemgetter(0)
 _KEY = attrgetter("key")
 
 
-class _Part:
+class _ChangeChunk:
     """Consecutive changes, up to all of a command."""
 
     __slots__ = ("_events", "last", "size_bytes")
@@ -43,10 +43,10 @@ class _Part:
         return self._events
 
 
-class Recent:
+class RecentChanges:
     """The last changes, up to a size limit; complete after revision `complete_after`.
 
-    >>> recent = Recent(7, most_bytes=500)
+    >>> recent = RecentChanges(7, most_bytes=500)
     >>> recent.add(8, b"a", None)
     >>> recent.after(7)
     [(8, b'a', None)]
@@ -56,25 +56,25 @@ class Recent:
         self.complete_after = revision
         self._most_bytes = most_bytes
         self._size_bytes = 0
-        self._parts: deque[_Part] = deque()
+        self._parts: deque[_ChangeChunk] = deque()
         self._erased: list[tuple[int, bytes, bytes]] = []  # revision, key, end
         self._asked_at = -1  # the newest revision at the time of the last request
 
     def add(self, revision: int, key: bytes, record: bytes | None) -> None:
         """Add a change, which is not older than the last one."""
         size_bytes = len(key) + len(record or b"") + _EVENT_BYTES
-        self._add(_Part(revision, size_bytes, [(revision, key, record)]))
+        self._add(_ChangeChunk(revision, size_bytes, [(revision, key, record)]))
 
     def add_puts(self, revisions: Sequence[int], puts: Sequence[Put], records: list[bytes]) -> None:
         """Add the puts of a command, each with its revision and record."""
         size_bytes = sum(map(len, records)) + _EVENT_BYTES * len(records)
         events = zip(revisions, map(_KEY, puts), records, strict=True)
-        self._add(_Part(revisions[-1], size_bytes, events))
+        self._add(_ChangeChunk(revisions[-1], size_bytes, events))
 
     def add_erased(self, revision: int, key: bytes, end: bytes) -> None:
         """All keys from `key` to before `end` were deleted; their changes are in the state."""
         self._erased.append((revision, key, end))
-        if len(self._erased) > _MOST_ERASED:
+        if len(self._erased) > _MAX_ERASED:
             self.complete_after = max(self.complete_after, self._erased.pop(0)[0])
 
     def add_draft(self, revision: int, key: bytes, end: bytes) -> None:
@@ -82,14 +82,14 @@ class Recent:
         self.complete_after = revision
         self._erased.append((revision, key, end))
 
-    def _add(self, part: _Part) -> None:
+    def _add(self, part: _ChangeChunk) -> None:
         self._parts.append(part)
         self._size_bytes += part.size_bytes
 
-    def has(self, asked: Changes) -> bool:
+    def has(self, asked: GetChanges) -> bool:
         """Whether `after` returns all changes that `asked` is about."""
         return asked.after >= self.complete_after and not any(
-            revision > asked.after and overlap(asked, key, end)
+            revision > asked.after and overlaps_watch(asked, key, end)
             for revision, key, end in self._erased
         )
 
@@ -126,14 +126,14 @@ class Recent:
         return [*first[begin:], *chain.from_iterable(reversed(later))]
 
 
-def within(key: bytes, asked: Changes) -> bool:
+def in_watch_range(key: bytes, asked: GetChanges) -> bool:
     """Whether `key` is in the range of the watch."""
     if asked.end is None:
         return key == asked.key
     return asked.key <= key and (not asked.end or key < asked.end)
 
 
-def overlap(asked: Changes, key: bytes, end: bytes) -> bool:
+def overlaps_watch(asked: GetChanges, key: bytes, end: bytes) -> bool:
     """Whether the watch has keys between `key` and before `end`."""
     if asked.end is None:
         return key <= asked.key and (not end or asked.key < end)

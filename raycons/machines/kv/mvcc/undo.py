@@ -64,7 +64,7 @@ def items_of(page: bytes) -> list[Item]:
     return _decode(memoryview(page)[REVISION_BYTES:])
 
 
-def listed_from(state: State, start: bytes, end: bytes) -> Iterator[ListedPage]:
+def replaced_key_lists(state: State, start: bytes, end: bytes) -> Iterator[ListedPage]:
     """The lists of keys whose records were replaced later: each with its stored key."""
     for stored_key, page in state.scan(Table.HISTORY, start, end):
         (until,) = unpack_revision(stored_key, len(ERASED))
@@ -206,7 +206,7 @@ class UndoLog:
             if mod > revision:
                 newer.append((-mod, key))
         heapq.heapify(newer)
-        descent = _Descent(self._state, self._pending)
+        descent = _ReverseCursor(self._state, self._pending)
         while newer and (size_bytes <= room_bytes or len(found) == 1):
             minus_mod, key = newer[0]
             record = descent.overwritten(-minus_mod, key)
@@ -221,7 +221,7 @@ class UndoLog:
         return None if newer else found
 
 
-class _Descent:
+class _ReverseCursor:
     """Looks up overwritten records, from the last page to the first."""
 
     def __init__(self, state: State, pending: list[Item]) -> None:

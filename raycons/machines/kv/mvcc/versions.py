@@ -15,12 +15,12 @@ import struct
 from collections.abc import Iterable, Sequence
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.commands import Delete, DeleteDone, Erasing, Put
+from raycons.machines.kv.commands import Delete, DeleteDeferred, DeleteDone, Put
 from raycons.machines.kv.keys import BULK, ERASED, PAIR, REPLACED, REVISIONS, current_bounds
-from raycons.machines.kv.mvcc.history_details import Annals
+from raycons.machines.kv.mvcc.history_details import HistoryDetails
 from raycons.machines.kv.mvcc.history_size import HistorySize
-from raycons.machines.kv.mvcc.present import Examined, Present, next_record
-from raycons.machines.kv.mvcc.recent import Recent
+from raycons.machines.kv.mvcc.present import CurrentRecords, Examined, next_record
+from raycons.machines.kv.mvcc.recent import RecentChanges
 from raycons.machines.kv.mvcc.undo import DISCARDED, Item, UndoLog
 from raycons.machines.kv.records import (
     MILESTONE,
@@ -38,16 +38,18 @@ _CURRENT = Table.CURRENT
 AT_ONCE_BYTES = 256 * 1024
 # With more keys, a deletion takes a revision, although all of them may be deleted already. Part of
 # the log's format.
-_MOST_EXAMINED = 5000
+_MAX_EXAMINED = 5000
 
-_MOST_BONDS = 1000  # with more, a transaction leaves nothing for later. Part of the log's format
-_MOST_INTERVALS = 64  # that one command empties. Part of the log's format
+_MAX_ATTACHMENTS = (
+    1000  # with more, a transaction leaves nothing for later. Part of the log's format
+)
+_MAX_INTERVALS = 64  # that one command empties. Part of the log's format
 # A record that is not copied to the history is only read, and counts as this many times smaller.
 # Part of the log's format.
 _UNCOPIED_SHARE = 4
 
 
-class Versions(Present):
+class MvccStore(CurrentRecords):
     """The pairs of a group at all readable revisions."""
 
     __slots__ = (
@@ -77,10 +79,10 @@ class Versions(Present):
         self._delete = state.delete
         self.history_size = HistorySize(state, bucket_bytes)
         self.undo = UndoLog(state, self.history_size)
-        self.annals = Annals(state)
+        self.annals = HistoryDetails(state)
         self.command_format = 0  # of the command that is being applied; 0 before the first
         self.command_term = 0
-        self.recent = Recent(0, recent_bytes)
+        self.recent = RecentChanges(0, recent_bytes)
         self._recent_bytes = recent_bytes
         # The most records that the current operation changes at once; 0: any number.
         self.deletes_at_once = self.puts_at_once = 0
@@ -96,7 +98,7 @@ class Versions(Present):
         stored = self._get(_CURRENT, REVISIONS)
         self._stored = (0, 0) if stored is None else _COUNTERS.unpack(stored)
         self.revision, self.compacted = self._stored
-        self.recent = Recent(self.revision, self._recent_bytes)
+        self.recent = RecentChanges(self.revision, self._recent_bytes)
 
     def save(self) -> None:
         """Write the overwritten records of the command, and the counters if they changed."""
@@ -215,8 +217,8 @@ class Versions(Present):
         if self.drafts.any or self.orphans.any:
             return False
         if self.bonds.any:
-            bound = self.bonds.some(_MOST_BONDS + 1)
-            if len(bound) > _MOST_BONDS:
+            bound = self.bonds.some(_MAX_ATTACHMENTS + 1)
+            if len(bound) > _MAX_ATTACHMENTS:
                 return False
             for key in {put.key for put in puts}.intersection(bound):
                 self._cut(key)
@@ -256,13 +258,13 @@ class Versions(Present):
             self.undo.add_later(REPLACED, revision, key, old)
         self._put(_CURRENT, PAIR + key, next_record(revision, old, value))
 
-    def delete_all(self, asked: Delete, now: int, revision: int) -> DeleteDone | Erasing:
+    def delete_all(self, asked: Delete, now: int, revision: int) -> DeleteDone | DeleteDeferred:
         """Carry out `asked` at `revision`; `now` is the revision if there is nothing to delete."""
         key, end = asked.key, asked.end
         if self.deletes_at_once and end is not None and (not end or key < end):
             erasure = self._delete_later(key, end, revision)
             if erasure is not None:
-                return Erasing(revision, erasure)
+                return DeleteDeferred(revision, erasure)
         deleted = self.delete(key, end, revision)
         return DeleteDone(revision if deleted else now, deleted)
 
@@ -286,7 +288,7 @@ class Versions(Present):
             if record is not None:
                 keys.append(key)
                 size_bytes += len(record)
-            if len(keys) > at_most or size_bytes > AT_ONCE_BYTES or place == _MOST_EXAMINED:
+            if len(keys) > at_most or size_bytes > AT_ONCE_BYTES or place == _MAX_EXAMINED:
                 return None
         return keys
 
@@ -308,7 +310,7 @@ class Versions(Present):
         number.
         """
         deleted = 0
-        for _ in range(_MOST_INTERVALS):
+        for _ in range(_MAX_INTERVALS):
             if not self.erasures.any or deleted >= records or size_bytes <= 0:
                 break
             sizes = self._erase_first(records - deleted, size_bytes)

@@ -17,20 +17,20 @@ from collections.abc import Iterable
 import msgspec
 from msgspec.structs import astuple
 
-from raycons.machines.kv.queues.messages import Stage
+from raycons.machines.kv.queues.messages import ItemState
 
 PLAIN = b"\x08"
-ASIDE = b"\x09"
+DEAD_LETTER = b"\x09"
 SPECIAL = b"\x30"
 ENDED = b"\x33"
 
-PLACE_BYTES = 8
-LAST_PLACE = 2**64 - 1  # no item has it
+ID_BYTES = 8
+MAX_ID = 2**64 - 1  # no item has it
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Item(msgspec.Struct, array_like=True, gc=False):
+class StoredItem(msgspec.Struct, array_like=True, gc=False):
     """An item. Its times are replicated times."""
 
     deliveries: int  # how often it was taken and returned
@@ -62,7 +62,7 @@ class Item(msgspec.Struct, array_like=True, gc=False):
         return _encode((self.deliveries, self.value))
 
 
-class Sizes(msgspec.Struct, array_like=True):
+class QueueCounts(msgspec.Struct, array_like=True):
     """The numbers of a queue's items."""
 
     items: int = 0  # free and taken
@@ -74,10 +74,10 @@ class Sizes(msgspec.Struct, array_like=True):
         return _encode(self if self.delayed else (self.items, self.aside))
 
 
-class End(msgspec.Struct, array_like=True, gc=False):
+class ItemOutcome(msgspec.Struct, array_like=True, gc=False):
     """How an item has left its queue."""
 
-    stage: Stage
+    stage: ItemState
     result: bytes | None
     error: str
 
@@ -86,19 +86,19 @@ class End(msgspec.Struct, array_like=True, gc=False):
         return _encode(self)
 
 
-read_item = msgspec.msgpack.Decoder(Item).decode
-read_sizes = msgspec.msgpack.Decoder(Sizes).decode
-read_end = msgspec.msgpack.Decoder(End).decode
+read_item = msgspec.msgpack.Decoder(StoredItem).decode
+read_counts = msgspec.msgpack.Decoder(QueueCounts).decode
+read_outcome = msgspec.msgpack.Decoder(ItemOutcome).decode
 
 
 def plain_records(values: Iterable[bytes], free_us: int) -> list[bytes]:
     """The records of new items that have nothing but their values and their time."""
     if free_us:
-        return [_encode(Item(0, value, free_us=free_us)) for value in values]
+        return [_encode(StoredItem(0, value, free_us=free_us)) for value in values]
     return [_encode((0, value)) for value in values]
 
 
 def stored_key(kind: bytes, name: bytes, place: int | None = None) -> bytes:
     """The stored key of a queue or an item; the queue itself sorts before its items."""
     key = kind + len(name).to_bytes(2) + name
-    return key if place is None else key + place.to_bytes(PLACE_BYTES)
+    return key if place is None else key + place.to_bytes(ID_BYTES)

@@ -18,7 +18,7 @@ from itertools import islice
 from raycons.machines.contract import State, Table
 from raycons.machines.kv.attachments import NEVER_US
 
-KEPT_US = 7 * 86_400 * 1_000_000  # how long the key of an ended item is known
+RETENTION_US = 7 * 86_400 * 1_000_000  # how long the key of an ended item is known
 
 _CURRENT = Table.CURRENT
 _KEY = b"\x0b"
@@ -30,7 +30,7 @@ _TIME_BYTES = _PLACE_BYTES = 8
 _SWEPT = 2
 
 
-class KnownKeys:
+class IdempotencyKeys:
     """The known keys of all queues."""
 
     def __init__(self, state: State) -> None:
@@ -47,33 +47,33 @@ class KnownKeys:
         A place of 0 stands for none.
         """
         self._sweep(time_us)
-        subject = _subject(name, key)
+        subject = _queue_and_key(name, key)
         known = self._state.get(_CURRENT, _KEY + subject)
         if known is not None:
             return int.from_bytes(known[_TIME_BYTES:])
         noted = place.to_bytes(_PLACE_BYTES) if place else b""
-        self._state.put(_CURRENT, _KEY + subject, _time(0) + noted)
+        self._state.put(_CURRENT, _KEY + subject, _encode_time(0) + noted)
         return None
 
     def ended(self, name: bytes, key: bytes, time_us: int) -> None:
         """The item with this key has left its queue."""
         self._sweep(time_us)
-        subject = _subject(name, key)
+        subject = _queue_and_key(name, key)
         noted = (self._state.get(_CURRENT, _KEY + subject) or b"")[_TIME_BYTES:]
-        self._state.put(_CURRENT, _KEY + subject, _time(time_us) + noted)
-        self._state.put(_CURRENT, _ENDED + _time(time_us) + subject, b"")
+        self._state.put(_CURRENT, _KEY + subject, _encode_time(time_us) + noted)
+        self._state.put(_CURRENT, _ENDED + _encode_time(time_us) + subject, b"")
         self._earliest_us = min(self._earliest_us, time_us)
 
     def forget(self, name: bytes, key: bytes) -> None:
         """The item with this key has left its queue, and another may enter."""
-        self._state.delete(_CURRENT, _KEY + _subject(name, key))
+        self._state.delete(_CURRENT, _KEY + _queue_and_key(name, key))
 
     def _sweep(self, time_us: int) -> None:
         """Remove some of the keys that were kept for long enough."""
-        before_us = time_us - KEPT_US
+        before_us = time_us - RETENTION_US
         if before_us <= self._earliest_us:
             return
-        rows = self._state.scan(_CURRENT, _ENDED + _time(self._earliest_us), _AFTER_ENDED)
+        rows = self._state.scan(_CURRENT, _ENDED + _encode_time(self._earliest_us), _AFTER_ENDED)
         first = [stored for stored, _ in islice(rows, _SWEPT)]
         self._earliest_us = NEVER_US
         for stored in first:
@@ -84,9 +84,9 @@ class KnownKeys:
             self._state.delete(_CURRENT, _KEY + stored[len(_ENDED) + _TIME_BYTES :])
 
 
-def _subject(name: bytes, key: bytes) -> bytes:
+def _queue_and_key(name: bytes, key: bytes) -> bytes:
     return len(name).to_bytes(2) + name + key
 
 
-def _time(time_us: int) -> bytes:
+def _encode_time(time_us: int) -> bytes:
     return time_us.to_bytes(_TIME_BYTES)

@@ -12,30 +12,37 @@ import enum
 import msgspec
 
 from raycons.machines.kv.commands import Txn, TxnDone
-from raycons.machines.kv.coordination import Claimed, Deferring, Holding, Item, Settled, Take
+from raycons.machines.kv.coordination import (
+    ClaimState,
+    DeferredWrite,
+    FencedWrite,
+    Item,
+    RetriedOrDiscarded,
+    Take,
+)
 
 # The limits of one operation. Part of the log's format.
-MOST_ITEMS = 1000
-MOST_PRIORITY = 2**31 - 1  # and its negative is the lowest
-MOST_DELAYS = 100
-MOST_ERROR_LENGTH = 2000  # characters; the rest is cut off
-LONGEST_US = 10**17  # of any time: 3,000 years
+MAX_ITEMS = 1000
+MAX_PRIORITY = 2**31 - 1  # and its negative is the lowest
+MAX_DELAYS = 100
+MAX_ERROR_LENGTH = 2000  # characters; the rest is cut off
+MAX_US = 10**17  # of any time: 3,000 years
 
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass
 
 
-class Terms(_Wire, frozen=True):
+class EnqueueOptions(_Wire, frozen=True):
     """How a queue treats an item. The times are spans of replicated time."""
 
     priority: int = 0  # a higher one is taken first
     after_us: int = 0  # from the put until the item is free
     expires_us: int = 0  # from the put until nobody can take it any more; 0: never
-    keep_us: int = 0  # how long `Track` reports its end; 0: not at all
+    keep_us: int = 0  # how long `GetItemState` reports its end; 0: not at all
 
 
-class Ending(enum.IntEnum):
+class Disposition(enum.IntEnum):
     """What becomes of an item when its claim ends."""
 
     DONE = 0  # it leaves its queue
@@ -43,7 +50,7 @@ class Ending(enum.IntEnum):
     DECLINED = 2  # it returns as if it had not been taken: no program has seen it
 
 
-class Stage(enum.IntEnum):
+class ItemState(enum.IntEnum):
     """Where an item is, or how it has left its queue."""
 
     UNKNOWN = 0  # it has left, and no record of that is kept
@@ -60,16 +67,18 @@ class Stage(enum.IntEnum):
 
 
 class Enqueue(_Wire, tag=71, frozen=True):
-    """Add items to the queue `name`, except those whose key it knows (`additions.PushOnce`)."""
+    """Add items to the queue `name`, except those whose key it knows
+    (`additions.PushDeduplicated`).
+    """
 
     name: bytes
     values: tuple[bytes, ...]
     keys: tuple[bytes, ...] = ()  # one for each value, or none
-    terms: Terms = Terms()
+    terms: EnqueueOptions = EnqueueOptions()
 
 
 class TakeMany(Take, tag=72, frozen=True):
-    """A `Take`, and if that has an item at once, a `TakeBeside` under each of the next numbers.
+    """A `Take`, and if that has an item at once, a `TakeAnother` under each of the next numbers.
 
     An item that returns for the n-th time is free after the n-th of `delays_us`, or after the last.
     From format 5 on, a `most_deliveries` of 1 also applies to items that are taken together.
@@ -79,23 +88,23 @@ class TakeMany(Take, tag=72, frozen=True):
     delays_us: tuple[int, ...] = ()
 
 
-class Finish(_Wire, tag=73, frozen=True):
+class FinishItems(_Wire, tag=73, frozen=True):
     """End several claims on items; `settled` and `late` are as in `Release`."""
 
     lease: int
     numbers: tuple[int, ...]
-    ending: Ending
+    ending: Disposition
     results: tuple[bytes | None, ...] = ()  # of items that are done: one for each, or none
     error: str = ""  # of items that have failed
     settled: int = 0
     late: tuple[int, ...] = ()  # those of `numbers` whose claim may still arrive
 
 
-class Reject(Finish, tag=86, frozen=True):
-    """A `Finish` that sets failed items aside at once, whatever attempts they have left."""
+class RejectItems(FinishItems, tag=86, frozen=True):
+    """A `FinishItems` that sets failed items aside at once, whatever attempts they have left."""
 
 
-class SettleSome(_Wire, tag=74, frozen=True):
+class RetryOrDiscard(_Wire, tag=74, frozen=True):
     """As `Settle`, for the items in these places. It also deletes free and delayed ones."""
 
     name: bytes
@@ -103,7 +112,7 @@ class SettleSome(_Wire, tag=74, frozen=True):
     retry: bool
 
 
-class Advance(_Wire, tag=75, frozen=True):
+class FireTimers(_Wire, tag=75, frozen=True):
     """Free delayed items, and delete expired items and old results: a limited number at a time.
 
     The leader proposes it. The replicated time of the entry decides what is due, which may be
@@ -111,16 +120,16 @@ class Advance(_Wire, tag=75, frozen=True):
     """
 
 
-QueueStep = Enqueue | Finish | SettleSome
+QueueStep = Enqueue | FinishItems | RetryOrDiscard
 
 
-class Together(_Wire, tag=76, frozen=True):
+class QueueTransaction(_Wire, tag=76, frozen=True):
     """Carry out a transaction, and then the steps on queues that belong to the branch it took.
 
     Nothing happens if the branch would finish a claim that is not granted.
     """
 
-    operation: Txn | Holding | Deferring
+    operation: Txn | FencedWrite | DeferredWrite
     then: tuple[QueueStep, ...]
     otherwise: tuple[QueueStep, ...]
 
@@ -138,11 +147,11 @@ class SetSchedule(_Wire, tag=77, frozen=True):
     rule: bytes  # from which proposers compute the ticks
     since_us: int
     value: bytes
-    terms: Terms = Terms()
+    terms: EnqueueOptions = EnqueueOptions()
 
 
 class Unschedule(_Wire, tag=78, frozen=True):
-    """Delete a schedule; the answer is `Ended`."""
+    """Delete a schedule; the answer is `Revoked`."""
 
     queue: bytes
     name: bytes
@@ -169,7 +178,7 @@ class ReplaceSchedule(SetSchedule, tag=83, frozen=True):
 
 
 class ResumeSchedule(_Wire, tag=84, frozen=True):
-    """Let a paused schedule tick after the provisional time `since_us`; the answer is `Ended`."""
+    """Let a paused schedule tick after the provisional time `since_us`; the answer is `Revoked`."""
 
     queue: bytes
     name: bytes
@@ -188,27 +197,34 @@ class StartSchedule(_Wire, tag=85, frozen=True):
 ScheduleOperation = (
     SetSchedule | ReplaceSchedule | ResumeSchedule | StartSchedule | Unschedule | Tick
 )
-QueueOperation = QueueStep | TakeMany | Reject | Advance | Together | ScheduleOperation
+QueueOperation = (
+    QueueStep | TakeMany | RejectItems | FireTimers | QueueTransaction | ScheduleOperation
+)
 
 
 def ids_needed(operation: object) -> int:
     """How many of its command's ids an operation uses, which also limits the command's work."""
     match operation:
-        case Enqueue(_, items) | Finish(_, items) | SettleSome(_, items) | Tick(_, _, _, items):
+        case (
+            Enqueue(_, items)
+            | FinishItems(_, items)
+            | RetryOrDiscard(_, items)
+            | Tick(_, _, _, items)
+        ):
             needed = len(items)
         case TakeMany():
             needed = operation.most
-        case Together(_, then, otherwise):
+        case QueueTransaction(_, then, otherwise):
             needed = sum(map(ids_needed, (*then, *otherwise)))
         case _:
             return 1
-    return min(max(needed, 1), MOST_ITEMS)  # with more, it is refused
+    return min(max(needed, 1), MAX_ITEMS)  # with more, it is refused
 
 
 # --- questions ------------------------------------------------------------------------------------
 
 
-class Track(_Wire, tag=80, frozen=True):
+class GetItemState(_Wire, tag=80, frozen=True):
     """Where an item is. With `waits`, the question stays open until it has left or is set aside."""
 
     name: bytes
@@ -216,7 +232,7 @@ class Track(_Wire, tag=80, frozen=True):
     waits: bool = False
 
 
-class Contents(_Wire, tag=81, frozen=True):
+class ListItems(_Wire, tag=81, frozen=True):
     """The next items of the queue `name`, in places above `after`."""
 
     name: bytes
@@ -224,13 +240,13 @@ class Contents(_Wire, tag=81, frozen=True):
     only_aside: bool = False
 
 
-class Schedules(_Wire, tag=82, frozen=True):
+class ListSchedules(_Wire, tag=82, frozen=True):
     """All schedules. The question stays open while they have the ids in `known`, if it is given."""
 
     known: tuple[int, ...] | None = None
 
 
-QueueQuestion = Track | Contents | Schedules
+QueueQuestion = GetItemState | ListItems | ListSchedules
 
 
 # --- results --------------------------------------------------------------------------------------
@@ -240,36 +256,37 @@ class Enqueued(_Wire, tag=71, frozen=True):
     """The item at position n of `values` has the place `first` + n, unless its key was known."""
 
     first: int
-    # the positions of those, each with the place of the earlier item; 0: `PushOnce` has put it
+    # the positions of those, each with the place of the earlier item; 0: `PushDeduplicated` has put
+    # it
     known: tuple[tuple[int, int], ...] = ()
 
 
-class ClaimedMany(Claimed, tag=72, frozen=True):
+class ClaimedMany(ClaimState, tag=72, frozen=True):
     """Also the items of the claims with the next numbers, which have the next tokens."""
 
     beside: tuple[Item, ...] = ()
 
 
-class Finished(_Wire, tag=73, frozen=True):
+class ItemsFinished(_Wire, tag=73, frozen=True):
     """The numbers of the claims that did not exist."""
 
     missing: tuple[int, ...]
 
 
-class Advanced(_Wire, tag=75, frozen=True):
+class TimersFired(_Wire, tag=75, frozen=True):
     """The number of timers that were due."""
 
     timers: int
 
 
-class TogetherDone(_Wire, tag=76, frozen=True):
+class QueueTransactionDone(_Wire, tag=76, frozen=True):
     """The results of the transaction, and of the steps on queues."""
 
     done: TxnDone
-    results: tuple[Enqueued | Finished | Settled, ...]
+    results: tuple[Enqueued | ItemsFinished | RetriedOrDiscarded, ...]
 
 
-class Ticked(_Wire, tag=79, frozen=True):
+class ScheduleState(_Wire, tag=79, frozen=True):
     """The state of a schedule after `SetSchedule` or `Tick`, at the replicated time `time_us`."""
 
     id: int  # 0: there is no such schedule
@@ -277,26 +294,26 @@ class Ticked(_Wire, tag=79, frozen=True):
     time_us: int
 
 
-class Replaced(Ticked, tag=83, frozen=True):
+class ScheduleReplaced(ScheduleState, tag=83, frozen=True):
     """Also the schedule that `ReplaceSchedule` has replaced, if there was one."""
 
     rule: bytes
     value: bytes | None  # None: the same as the new one
 
 
-class Tracked(_Wire, tag=80, frozen=True):
+class ItemStatus(_Wire, tag=80, frozen=True):
     """Where an item is."""
 
-    stage: Stage
+    stage: ItemState
     result: bytes | None = None
     error: str = ""  # of its last attempt
 
 
-class Listed(_Wire, frozen=True):
+class ItemRow(_Wire, frozen=True):
     """An item in a listing."""
 
     place: int
-    stage: Stage
+    stage: ItemState
     deliveries: int  # how often it was returned
     value: bytes
     key: bytes
@@ -305,13 +322,13 @@ class Listed(_Wire, frozen=True):
     tick_us: int = 0
 
 
-class ContentsDone(_Wire, tag=81, frozen=True):
+class ItemsListed(_Wire, tag=81, frozen=True):
     """Items by place; empty: there are no more."""
 
-    items: tuple[Listed, ...]
+    items: tuple[ItemRow, ...]
 
 
-class Scheduled(_Wire, frozen=True):
+class ScheduleRow(_Wire, frozen=True):
     """A schedule in a listing."""
 
     queue: bytes
@@ -323,11 +340,19 @@ class Scheduled(_Wire, frozen=True):
     set_us: int | None = None  # while `last_us` is provisional: the replicated time of that start
 
 
-class SchedulesDone(_Wire, tag=82, frozen=True):
+class SchedulesListed(_Wire, tag=82, frozen=True):
     """All schedules, by queue and name."""
 
-    schedules: tuple[Scheduled, ...]
+    schedules: tuple[ScheduleRow, ...]
 
 
-QueueResult = Enqueued | ClaimedMany | Finished | Advanced | TogetherDone | Ticked | Replaced
-QueueReply = Tracked | ContentsDone | SchedulesDone
+QueueResult = (
+    Enqueued
+    | ClaimedMany
+    | ItemsFinished
+    | TimersFired
+    | QueueTransactionDone
+    | ScheduleState
+    | ScheduleReplaced
+)
+QueueReply = ItemStatus | ItemsListed | SchedulesListed

@@ -5,51 +5,60 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import assert_never
 
-from raycons.machines.kv.claiming import Claiming
+from raycons.machines.kv.claiming import ClaimOperations
 from raycons.machines.kv.commands import Failed, Txn, TxnDone
-from raycons.machines.kv.coordination import Claimed, Deferring, Ended, Holding, PlainItem, Settled
+from raycons.machines.kv.coordination import (
+    ClaimState,
+    DeferredWrite,
+    FencedWrite,
+    ItemV2,
+    RetriedOrDiscarded,
+    Revoked,
+)
 from raycons.machines.kv.formats import AnyResult
 from raycons.machines.kv.mvcc.ranges import pairs_bytes
-from raycons.machines.kv.mvcc.versions import Versions
+from raycons.machines.kv.mvcc.versions import MvccStore
 from raycons.machines.kv.queues.messages import (
-    MOST_ITEMS,
-    Advance,
+    MAX_ITEMS,
     ClaimedMany,
     Enqueue,
     Enqueued,
-    Finish,
-    Finished,
+    FinishItems,
+    FireTimers,
+    ItemsFinished,
     QueueOperation,
     QueueStep,
-    Replaced,
+    QueueTransaction,
+    QueueTransactionDone,
     ResumeSchedule,
+    RetryOrDiscard,
+    ScheduleReplaced,
     SetSchedule,
-    SettleSome,
     StartSchedule,
     TakeMany,
     Tick,
-    Together,
-    TogetherDone,
     Unschedule,
     ids_needed,
 )
-from raycons.machines.kv.queues.schedules import Timetable
-from raycons.machines.kv.queues.supply import Supply, too_many
-from raycons.machines.kv.settings import invalid
-from raycons.machines.kv.transactions import succeeds
+from raycons.machines.kv.queues.schedules import ScheduleTable
+from raycons.machines.kv.queues.supply import ProducerOperations, too_many_failure
+from raycons.machines.kv.settings import invalid_failure
+from raycons.machines.kv.transactions import compares_hold
 
-Transact = Callable[[Txn | Holding | Deferring, int, int], AnyResult]  # with an id and the time
+Transact = Callable[
+    [Txn | FencedWrite | DeferredWrite, int, int], AnyResult
+]  # with an id and the time
 
 
 class QueueOperations:
-    """`transact` carries out the transaction of a `Together`."""
+    """`transact` carries out the transaction of a `QueueTransaction`."""
 
     def __init__(
         self,
-        versions: Versions,
-        supply: Supply,
-        claiming: Claiming,
-        timetable: Timetable,
+        versions: MvccStore,
+        supply: ProducerOperations,
+        claiming: ClaimOperations,
+        timetable: ScheduleTable,
         transact: Transact,
     ) -> None:
         self._versions = versions
@@ -63,11 +72,11 @@ class QueueOperations:
         match operation:
             case TakeMany():
                 return self._claiming.take_many(operation, id, time_us)
-            case Enqueue() | Finish() | SettleSome():
+            case Enqueue() | FinishItems() | RetryOrDiscard():
                 return self._refused(operation) or self._step(operation, id, time_us)
-            case Advance():
+            case FireTimers():
                 return self._supply.advance(time_us)
-            case Together():
+            case QueueTransaction():
                 return self._together(operation, id, time_us)
             case SetSchedule():
                 return self._timetable.set(operation, id, time_us, self._versions.command_term)
@@ -75,42 +84,44 @@ class QueueOperations:
                 resumed = self._timetable.resume(
                     operation, id, time_us, self._versions.command_term
                 )
-                return Ended(self._versions.revision, resumed)
+                return Revoked(self._versions.revision, resumed)
             case StartSchedule():
                 return self._timetable.start(operation, time_us, self._versions.command_term)
             case Unschedule():
-                return Ended(self._versions.revision, self._timetable.delete(operation))
+                return Revoked(self._versions.revision, self._timetable.delete(operation))
             case Tick():
                 return self._timetable.tick(operation, id, time_us)
             case _:
                 assert_never(operation)
 
     def _refused(self, step: QueueStep) -> Failed | None:
-        if isinstance(step, Finish):
+        if isinstance(step, FinishItems):
             return self._claiming.refused_finish(step)
         return self._supply.refused(step)
 
-    def _step(self, step: QueueStep, id: int, time_us: int) -> Enqueued | Finished | Settled:
+    def _step(
+        self, step: QueueStep, id: int, time_us: int
+    ) -> Enqueued | ItemsFinished | RetriedOrDiscarded:
         """Carry out a valid step, which cannot fail."""
         match step:
             case Enqueue():
                 return self._supply.enqueue(step, id, time_us)
-            case Finish():
+            case FinishItems():
                 return self._claiming.finish(step, time_us)
-            case SettleSome():
+            case RetryOrDiscard():
                 return self._supply.settle_some(step, time_us)
 
-    def _together(self, asked: Together, id: int, time_us: int) -> AnyResult:
+    def _together(self, asked: QueueTransaction, id: int, time_us: int) -> AnyResult:
         """All checks come before the transaction, which is the last thing that can fail."""
         txn: object = asked.operation
-        while isinstance(txn, Holding | Deferring):
+        while isinstance(txn, FencedWrite | DeferredWrite):
             txn = txn.operation
         if not isinstance(txn, Txn):
-            return invalid("steps on queues belong to a transaction")
+            return invalid_failure("steps on queues belong to a transaction")
         both = (*asked.then, *asked.otherwise)
-        if sum(map(ids_needed, both)) > MOST_ITEMS:
-            return too_many()
-        steps = asked.then if succeeds(self._versions, txn) else asked.otherwise
+        if sum(map(ids_needed, both)) > MAX_ITEMS:
+            return too_many_failure()
+        steps = asked.then if compares_hold(self._versions, txn) else asked.otherwise
         refused = next(filter(None, map(self._refused, both)), None) or self._refuse_unheld(steps)
         done = refused or self._transact(asked.operation, id, time_us)
         if not isinstance(done, TxnDone):
@@ -119,10 +130,10 @@ class QueueOperations:
         for step in steps:
             results.append(self._step(step, id, time_us))
             id += ids_needed(step)
-        return TogetherDone(done, tuple(results))
+        return QueueTransactionDone(done, tuple(results))
 
     def _refuse_unheld(self, steps: Sequence[QueueStep]) -> Failed | None:
-        finishes = (step for step in steps if isinstance(step, Finish))
+        finishes = (step for step in steps if isinstance(step, FinishItems))
         claims = tuple((step.lease, number) for step in finishes for number in step.numbers)
         return self._claiming.refuse_unheld(claims)
 
@@ -130,13 +141,13 @@ class QueueOperations:
 def items_bytes(result: AnyResult) -> int:
     """The size of the values in the result of such an operation."""
     match result:
-        case ClaimedMany(_, _, PlainItem(_, _, value), beside):
+        case ClaimedMany(_, _, ItemV2(_, _, value), beside):
             return len(value) + sum([len(item.value) for item in beside])
-        case Claimed(_, _, PlainItem(_, _, value)):
+        case ClaimState(_, _, ItemV2(_, _, value)):
             return len(value)
-        case Replaced(value=bytes(value)):
+        case ScheduleReplaced(value=bytes(value)):
             return len(value)
-        case TogetherDone(done):
+        case QueueTransactionDone(done):
             return pairs_bytes(done)
         case _:
             return 0

@@ -13,19 +13,19 @@ from collections import deque
 from collections.abc import Container, Iterator
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.queues.items import LAST_PLACE, PLACE_BYTES, PLAIN, stored_key
+from raycons.machines.kv.queues.items import ID_BYTES, MAX_ID, PLAIN, stored_key
 
 _CURRENT = Table.CURRENT
 _RANKED = b"\x31"
 _RANK_BYTES = 12
-_PLACES = LAST_PLACE + 1  # the ranks of one priority
+_ID_SPACE = MAX_ID + 1  # the ranks of one priority
 _FIRST, _END = -(2**95), 2**95 - 1  # no item has these ranks
 
 # How many free items a search reads at once, and how many ranks stay in memory. No result depends
 # on these.
 _LOOK_AHEAD = 256
 _LOOK_AHEAD_BYTES = 1 << 20
-_MOST_KEPT = 50_000
+_MAX_KEPT = 50_000
 
 
 def rank(place: int, priority: int) -> int:
@@ -34,7 +34,7 @@ def rank(place: int, priority: int) -> int:
     >>> rank(9, 1) < rank(3, 0) < rank(4, 0) < rank(1, -1)
     True
     """
-    return place - priority * _PLACES
+    return place - priority * _ID_SPACE
 
 
 def ranked_key(name: bytes, rank: int) -> bytes:
@@ -42,7 +42,7 @@ def ranked_key(name: bytes, rank: int) -> bytes:
     return stored_key(_RANKED, name) + (rank - _FIRST).to_bytes(_RANK_BYTES)
 
 
-class Order:
+class ReadyItems:
     """The first free items of one queue; `taken` has the places of those that are not free."""
 
     __slots__ = ("_name", "_ranks", "_state", "_taken", "_until")
@@ -58,14 +58,14 @@ class Order:
         """The place of the next item; None if none is free."""
         if not self._ranks and self._until < _END:
             self._look_ahead()
-        return self._ranks[0] % _PLACES if self._ranks else None
+        return self._ranks[0] % _ID_SPACE if self._ranks else None
 
     def first_of_each_priority(self) -> Iterator[int]:
         """The place of the first free item of each priority, from the highest down."""
         found = None if self.first() is None else self._ranks[0]
         while found is not None:
-            yield found % _PLACES
-            found = self._first_from(found - found % _PLACES + _PLACES)
+            yield found % _ID_SPACE
+            found = self._first_from(found - found % _ID_SPACE + _ID_SPACE)
 
     def _first_from(self, start: int) -> int | None:
         if self._ranks and start <= self._ranks[-1]:
@@ -73,7 +73,7 @@ class Order:
         if self._until == _END:
             return None
         stored = self._stored_from(max(start, self._until))
-        return next((rank for rank, _ in stored if rank % _PLACES not in self._taken), None)
+        return next((rank for rank, _ in stored if rank % _ID_SPACE not in self._taken), None)
 
     def remove_first(self) -> None:
         """The item that `first` has returned is no longer free."""
@@ -88,7 +88,7 @@ class Order:
             insort(ranks, rank)
         else:
             ranks.append(rank)
-        if len(ranks) > _MOST_KEPT:
+        if len(ranks) > _MAX_KEPT:
             self._until = ranks.pop()
 
     def remove(self, rank: int) -> None:
@@ -99,7 +99,7 @@ class Order:
     def _look_ahead(self) -> None:
         room_bytes = _LOOK_AHEAD_BYTES
         for rank, size_bytes in self._stored_from(self._until):
-            if rank % _PLACES in self._taken:
+            if rank % _ID_SPACE in self._taken:
                 continue
             self._ranks.append(rank)
             room_bytes -= size_bytes
@@ -112,11 +112,11 @@ class Order:
         """The ranks of free and taken items from `start` on, with the sizes of their records."""
         if start < 0:
             yield from self._ranked(start, 0)
-        if start < LAST_PLACE:
-            first, end = (stored_key(PLAIN, self._name, at) for at in (max(start, 0), LAST_PLACE))
+        if start < MAX_ID:
+            first, end = (stored_key(PLAIN, self._name, at) for at in (max(start, 0), MAX_ID))
             for key, stored in self._state.scan(_CURRENT, first, end):
-                yield int.from_bytes(key[-PLACE_BYTES:]), len(stored)
-        yield from self._ranked(max(start, _PLACES), _END)
+                yield int.from_bytes(key[-ID_BYTES:]), len(stored)
+        yield from self._ranked(max(start, _ID_SPACE), _END)
 
     def _ranked(self, start: int, end: int) -> Iterator[tuple[int, int]]:
         bounds = ranked_key(self._name, start), ranked_key(self._name, end)

@@ -22,38 +22,38 @@ from raycons.machines.contract import State, Table
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.queues.items import stored_key
 from raycons.machines.kv.queues.messages import (
-    MOST_ITEMS,
+    MAX_ITEMS,
     Enqueue,
-    Replaced,
+    EnqueueOptions,
     ReplaceSchedule,
     ResumeSchedule,
-    Scheduled,
-    SchedulesDone,
+    ScheduleReplaced,
+    ScheduleRow,
+    SchedulesListed,
+    ScheduleState,
     SetSchedule,
     StartSchedule,
-    Terms,
     Tick,
-    Ticked,
     Unschedule,
 )
-from raycons.machines.kv.queues.supply import Supply, too_many
-from raycons.machines.kv.settings import invalid
+from raycons.machines.kv.queues.supply import ProducerOperations, too_many_failure
+from raycons.machines.kv.settings import invalid_failure
 
 _CURRENT = Table.CURRENT
 _SCHEDULE = b"\x34"
 _VALUE = _AFTER_SCHEDULES = b"\x35"
 
 # All schedules fit into one answer. Part of the log's format.
-MOST_SCHEDULES = 2000
-MOST_TEXT_BYTES = 1024  # of a schedule's queue, name and rule together
-MOST_TICKED_BYTES = 1 << 20  # the ticks of one operation end with the value that reaches this
+MAX_SCHEDULES = 2000
+MAX_TEXT_BYTES = 1024  # of a schedule's queue, name and rule together
+MAX_TICKED_BYTES = 1 << 20  # the ticks of one operation end with the value that reaches this
 
 # Precedes the stored rule of a paused schedule. To `SetSchedule` that is another rule in every
 # release, so the schedule resumes without the ticks that it has missed.
 _PAUSED = b"paused "
 
 
-class _Provisional(msgspec.Struct, array_like=True):
+class _ProvisionalStart(msgspec.Struct, array_like=True):
     """What is needed to correct the start of a schedule."""
 
     set_us: int  # the replicated time of the start
@@ -69,8 +69,8 @@ class _Schedule(msgspec.Struct, array_like=True):
     id: int
     rule: bytes
     last_us: int
-    terms: Terms
-    provisional: _Provisional | None = None
+    terms: EnqueueOptions
+    provisional: _ProvisionalStart | None = None
 
     def stored(self) -> bytes:
         """Its record, which is that of format 4 unless its start is provisional."""
@@ -79,14 +79,14 @@ class _Schedule(msgspec.Struct, array_like=True):
     def restart(self, since_us: int, time_us: int, term: int) -> None:
         """Skip the ticks up to a provisional time."""
         earliest_us = self.provisional.earliest_us if self.provisional else self.last_us
-        self.provisional = _Provisional(time_us, earliest_us, term)
+        self.provisional = _ProvisionalStart(time_us, earliest_us, term)
         self.last_us = max(earliest_us, since_us)
 
-    def listed(self) -> Scheduled:
+    def listed(self) -> ScheduleRow:
         """The schedule in a listing."""
         rule = self.rule.removeprefix(_PAUSED)
         set_us = self.provisional.set_us if self.provisional else None
-        return Scheduled(
+        return ScheduleRow(
             self.queue, self.name, self.id, rule, self.last_us, rule != self.rule, set_us
         )
 
@@ -94,7 +94,7 @@ class _Schedule(msgspec.Struct, array_like=True):
 _decode = msgspec.msgpack.Decoder(_Schedule).decode
 
 
-def paused(key: bytes, record: bytes) -> bytes:
+def pause_record(key: bytes, record: bytes) -> bytes:
     """A record of a backup for a copy whose schedules are paused; others stay as they are."""
     if not key.startswith(_SCHEDULE):
         return record
@@ -103,10 +103,10 @@ def paused(key: bytes, record: bytes) -> bytes:
     return schedule.stored()
 
 
-class Timetable:
+class ScheduleTable:
     """All schedules of a group."""
 
-    def __init__(self, state: State, supply: Supply) -> None:
+    def __init__(self, state: State, supply: ProducerOperations) -> None:
         self._state = state
         self._supply = supply
         self._schedules: dict[tuple[bytes, bytes], _Schedule] = {}
@@ -117,19 +117,21 @@ class Timetable:
         found = (_decode(row) for _, row in self._state.scan(_CURRENT, _SCHEDULE, _AFTER_SCHEDULES))
         self._schedules = {(each.queue, each.name): each for each in found}
 
-    def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> Ticked | Failed:
+    def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> ScheduleState | Failed:
         """Add or replace a schedule."""
         refused = self._supply.refused(Enqueue(asked.queue, (asked.value,), (), asked.terms))
         if refused is not None:
             return refused
-        if len(asked.queue) + len(asked.name) + len(asked.rule) > MOST_TEXT_BYTES:
-            return invalid(
+        if len(asked.queue) + len(asked.name) + len(asked.rule) > MAX_TEXT_BYTES:
+            return invalid_failure(
                 f"the queue's name, the schedule's name and its rule have more than"
-                f" {MOST_TEXT_BYTES} bytes together"
+                f" {MAX_TEXT_BYTES} bytes together"
             )
         old = self._schedules.get((asked.queue, asked.name))
-        if old is None and len(self._schedules) >= MOST_SCHEDULES:
-            return invalid(f"there are {MOST_SCHEDULES} schedules, which is the limit; cancel some")
+        if old is None and len(self._schedules) >= MAX_SCHEDULES:
+            return invalid_failure(
+                f"there are {MAX_SCHEDULES} schedules, which is the limit; cancel some"
+            )
         new = _Schedule(asked.queue, asked.name, id, asked.rule, 0, asked.terms)
         if old is not None:
             new.last_us, new.provisional = old.last_us, old.provisional
@@ -139,11 +141,11 @@ class Timetable:
             else:
                 new.last_us = max(old.last_us, asked.since_us) if old else asked.since_us
                 new.provisional = None
-        ticked = Ticked(id, new.last_us, time_us)
+        ticked = ScheduleState(id, new.last_us, time_us)
         if old is not None and isinstance(asked, ReplaceSchedule):
             value = self._state.get(_CURRENT, _key(_VALUE, old))
             other = None if value == asked.value else value
-            ticked = Replaced(id, new.last_us, time_us, old.listed().rule, other)
+            ticked = ScheduleReplaced(id, new.last_us, time_us, old.listed().rule, other)
         self._schedules[asked.queue, asked.name] = new
         self._save(new)
         self._state.put(_CURRENT, _key(_VALUE, new), asked.value)
@@ -161,17 +163,17 @@ class Timetable:
         self._changed = True
         return True
 
-    def start(self, asked: StartSchedule, time_us: int, term: int) -> Ticked:
+    def start(self, asked: StartSchedule, time_us: int, term: int) -> ScheduleState:
         """Correct a provisional start."""
         schedule = self._schedules.get((asked.queue, asked.name))
         if schedule is None:
-            return Ticked(0, 0, time_us)
+            return ScheduleState(0, 0, time_us)
         if schedule.provisional and schedule.id == asked.id:
             if term == schedule.provisional.term or asked.since_us < schedule.last_us:
                 schedule.last_us = max(schedule.provisional.earliest_us, asked.since_us)
             schedule.provisional = None
             self._save(schedule)
-        return Ticked(schedule.id, schedule.last_us, time_us)
+        return ScheduleState(schedule.id, schedule.last_us, time_us)
 
     def delete(self, asked: Unschedule) -> bool:
         """Delete a schedule; returns whether it existed."""
@@ -182,31 +184,31 @@ class Timetable:
             self._changed = True
         return old is not None
 
-    def tick(self, asked: Tick, first: int, time_us: int) -> Ticked | Failed:
+    def tick(self, asked: Tick, first: int, time_us: int) -> ScheduleState | Failed:
         """Put the items of new ticks; if they are large, only those of the first ones."""
-        if len(asked.ticks_us) > MOST_ITEMS:
-            return too_many()
+        if len(asked.ticks_us) > MAX_ITEMS:
+            return too_many_failure()
         schedule = self._schedules.get((asked.queue, asked.name))
         if schedule is None:
-            return Ticked(0, 0, time_us)
+            return ScheduleState(0, 0, time_us)
         new = sorted({tick_us for tick_us in asked.ticks_us if tick_us > schedule.last_us})
         if new and schedule.id == asked.id and not 0 < asked.until_us < time_us:
             value = self._state.get(_CURRENT, _key(_VALUE, schedule)) or b""
-            del new[1 + MOST_TICKED_BYTES // (1 + len(value)) :]
+            del new[1 + MAX_TICKED_BYTES // (1 + len(value)) :]
             items = Enqueue(asked.queue, (value,) * len(new), (), schedule.terms)
             self._supply.enqueue(items, first, time_us, new)
             schedule.last_us, schedule.provisional = new[-1], None
             self._save(schedule)
-        return Ticked(schedule.id, schedule.last_us, time_us)
+        return ScheduleState(schedule.id, schedule.last_us, time_us)
 
     def take_changed(self) -> bool:
         """Whether a schedule was set or deleted since the last call."""
         changed, self._changed = self._changed, False
         return changed
 
-    def listing(self) -> SchedulesDone:
+    def listing(self) -> SchedulesListed:
         """All schedules."""
-        return SchedulesDone(tuple(each.listed() for _, each in sorted(self._schedules.items())))
+        return SchedulesListed(tuple(each.listed() for _, each in sorted(self._schedules.items())))
 
     def _save(self, schedule: _Schedule) -> None:
         self._state.put(_CURRENT, _key(_SCHEDULE, schedule), schedule.stored())

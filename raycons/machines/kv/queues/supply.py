@@ -6,67 +6,67 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from raycons.machines.kv import coordination
-from raycons.machines.kv.additions import PushOnce
-from raycons.machines.kv.claims import Claims
+from raycons.machines.kv.additions import PushDeduplicated
+from raycons.machines.kv.claims import ClaimTable
 from raycons.machines.kv.commands import Failed
 from raycons.machines.kv.coordination import (
-    Aside,
-    AsideDone,
-    Length,
-    Lengths,
-    LengthsDone,
+    DeadLetters,
+    GetQueueLengths,
+    ListDeadLetters,
     Push,
     Pushed,
-    Settle,
-    Settled,
+    QueueLength,
+    QueueLengths,
+    RetriedOrDiscarded,
+    RetryOrDiscardAll,
 )
-from raycons.machines.kv.queues.items import LAST_PLACE, Item
+from raycons.machines.kv.queues.items import MAX_ID, StoredItem
 from raycons.machines.kv.queues.messages import (
-    LONGEST_US,
-    MOST_ITEMS,
-    MOST_PRIORITY,
-    Advanced,
-    Contents,
-    ContentsDone,
+    MAX_ITEMS,
+    MAX_PRIORITY,
+    MAX_US,
     Enqueue,
     Enqueued,
-    Listed,
-    SettleSome,
-    Stage,
-    Terms,
-    Track,
-    Tracked,
+    EnqueueOptions,
+    GetItemState,
+    ItemRow,
+    ItemsListed,
+    ItemState,
+    ItemStatus,
+    ListItems,
+    RetryOrDiscard,
+    TimersFired,
 )
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure, validate_name
 
-_MOST_SETTLED = 256  # the most items that one `Settle` moves. Part of the log's format
-_LONGEST_NAME = 2**16 - 1  # that a stored key can have, in bytes
-_PLAIN = Terms()
+_MAX_RETRIED = 256  # the most items that one `RetryOrDiscardAll` moves. Part of the log's format
+_MAX_NAME = 2**16 - 1  # that a stored key can have, in bytes
+_PLAIN = EnqueueOptions()
 
-_MOST_SHOWN = 100
-_MOST_SHOWN_BYTES = 1 << 20
+_MAX_LISTED = 100
+_MAX_LISTED_BYTES = 1 << 20
 
 
-class Supply:
+class ProducerOperations:
     """The operations on a group's queues that need no claim."""
 
-    def __init__(self, queues: Queues, claims: Claims, settings: KeyValueSettings) -> None:
+    def __init__(self, queues: QueueTable, claims: ClaimTable, settings: KeyValueSettings) -> None:
         self._queues = queues
         self._claims = claims
         self._settings = settings
 
     # --- putting ----------------------------------------------------------------------------------
 
-    def push(self, asked: Push | PushOnce, place: int, time_us: int) -> Pushed | Failed:
+    def push(self, asked: Push | PushDeduplicated, place: int, time_us: int) -> Pushed | Failed:
         """Add an item, and grant it to the first claim that waits."""
-        name, keys = asked.name, (asked.key,) if isinstance(asked, PushOnce) else ()
+        name, keys = asked.name, (asked.key,) if isinstance(asked, PushDeduplicated) else ()
         refused = self.refused(Enqueue(name, (asked.value,), keys))
         if refused is not None:
             return refused
         if keys and self._queues.first_with(name, keys[0], 0, time_us) is not None:
             return Pushed(0)
-        self._queues.push(name, place, Item(0, asked.value, *keys))
+        self._queues.push(name, place, StoredItem(0, asked.value, *keys))
         self._claims.supplied(name, time_us)
         return Pushed(place)
 
@@ -88,47 +88,47 @@ class Supply:
             if earlier is not None:
                 known.append((position, earlier))
                 continue
-            item = Item(0, value, key, terms.priority, due_us, expires_us, terms.keep_us)
+            item = StoredItem(0, value, key, terms.priority, due_us, expires_us, terms.keep_us)
             if ticks_us:
                 item.tick_us = ticks_us[position]
             queues.push(name, place, item)
         self._claims.supplied(name, time_us)
         return Enqueued(first, tuple(known))
 
-    def refused(self, asked: Enqueue | SettleSome) -> Failed | None:
+    def refused(self, asked: Enqueue | RetryOrDiscard) -> Failed | None:
         """The reason why an operation is invalid, or None."""
         settings = self._settings
-        refused = refused_name(settings, asked.name)
+        refused = validate_name(settings, asked.name)
         if refused is not None:
             return refused
         items = asked.values if isinstance(asked, Enqueue) else asked.places
-        if len(items) > MOST_ITEMS:
-            return too_many()
-        if isinstance(asked, SettleSome):
-            return _refused_places(asked.name, asked.places)
+        if len(items) > MAX_ITEMS:
+            return too_many_failure()
+        if isinstance(asked, RetryOrDiscard):
+            return _validate_ids(asked.name, asked.places)
         size_bytes = max(map(len, asked.values), default=0)
         if size_bytes > settings.max_value_bytes:
-            return invalid(
+            return invalid_failure(
                 f"the item has {size_bytes} bytes; at most {settings.max_value_bytes} are allowed"
             )
         if not all(0 < len(key) <= settings.max_key_bytes for key in asked.keys):
-            return invalid(f"an item's key has 1 to {settings.max_key_bytes} bytes")
+            return invalid_failure(f"an item's key has 1 to {settings.max_key_bytes} bytes")
         if asked.keys and len(asked.keys) != len(items):
-            return invalid("either each item has a key, or none")
-        return _refused_terms(asked.terms)
+            return invalid_failure("either each item has a key, or none")
+        return _validate_options(asked.terms)
 
     # --- items that nobody has --------------------------------------------------------------------
 
-    def settle(self, asked: Settle, time_us: int) -> Settled | Failed:
+    def settle(self, asked: RetryOrDiscardAll, time_us: int) -> RetriedOrDiscarded | Failed:
         """Return the first items that were set aside, or delete them."""
-        refused = _refused_places(asked.name, ())
+        refused = _validate_ids(asked.name, ())
         if refused is not None:
             return refused
-        first = islice(self._queues.aside(asked.name, 0), _MOST_SETTLED)
+        first = islice(self._queues.aside(asked.name, 0), _MAX_RETRIED)
         places = tuple(place for place, _, _ in first)
-        return self.settle_some(SettleSome(asked.name, places, asked.retry), time_us)
+        return self.settle_some(RetryOrDiscard(asked.name, places, asked.retry), time_us)
 
-    def settle_some(self, asked: SettleSome, time_us: int) -> Settled:
+    def settle_some(self, asked: RetryOrDiscard, time_us: int) -> RetriedOrDiscarded:
         """Return items that were set aside, or delete items that are not taken."""
         name, queues = asked.name, self._queues
         if asked.retry:
@@ -136,14 +136,14 @@ class Supply:
         else:
             settled = sum(queues.discard(name, place, time_us) for place in asked.places)
         self._claims.supplied(name, time_us)
-        return Settled(settled)
+        return RetriedOrDiscarded(settled)
 
-    def advance(self, time_us: int) -> Advanced:
+    def advance(self, time_us: int) -> TimersFired:
         """Handle timers that are due, and grant the items that become free."""
         names = self._queues.advance(time_us)
         for name in dict.fromkeys(names):
             self._claims.supplied(name, time_us)
-        return Advanced(len(names))
+        return TimersFired(len(names))
 
     # --- questions --------------------------------------------------------------------------------
 
@@ -155,31 +155,31 @@ class Supply:
         self._queues.settled = []
         return settled
 
-    def lengths(self, asked: Lengths) -> LengthsDone:
+    def lengths(self, asked: GetQueueLengths) -> QueueLengths:
         """The lengths of queues with a prefix."""
         names = self._queues.names(asked.prefix)
-        return LengthsDone(tuple(Length(name, *self._queues.sizes(name)) for name in names))
+        return QueueLengths(tuple(QueueLength(name, *self._queues.sizes(name)) for name in names))
 
-    def aside(self, asked: Aside) -> AsideDone | Failed:
+    def aside(self, asked: ListDeadLetters) -> DeadLetters | Failed:
         """A part of the items that were set aside."""
-        found = self.contents(Contents(asked.name, asked.after, only_aside=True))
+        found = self.contents(ListItems(asked.name, asked.after, only_aside=True))
         if isinstance(found, Failed):
             return found
         items = (coordination.Item(each.place, each.deliveries, each.value) for each in found.items)
-        return AsideDone(tuple(items))
+        return DeadLetters(tuple(items))
 
-    def contents(self, asked: Contents) -> ContentsDone | Failed:
+    def contents(self, asked: ListItems) -> ItemsListed | Failed:
         """A part of a queue's items."""
-        refused = _refused_places(asked.name, (asked.after,))
+        refused = _validate_ids(asked.name, (asked.after,))
         if refused is not None:
             return refused
         find = self._queues.aside if asked.only_aside else self._queues.contents
         shown = []
-        room_bytes = _MOST_SHOWN_BYTES
-        for place, stage, item in islice(find(asked.name, asked.after), _MOST_SHOWN):
+        room_bytes = _MAX_LISTED_BYTES
+        for place, stage, item in islice(find(asked.name, asked.after), _MAX_LISTED):
             value, key = item.value, item.key
             shown.append(
-                Listed(
+                ItemRow(
                     place,
                     stage,
                     item.deliveries,
@@ -193,34 +193,38 @@ class Supply:
             room_bytes -= len(value) + len(key)
             if room_bytes < 0:
                 break
-        return ContentsDone(tuple(shown))
+        return ItemsListed(tuple(shown))
 
-    def track(self, asked: Track) -> Tracked | Failed:
+    def track(self, asked: GetItemState) -> ItemStatus | Failed:
         """Where an item is, or how it has ended."""
-        refused = _refused_places(asked.name, (asked.place,))
+        refused = _validate_ids(asked.name, (asked.place,))
         if refused is not None:
             return refused
         found = self._queues.find(asked.name, asked.place)
         if found is not None:
-            return Tracked(found[0], None, found[1].error)
+            return ItemStatus(found[0], None, found[1].error)
         end = self._queues.end(asked.name, asked.place)
-        return Tracked(Stage.UNKNOWN) if end is None else Tracked(end.stage, end.result, end.error)
+        return (
+            ItemStatus(ItemState.UNKNOWN)
+            if end is None
+            else ItemStatus(end.stage, end.result, end.error)
+        )
 
 
-def too_many() -> Failed:
+def too_many_failure() -> Failed:
     """The answer to an operation with too many items."""
-    return invalid(f"one operation is about {MOST_ITEMS} items of queues at most")
+    return invalid_failure(f"one operation is about {MAX_ITEMS} items of queues at most")
 
 
-def _refused_places(name: bytes, places: Iterable[int]) -> Failed | None:
-    if len(name) > _LONGEST_NAME or not all(0 <= place < LAST_PLACE for place in places):
-        return invalid("no queue has this name, or no item this place")
+def _validate_ids(name: bytes, places: Iterable[int]) -> Failed | None:
+    if len(name) > _MAX_NAME or not all(0 <= place < MAX_ID for place in places):
+        return invalid_failure("no queue has this name, or no item this place")
     return None
 
 
-def _refused_terms(terms: Terms) -> Failed | None:
-    if abs(terms.priority) > MOST_PRIORITY:
-        return invalid(f"a priority is between -{MOST_PRIORITY} and {MOST_PRIORITY}")
-    if not all(0 <= us <= LONGEST_US for us in (terms.after_us, terms.expires_us, terms.keep_us)):
-        return invalid(f"the times of an item are between 0 and {LONGEST_US} microseconds")
+def _validate_options(terms: EnqueueOptions) -> Failed | None:
+    if abs(terms.priority) > MAX_PRIORITY:
+        return invalid_failure(f"a priority is between -{MAX_PRIORITY} and {MAX_PRIORITY}")
+    if not all(0 <= us <= MAX_US for us in (terms.after_us, terms.expires_us, terms.keep_us)):
+        return invalid_failure(f"the times of an item are between 0 and {MAX_US} microseconds")
     return None

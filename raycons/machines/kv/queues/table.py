@@ -20,33 +20,33 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from raycons.machines.contract import State, Table
-from raycons.machines.kv.claim_records import Held
+from raycons.machines.kv.claim_records import StoredClaim
 from raycons.machines.kv.queues.items import (
-    ASIDE,
+    DEAD_LETTER,
     ENDED,
-    LAST_PLACE,
-    PLACE_BYTES,
+    ID_BYTES,
+    MAX_ID,
     PLAIN,
     SPECIAL,
-    End,
-    Item,
-    Sizes,
+    ItemOutcome,
+    QueueCounts,
+    StoredItem,
     plain_records,
-    read_end,
+    read_counts,
     read_item,
-    read_sizes,
+    read_outcome,
     stored_key,
 )
-from raycons.machines.kv.queues.known import KnownKeys
-from raycons.machines.kv.queues.messages import Stage
-from raycons.machines.kv.queues.order import Order, rank, ranked_key
-from raycons.machines.kv.queues.timers import Timers
+from raycons.machines.kv.queues.known import IdempotencyKeys
+from raycons.machines.kv.queues.messages import ItemState
+from raycons.machines.kv.queues.order import ReadyItems, rank, ranked_key
+from raycons.machines.kv.queues.timers import ItemTimers
 
 _CURRENT = Table.CURRENT
 
 # Part of the log's format.
-_MOST_TIMED = 512  # timers and expired items that one command handles
-_MOST_TIMED_BYTES = 4 << 20  # of the items that it reads for them
+_MAX_TIMED = 512  # timers and expired items that one command handles
+_MAX_TIMED_BYTES = 4 << 20  # of the items that it reads for them
 _END_GRAIN_US = 1_000_000  # the ends of one second are deleted together
 
 _MAX_PRIORITIES = 16  # in which `oldest_free` looks
@@ -58,26 +58,28 @@ class _Queue:
 
     __slots__ = ("name", "order", "plain", "released_us", "sizes", "taken")
 
-    def __init__(self, state: State, name: bytes, sizes: Sizes) -> None:
+    def __init__(self, state: State, name: bytes, sizes: QueueCounts) -> None:
         self.name = name
         self.sizes = sizes
         self.plain = stored_key(PLAIN, name)
-        self.taken: dict[int, Item] = {}  # by place; never iterated
+        self.taken: dict[int, StoredItem] = {}  # by place; never iterated
         self.released_us = 0  # when a claim on an item last ended, as far as this process has seen
-        self.order = Order(state, name, self.taken, empty=not sizes.items)
+        self.order = ReadyItems(state, name, self.taken, empty=not sizes.items)
 
 
-class Queues:
-    """All queues of a group. The caller grants the items that become free (`Claims.supplied`)."""
+class QueueTable:
+    """All queues of a group. The caller grants the items that become free
+    (`ClaimTable.supplied`).
+    """
 
     def __init__(self, state: State) -> None:
         self._state = state
         self.command_format = 0  # of the present command
-        self._free_us = 0  # the `Item.free_us` of items that the present command frees
+        self._free_us = 0  # the `StoredItem.free_us` of items that the present command frees
         self.items_done = 0  # since this process started
-        self.timers = Timers(state)
+        self.timers = ItemTimers(state)
         self.settled: list[int] = []  # the places of items that this command ended or set aside
-        self._known = KnownKeys(state)
+        self._known = IdempotencyKeys(state)
         self._queues: dict[bytes, _Queue] = {}
         self._names: set[bytes] | None = None  # of all queues, once somebody has asked for them
         self._resized: dict[bytes, _Queue] = {}  # by this command
@@ -122,23 +124,23 @@ class Queues:
 
     # --- reading ----------------------------------------------------------------------------------
 
-    def held(self, name: bytes, place: int) -> Item:
+    def held(self, name: bytes, place: int) -> StoredItem:
         """An item that is taken."""
         return self._queues[name].taken[place]
 
-    def find(self, name: bytes, place: int) -> tuple[Stage, Item] | None:
+    def find(self, name: bytes, place: int) -> tuple[ItemState, StoredItem] | None:
         """An item that has not left its queue."""
         queue = self._queue(name)
         item = self._read(queue, place)
         if item is not None:
-            return _stage(queue, place, item), item
-        stored = self._state.get(_CURRENT, stored_key(ASIDE, name, place))
-        return None if stored is None else (Stage.ASIDE, read_item(stored))
+            return _item_state(queue, place, item), item
+        stored = self._state.get(_CURRENT, stored_key(DEAD_LETTER, name, place))
+        return None if stored is None else (ItemState.ASIDE, read_item(stored))
 
-    def end(self, name: bytes, place: int) -> End | None:
+    def end(self, name: bytes, place: int) -> ItemOutcome | None:
         """How an item has left its queue, while that is kept."""
         stored = self._state.get(_CURRENT, stored_key(ENDED, name, place))
-        return None if stored is None else read_end(stored)
+        return None if stored is None else read_outcome(stored)
 
     def sizes(self, name: bytes) -> tuple[int, int, int, int]:
         """The numbers of free, taken, set-aside and delayed items."""
@@ -169,7 +171,7 @@ class Queues:
         return sorted(found, key=lambda name: (len(name), name))
 
     def _stored_names(self) -> Iterator[bytes]:
-        start, end = PLAIN, ASIDE
+        start, end = PLAIN, DEAD_LETTER
         while True:
             first = next(iter(self._state.scan(_CURRENT, start, end)), None)
             if first is None:
@@ -177,24 +179,26 @@ class Queues:
             key, _ = first
             name = key[3 : 3 + int.from_bytes(key[1:3])]
             yield name
-            start = stored_key(PLAIN, name, LAST_PLACE) + b"\0"
+            start = stored_key(PLAIN, name, MAX_ID) + b"\0"
 
-    def aside(self, name: bytes, after: int) -> Iterator[tuple[int, Stage, Item]]:
+    def aside(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
         """The items that were set aside, in places above `after`."""
-        return ((place, Stage.ASIDE, item) for place, item in self._scan(ASIDE, name, after))
+        return (
+            (place, ItemState.ASIDE, item) for place, item in self._scan(DEAD_LETTER, name, after)
+        )
 
-    def contents(self, name: bytes, after: int) -> Iterator[tuple[int, Stage, Item]]:
+    def contents(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
         """All items in places above `after`, by place."""
         queue = self._queue(name)
         present = (
-            ((place, _stage(queue, place, item), item) for place, item in found)
+            ((place, _item_state(queue, place, item), item) for place, item in found)
             for found in (self._scan(PLAIN, name, after), self._scan(SPECIAL, name, after))
         )
         return heapq.merge(*present, self.aside(name, after))
 
     # --- putting and taking -----------------------------------------------------------------------
 
-    def push(self, name: bytes, place: int, item: Item) -> None:
+    def push(self, name: bytes, place: int, item: StoredItem) -> None:
         """Add an item; `place` is higher than all others."""
         item.free_us = self._free_us
         self._enter(self._queue(name), place, item)
@@ -203,7 +207,7 @@ class Queues:
         """As `push` for consecutive places, but faster, for items that are only values."""
         queue, places = self._queue(name), range(first, first + len(values))
         self._queues[name] = self._resized[name] = queue
-        keys = [queue.plain + place.to_bytes(PLACE_BYTES) for place in places]
+        keys = [queue.plain + place.to_bytes(ID_BYTES) for place in places]
         records = plain_records(values, self._free_us)
         self._state.put_all(_CURRENT, dict(zip(keys, records, strict=True)))
         queue.sizes.items += len(values)
@@ -211,10 +215,10 @@ class Queues:
             queue.order.add(place)
 
     def first_with(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
-        """As `KnownKeys.add`."""
+        """As `IdempotencyKeys.add`."""
         return self._known.add(name, key, place, time_us)
 
-    def first_free(self, name: bytes, time_us: int) -> tuple[int, Item] | None:
+    def first_free(self, name: bytes, time_us: int) -> tuple[int, StoredItem] | None:
         """The item that `take` would return, with its place; deletes expired ones before it."""
         return self._first_free(self._queue(name), time_us)
 
@@ -233,10 +237,10 @@ class Queues:
 
     def take_fresh(
         self, name: bytes, most: int, room_bytes: int, time_us: int
-    ) -> list[tuple[int, Item]]:
+    ) -> list[tuple[int, StoredItem]]:
         """Take the first free items, until one was returned before, or they fill the room."""
         queue = self._queue(name)
-        taken: list[tuple[int, Item]] = []
+        taken: list[tuple[int, StoredItem]] = []
         while len(taken) < most and room_bytes > 0:
             first = self._first_free(queue, time_us)
             if first is None or first[1].deliveries:
@@ -250,18 +254,18 @@ class Queues:
             self._changed.add(name)
         return taken
 
-    def _first_free(self, queue: _Queue, time_us: int) -> tuple[int, Item] | None:
+    def _first_free(self, queue: _Queue, time_us: int) -> tuple[int, StoredItem] | None:
         while (place := queue.order.first()) is not None:
             item = self._read(queue, place)
             assert item is not None
             if not 0 < item.expires_us <= time_us:
                 return place, item
             if not self._may_time():
-                return None  # its timer is due, so an `Advance` follows
+                return None  # its timer is due, so an `FireTimers` follows
             self._timed += 1
             self._timed_bytes += len(item.value)
             self._leave(queue, place, item)
-            self._ended(queue, place, item, Stage.EXPIRED, time_us)
+            self._ended(queue, place, item, ItemState.EXPIRED, time_us)
         return None
 
     # --- the end of a claim -----------------------------------------------------------------------
@@ -271,7 +275,7 @@ class Queues:
         queue = self._queues[name]
         item = queue.taken[place]
         self._leave(queue, place, item)
-        self._ended(queue, place, item, Stage.DONE, time_us, result)
+        self._ended(queue, place, item, ItemState.DONE, time_us, result)
         queue.released_us = time_us
         self.items_done += 1
 
@@ -282,7 +286,7 @@ class Queues:
         self._leave(queue, place, item)
         self._enter(queue, place, item)
 
-    def give_back(self, held: Held, error: str, time_us: int) -> None:
+    def give_back(self, held: StoredClaim, error: str, time_us: int) -> None:
         """Free the item of a claim, now or after a delay, or set it aside."""
         queue, place = self._queues[held.name], held.item
         item = queue.taken[place]
@@ -291,7 +295,7 @@ class Queues:
         item.deliveries += 1
         item.error = error
         if held.most_deliveries and item.deliveries >= held.most_deliveries:
-            self._state.put(_CURRENT, stored_key(ASIDE, queue.name, place), item.stored())
+            self._state.put(_CURRENT, stored_key(DEAD_LETTER, queue.name, place), item.stored())
             queue.sizes.aside += 1
             self.settled.append(place)
             return
@@ -302,7 +306,7 @@ class Queues:
 
     def take_back(self, name: bytes, place: int) -> bool:
         """Undo `give_back`, unless the item has left its queue; returns whether it did."""
-        item = self._remove(name, place, (Stage.FREE, Stage.DELAYED, Stage.ASIDE))
+        item = self._remove(name, place, (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE))
         if item is None:
             return False
         item.deliveries = max(0, item.deliveries - 1)  # `retry` may have reset it
@@ -317,7 +321,7 @@ class Queues:
 
     def retry(self, name: bytes, place: int) -> bool:
         """Free an item that was set aside, and reset its deliveries; returns whether it was."""
-        item = self._remove(name, place, (Stage.ASIDE,))
+        item = self._remove(name, place, (ItemState.ASIDE,))
         if item is not None:
             item.deliveries, item.free_us = 0, self._free_us
             self._enter(self._queues[name], place, item)
@@ -325,15 +329,15 @@ class Queues:
 
     def discard(self, name: bytes, place: int, time_us: int) -> bool:
         """Delete an item, unless it is taken; returns whether it did."""
-        item = self._remove(name, place, (Stage.FREE, Stage.DELAYED, Stage.ASIDE))
+        item = self._remove(name, place, (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE))
         if item is not None:
-            self._ended(self._queues[name], place, item, Stage.DISCARDED, time_us)
+            self._ended(self._queues[name], place, item, ItemState.DISCARDED, time_us)
         return item is not None
 
     def advance(self, time_us: int) -> list[bytes]:
         """Handle the first timers that are due; returns the name of the queue for each."""
         names = []
-        for due_us, name, place in self.timers.due(time_us, _MOST_TIMED - self._timed):
+        for due_us, name, place in self.timers.due(time_us, _MAX_TIMED - self._timed):
             if not self._may_time():
                 break
             self._timed += 1
@@ -353,17 +357,17 @@ class Queues:
             return  # if it returns, it gets another timer
         self._leave(queue, place, item)
         if 0 < item.expires_us <= time_us:
-            self._ended(queue, place, item, Stage.EXPIRED, time_us)
+            self._ended(queue, place, item, ItemState.EXPIRED, time_us)
         else:
             item.due_us, item.free_us = 0, self._free_us
             self._enter(queue, place, item)
 
     def _may_time(self) -> bool:
-        return self._timed < _MOST_TIMED and self._timed_bytes < _MOST_TIMED_BYTES
+        return self._timed < _MAX_TIMED and self._timed_bytes < _MAX_TIMED_BYTES
 
     # --- the state --------------------------------------------------------------------------------
 
-    def _enter(self, queue: _Queue, place: int, item: Item) -> None:
+    def _enter(self, queue: _Queue, place: int, item: StoredItem) -> None:
         """Store an item as free, or as delayed."""
         name = queue.name
         self._queues[name] = self._resized[name] = queue
@@ -380,7 +384,7 @@ class Queues:
             self._state.put(_CURRENT, ranked_key(name, place), b"")
         queue.order.add(place)
 
-    def _leave(self, queue: _Queue, place: int, item: Item) -> None:
+    def _leave(self, queue: _Queue, place: int, item: StoredItem) -> None:
         """Undo `_enter`; the item may be taken by now."""
         name = queue.name
         self._resized[name] = queue
@@ -397,14 +401,14 @@ class Queues:
         if queue.taken.pop(place, None) is None:
             queue.order.remove(rank(place, item.priority))
 
-    def _remove(self, name: bytes, place: int, stages: tuple[Stage, ...]) -> Item | None:
+    def _remove(self, name: bytes, place: int, stages: tuple[ItemState, ...]) -> StoredItem | None:
         """Take an item out of the state, if it is in one of these stages."""
         found = self.find(name, place)
         if found is None or found[0] not in stages:
             return None
         queue, (stage, item) = self._queues[name], found
-        if stage is Stage.ASIDE:
-            self._state.delete(_CURRENT, stored_key(ASIDE, name, place))
+        if stage is ItemState.ASIDE:
+            self._state.delete(_CURRENT, stored_key(DEAD_LETTER, name, place))
             queue.sizes.aside -= 1
             self._resized[name] = queue
         else:
@@ -415,19 +419,19 @@ class Queues:
         self,
         queue: _Queue,
         place: int,
-        item: Item,
-        stage: Stage,
+        item: StoredItem,
+        stage: ItemState,
         time_us: int,
         result: bytes | None = None,
     ) -> None:
         """Note that an item has left its queue for good."""
         self.settled.append(place)
-        if item.key and stage is not Stage.DONE and self.command_format >= 5:
+        if item.key and stage is not ItemState.DONE and self.command_format >= 5:
             self._known.forget(queue.name, item.key)
         elif item.key:
             self._known.ended(queue.name, item.key, time_us)
         if item.keep_us:
-            end = End(stage, result, "" if stage is Stage.DONE else item.error)
+            end = ItemOutcome(stage, result, "" if stage is ItemState.DONE else item.error)
             self._state.put(_CURRENT, stored_key(ENDED, queue.name, place), end.stored())
             until_us = time_us + item.keep_us
             self.timers.set(until_us + -until_us % _END_GRAIN_US, queue.name, place)
@@ -437,31 +441,31 @@ class Queues:
         if queue is None:
             stored = self._state.get(_CURRENT, stored_key(PLAIN, name))
             if stored is None:
-                return _Queue(self._state, name, Sizes())  # `_enter` keeps it
-            queue = self._queues[name] = _Queue(self._state, name, read_sizes(stored))
+                return _Queue(self._state, name, QueueCounts())  # `_enter` keeps it
+            queue = self._queues[name] = _Queue(self._state, name, read_counts(stored))
         return queue
 
-    def _read(self, queue: _Queue, place: int) -> Item | None:
+    def _read(self, queue: _Queue, place: int) -> StoredItem | None:
         """An item that is free, taken or delayed."""
         get = self._state.get
-        stored = get(_CURRENT, queue.plain + place.to_bytes(PLACE_BYTES)) or get(
+        stored = get(_CURRENT, queue.plain + place.to_bytes(ID_BYTES)) or get(
             _CURRENT, stored_key(SPECIAL, queue.name, place)
         )
         return None if stored is None else read_item(stored)
 
-    def _scan(self, kind: bytes, name: bytes, after: int) -> Iterator[tuple[int, Item]]:
-        start, end = stored_key(kind, name, after + 1), stored_key(kind, name, LAST_PLACE)
+    def _scan(self, kind: bytes, name: bytes, after: int) -> Iterator[tuple[int, StoredItem]]:
+        start, end = stored_key(kind, name, after + 1), stored_key(kind, name, MAX_ID)
         for key, stored in self._state.scan(_CURRENT, start, end):
-            yield int.from_bytes(key[-PLACE_BYTES:]), read_item(stored)
+            yield int.from_bytes(key[-ID_BYTES:]), read_item(stored)
 
 
-def _key(queue: _Queue, place: int, item: Item) -> bytes:
+def _key(queue: _Queue, place: int, item: StoredItem) -> bytes:
     if item.priority or item.due_us:
         return stored_key(SPECIAL, queue.name, place)
-    return queue.plain + place.to_bytes(PLACE_BYTES)
+    return queue.plain + place.to_bytes(ID_BYTES)
 
 
-def _stage(queue: _Queue, place: int, item: Item) -> Stage:
+def _item_state(queue: _Queue, place: int, item: StoredItem) -> ItemState:
     if place in queue.taken:
-        return Stage.TAKEN
-    return Stage.DELAYED if item.due_us else Stage.FREE
+        return ItemState.TAKEN
+    return ItemState.DELAYED if item.due_us else ItemState.FREE

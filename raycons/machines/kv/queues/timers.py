@@ -20,7 +20,7 @@ _AFTER_TIMERS = b"\x33"
 _KEY = struct.Struct(">cQQ")
 
 
-class Timers:
+class ItemTimers:
     """The timers of all queues."""
 
     def __init__(self, state: State) -> None:

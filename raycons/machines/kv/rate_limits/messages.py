@@ -1,4 +1,4 @@
-"""The operations on quotas, in format 4 of the log; format 5 added `Correct`.
+"""The operations on quotas, in format 4 of the log; format 5 added `CorrectUsage`.
 
 They contain no times of a client: its clock and the group's have only their rate in common.
 """
@@ -8,24 +8,24 @@ from __future__ import annotations
 import msgspec
 
 # Part of the log's format.
-MOST_PERMITS = 10**15  # in one window
-LONGEST_WINDOW_US = 10 * 366 * 86_400 * 10**6
-LONGEST_LOAN_US = 60 * 10**6
-MOST_PLACES = 8  # of one taker
+MAX_PERMITS = 10**15  # in one window
+MAX_WINDOW_US = 10 * 366 * 86_400 * 10**6
+MAX_LOAN_US = 60 * 10**6
+MAX_WAITER_GROUPS = 8  # of one taker
 
 
 class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass
 
 
-class Rule(_Wire, frozen=True):
+class RateRule(_Wire, frozen=True):
     """At most `limit` permits are used in any `per_us` microseconds."""
 
     limit: int
     per_us: int
 
 
-class Place(_Wire, frozen=True):
+class WaiterGroup(_Wire, frozen=True):
     """Consecutive calls that wait in one process."""
 
     permits: int  # for all of them
@@ -33,15 +33,15 @@ class Place(_Wire, frozen=True):
     call: int = 0  # identifies the first among the calls of its process
 
 
-class Draw(_Wire, tag=100, frozen=True):
+class BorrowPermits(_Wire, tag=100, frozen=True):
     """Account for the permits that a process has on loan, and ask for more.
 
-    Whatever the taker has neither used nor kept returns to the quota. So the next `Draw` makes up
-    for one that was lost, or whose answer was.
+    Whatever the taker has neither used nor kept returns to the quota. So the next `BorrowPermits`
+    makes up for one that was lost, or whose answer was.
     """
 
     name: bytes
-    rules: tuple[Rule, ...]
+    rules: tuple[RateRule, ...]
     taker: int  # identifies the process; random
     number: int  # higher than that of the taker's earlier draws, which then have no effect
     used: int  # by the taker, ever
@@ -49,12 +49,12 @@ class Draw(_Wire, tag=100, frozen=True):
     kept: int  # it may use these while it waits for the answer
     loan_us: int  # for how long it wants the permits
     need: int = 0  # its first waiting call has no use for fewer
-    places: tuple[Place, ...] = ()  # its waiting calls, in order; they replace earlier ones
+    places: tuple[WaiterGroup, ...] = ()  # its waiting calls, in order; they replace earlier ones
     spare: int = 0  # it would like this many more, for calls that it expects
 
 
-class Drawn(_Wire, tag=101, frozen=True):
-    """The answer to `Draw`."""
+class PermitsLent(_Wire, tag=101, frozen=True):
+    """The answer to `BorrowPermits`."""
 
     lent: int  # with those that were kept; valid for `loan_us` from when the draw was first sent
     crowded: bool  # others wait: return soon what is not used
@@ -62,38 +62,38 @@ class Drawn(_Wire, tag=101, frozen=True):
     time_us: int = 0  # the replicated time of the loan; not in answers to commands before format 5
 
 
-class Postponed(_Wire, tag=102, frozen=True):
+class BorrowPostponed(_Wire, tag=102, frozen=True):
     """The operation had no effect; send a new one."""
 
 
-class Age(_Wire, tag=103, frozen=True):
+class AdvanceClock(_Wire, tag=103, frozen=True):
     """Record the time that has passed, and delete unused quotas. The leader proposes it."""
 
 
-class Aged(_Wire, tag=104, frozen=True):
-    """The answer to `Age`."""
+class ClockAdvanced(_Wire, tag=104, frozen=True):
+    """The answer to `AdvanceClock`."""
 
     deleted: int
 
 
-class Correct(_Wire, tag=105, frozen=True):
+class CorrectUsage(_Wire, tag=105, frozen=True):
     """A call has used more or fewer permits than it took.
 
     More count from now, even above the limit. Fewer are removed from the time at which they were
-    taken; this is `Postponed` until a `Draw` has reported them.
+    taken; this is `BorrowPostponed` until a `BorrowPermits` has reported them.
     """
 
     name: bytes
-    rules: tuple[Rule, ...]
+    rules: tuple[RateRule, ...]
     permits: int  # to add; negative: to remove
     taker: int
     used: int  # by the taker, up to and including that call
-    lent_us: int  # `Drawn.time_us` of a draw before that call
+    lent_us: int  # `PermitsLent.time_us` of a draw before that call
 
 
-class Corrected(_Wire, tag=106, frozen=True):
-    """The answer to `Correct`."""
+class UsageCorrected(_Wire, tag=106, frozen=True):
+    """The answer to `CorrectUsage`."""
 
 
-QuotaOperation = Draw | Age | Correct
-QuotaResult = Drawn | Postponed | Aged | Corrected
+RateLimitOperation = BorrowPermits | AdvanceClock | CorrectUsage
+RateLimitResult = PermitsLent | BorrowPostponed | ClockAdvanced | UsageCorrected

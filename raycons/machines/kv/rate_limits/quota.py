@@ -22,11 +22,18 @@ from itertools import pairwise
 
 import msgspec
 
-from raycons.machines.kv.rate_limits.messages import MOST_PERMITS, Correct, Draw, Drawn, Place, Rule
+from raycons.machines.kv.rate_limits.messages import (
+    MAX_PERMITS,
+    BorrowPermits,
+    CorrectUsage,
+    PermitsLent,
+    RateRule,
+    WaiterGroup,
+)
 
-MOST_RULES = 8
-MOST_TAKERS = 256
-MOST_MOMENTS = 128  # in the history of a window
+MAX_RULES = 8
+MAX_BORROWERS = 256
+MAX_MOMENTS = 128  # in the history of a window
 
 _DRIFT = 1000  # a window lasts longer by one part in this many, for a leader whose clock is fast
 _SPARE = 8  # a taker gets one in this many of the permits for which nobody waits, in advance
@@ -38,13 +45,15 @@ _LATER_US = 10_000  # more for each place before its own, so that a long line dr
 _RETURN_US = 25_000  # at most, if it waits for permits that others may be about to return
 
 Moment = tuple[int, int]  # a time, and the permits that were used then or before
-Waiting = tuple[int, int, int]  # since when calls wait, for how many permits, and `Place.call`
+Waiting = tuple[
+    int, int, int
+]  # since when calls wait, for how many permits, and `WaiterGroup.call`
 
 
-class Window(msgspec.Struct, array_like=True):
+class SlidingWindow(msgspec.Struct, array_like=True):
     """A rule, and the reported permits that still count against it."""
 
-    rule: Rule
+    rule: RateRule
     ends_us: int  # the rule binds all takers until a window after the last loan under it
     history: list[Moment]  # the oldest first
 
@@ -63,7 +72,7 @@ class Window(msgspec.Struct, array_like=True):
         """Add used permits. If the history is full, join the two moments where it costs least."""
         history = self.history
         insort(history, (time_us, permits))
-        if len(history) > MOST_MOMENTS:
+        if len(history) > MAX_MOMENTS:
             costs = [
                 count * (later_us - earlier_us)
                 for (earlier_us, count), (later_us, _) in pairwise(history)
@@ -83,7 +92,7 @@ class Window(msgspec.Struct, array_like=True):
         self.history = history
 
 
-class Taker(msgspec.Struct, array_like=True):
+class Borrower(msgspec.Struct, array_like=True):
     """A process that has permits on loan, or waits for some."""
 
     number: int  # of its last draw
@@ -93,7 +102,7 @@ class Taker(msgspec.Struct, array_like=True):
     places: list[Waiting] = []
     leaves_us: int = 0  # it loses its places unless it draws again by then
 
-    def line_up(self, places: tuple[Place, ...], now_us: int) -> None:
+    def line_up(self, places: tuple[WaiterGroup, ...], now_us: int) -> None:
         """Replace the places. A call keeps the time that it was given first.
 
         Otherwise delay and drift could swap the ranks of two calls with each of their draws, so
@@ -108,11 +117,11 @@ class Taker(msgspec.Struct, array_like=True):
             self.places.append((since_us, place.permits, place.call))
 
 
-class Quota(msgspec.Struct, array_like=True):
+class RateLimit(msgspec.Struct, array_like=True):
     """A quota in its stored form."""
 
-    windows: list[Window] = []
-    takers: dict[int, Taker] = {}
+    windows: list[SlidingWindow] = []
+    takers: dict[int, Borrower] = {}
 
     @property
     def ends_us(self) -> int:
@@ -132,21 +141,21 @@ class Quota(msgspec.Struct, array_like=True):
             if not taker.places and (not taker.lent or taker.ends_us <= since_us):
                 del self.takers[id]
 
-    def has_room_for(self, rules: tuple[Rule, ...]) -> bool:
+    def has_room_for(self, rules: tuple[RateRule, ...]) -> bool:
         """Whether these rules can be in force beside the present ones."""
-        return len({*rules, *(window.rule for window in self.windows)}) <= MOST_RULES
+        return len({*rules, *(window.rule for window in self.windows)}) <= MAX_RULES
 
     @property
     def most_at_once(self) -> int:
         """The lowest limit in force."""
-        return min((window.rule.limit for window in self.windows), default=MOST_PERMITS)
+        return min((window.rule.limit for window in self.windows), default=MAX_PERMITS)
 
-    def is_outdated(self, asked: Draw) -> bool:
+    def is_outdated(self, asked: BorrowPermits) -> bool:
         """Whether a later draw of the same taker has overtaken this one."""
         taker = self.takers.get(asked.taker)
         return taker is not None and asked.number <= taker.number
 
-    def draw(self, asked: Draw, now_us: int) -> Drawn:
+    def draw(self, asked: BorrowPermits, now_us: int) -> PermitsLent:
         """Settle the taker's loan, and lend it what is its due. Call `forget` first."""
         self._enforce(asked.rules, now_us + asked.loan_us)
         taker = self._account_for(asked, now_us)
@@ -155,7 +164,7 @@ class Quota(msgspec.Struct, array_like=True):
             place for other in self.takers.values() if other is not taker for place in other.places
         ]
         free = min(self._free(window, now_us) for window in self.windows)
-        due, left = _due(taker.places, others, free)
+        due, left = _fair_share(taker.places, others, free)
         wanted = sum(permits for _, permits, _ in others)
         again_us = 0
         if due < asked.need:
@@ -165,16 +174,16 @@ class Quota(msgspec.Struct, array_like=True):
             if due:
                 spare = max(spare, min(left, min(window.turn for window in self.windows) - due))
             taker.lent += due + max(0, min(spare, asked.spare))
-            taker.places = _without(taker.places, due)
+            taker.places = _still_waiting(taker.places, due)
         taker.leaves_us = now_us + again_us + asked.loan_us
         if taker.lent:
             # Never earlier: if the answer is lost, the taker goes by the end of its last loan.
             taker.ends_us = max(taker.ends_us, now_us + asked.loan_us)
         elif not taker.places:
             del self.takers[asked.taker]
-        if len(self.takers) > MOST_TAKERS:
+        if len(self.takers) > MAX_BORROWERS:
             self._evict()
-        return Drawn(taker.lent, wanted > 0, again_us)
+        return PermitsLent(taker.lent, wanted > 0, again_us)
 
     @property
     def recorded(self) -> int:
@@ -186,21 +195,21 @@ class Quota(msgspec.Struct, array_like=True):
         """The permits for which calls wait."""
         return sum(permits for taker in self.takers.values() for _, permits, _ in taker.places)
 
-    def usage(self, now_us: int) -> list[tuple[Rule, int]]:
+    def usage(self, now_us: int) -> list[tuple[RateRule, int]]:
         """Each rule, with the permits that count against it. Call `forget` first."""
         return [(each.rule, each.rule.limit - self._free(each, now_us)) for each in self.windows]
 
-    def has_recorded(self, asked: Correct) -> bool:
+    def has_recorded(self, asked: CorrectUsage) -> bool:
         """Whether the permits of the call were reported, and are no longer a part of a loan."""
         taker = self.takers.get(asked.taker)
         return taker is None or taker.used >= asked.used
 
-    def charge(self, asked: Correct, now_us: int) -> None:
+    def charge(self, asked: CorrectUsage, now_us: int) -> None:
         """Count more permits from now on, whether they are free or not."""
         self._enforce(asked.rules, now_us)
         self._record(now_us, asked.permits)
 
-    def refund(self, asked: Correct, age_us: int, now_us: int) -> None:
+    def refund(self, asked: CorrectUsage, age_us: int, now_us: int) -> None:
         """Remove permits that were recorded at most this long ago.
 
         A window that may have forgotten them stays as it is: it would lose those of other calls.
@@ -211,19 +220,19 @@ class Quota(msgspec.Struct, array_like=True):
             if 0 <= age_us < min(window.span_us, kept_us):
                 window.remove(now_us - age_us, -asked.permits)
 
-    def _enforce(self, rules: tuple[Rule, ...], until_us: int) -> None:
+    def _enforce(self, rules: tuple[RateRule, ...], until_us: int) -> None:
         """Put the rules in force for permits that are used until this time."""
         for rule in rules:
             window = next((window for window in self.windows if window.rule == rule), None)
             if window is None:
                 longest = max(self.windows, key=lambda window: window.span_us, default=None)
-                window = Window(rule, 0, [] if longest is None else [*longest.history])
+                window = SlidingWindow(rule, 0, [] if longest is None else [*longest.history])
                 self.windows.append(window)
             window.ends_us = max(window.ends_us, until_us + window.span_us)
 
-    def _account_for(self, asked: Draw, now_us: int) -> Taker:
+    def _account_for(self, asked: BorrowPermits, now_us: int) -> Borrower:
         """Record what the taker has used, and take back what it has not kept."""
-        taker = self.takers.setdefault(asked.taker, Taker(asked.number, asked.used))
+        taker = self.takers.setdefault(asked.taker, Borrower(asked.number, asked.used))
         used = max(0, min(asked.used - taker.used, taker.lent))
         kept = min(asked.kept, taker.lent - used)
         self._record(min(now_us - asked.idle_us, taker.ends_us), used)
@@ -240,13 +249,13 @@ class Quota(msgspec.Struct, array_like=True):
             for window in self.windows:
                 window.record(time_us, permits)
 
-    def _counted(self, window: Window, now_us: int) -> list[Moment]:
+    def _counted(self, window: SlidingWindow, now_us: int) -> list[Moment]:
         """The permits that count against a rule; a running loan as if it were used up now."""
         since_us = now_us - window.span_us
         loans = [(min(each.ends_us, now_us), each.lent) for each in self.takers.values()]
         return [moment for moment in (*window.history, *loans) if moment[0] > since_us]
 
-    def _free(self, window: Window, now_us: int) -> int:
+    def _free(self, window: SlidingWindow, now_us: int) -> int:
         return window.rule.limit - sum(permits for _, permits in self._counted(window, now_us))
 
     def _wait_us(self, since_us: int, need: int, others: list[Waiting], now_us: int) -> int:
@@ -281,12 +290,12 @@ class Quota(msgspec.Struct, array_like=True):
         self._record(taker.ends_us, taker.lent)
 
 
-def _due(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int]:
+def _fair_share(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int]:
     """The free permits that fall to a taker's places, and those that later places would get.
 
-    >>> _due([(10, 1, 0), (30, 5, 1)], [(20, 2, 0), (40, 9, 0)], 6)
+    >>> _fair_share([(10, 1, 0), (30, 5, 1)], [(20, 2, 0), (40, 9, 0)], 6)
     (4, 0)
-    >>> _due([(10, 1, 0)], [(5, 2, 0), (40, 9, 0)], 6)
+    >>> _fair_share([(10, 1, 0)], [(5, 2, 0), (40, 9, 0)], 6)
     (1, 3)
     """
     due = left = 0
@@ -297,10 +306,10 @@ def _due(own: list[Waiting], others: list[Waiting], free: int) -> tuple[int, int
     return due, left
 
 
-def _without(places: list[Waiting], served: int) -> list[Waiting]:
+def _still_waiting(places: list[Waiting], served: int) -> list[Waiting]:
     """The places that still wait after the first ones got this many permits.
 
-    >>> _without([(10, 1, 0), (30, 5, 1)], 4)
+    >>> _still_waiting([(10, 1, 0), (30, 5, 1)], 4)
     [(30, 2, 1)]
     """
     waiting = []

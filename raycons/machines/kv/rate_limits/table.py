@@ -24,29 +24,29 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from raycons.machines.contract import Command, State, Table
-from raycons.machines.kv.commands import Failed, Failure
+from raycons.machines.kv.commands import Failed, FailureCode
 from raycons.machines.kv.rate_limits.messages import (
-    LONGEST_LOAN_US,
-    LONGEST_WINDOW_US,
-    MOST_PERMITS,
-    MOST_PLACES,
-    Age,
-    Aged,
-    Correct,
-    Corrected,
-    Draw,
-    Drawn,
-    Postponed,
-    QuotaOperation,
-    QuotaResult,
-    Rule,
+    MAX_LOAN_US,
+    MAX_PERMITS,
+    MAX_WAITER_GROUPS,
+    MAX_WINDOW_US,
+    AdvanceClock,
+    BorrowPermits,
+    BorrowPostponed,
+    ClockAdvanced,
+    CorrectUsage,
+    PermitsLent,
+    RateLimitOperation,
+    RateLimitResult,
+    RateRule,
+    UsageCorrected,
 )
-from raycons.machines.kv.rate_limits.quota import MOST_RULES, Quota
-from raycons.machines.kv.settings import KeyValueSettings, invalid, refused_name
+from raycons.machines.kv.rate_limits.quota import MAX_RULES, RateLimit
+from raycons.machines.kv.settings import KeyValueSettings, invalid_failure, validate_name
 
 _CURRENT = Table.CURRENT
 CLOCK = b"\x40"
-_QUOTA = b"\x41"
+_RATE_LIMIT = b"\x41"
 _REVIEW = b"\x42"
 _AFTER_REVIEWS = b"\x43"
 _NAME_AT = len(_REVIEW) + 8
@@ -56,11 +56,11 @@ _OVERDUE_US = 1_000_000  # reviews gather for this long, or they would starve th
 
 # Limit the work of one entry. Part of the log's format.
 _ENTRY_BYTES = 128 * 1024  # of the quotas that it reads
-_LEAST_BYTES = 512  # that a quota counts for
+_MIN_BYTES = 512  # that a quota counts for
 _MAX_NUMBER = 2**62  # of any kind, so that sums can be stored
 
 
-class Clock(msgspec.Struct, array_like=True):
+class RateLimitClock(msgspec.Struct, array_like=True):
     """The time of the quotas, and the entry at which it was read."""
 
     now_us: int
@@ -68,21 +68,21 @@ class Clock(msgspec.Struct, array_like=True):
     time_us: int
 
 
-def without_leader(row: bytes) -> bytes:
+def clock_for_restore(row: bytes) -> bytes:
     """The stored clock for a restored cluster, whose terms may begin below the clock's."""
-    clock = msgspec.msgpack.decode(row, type=Clock)
-    return msgspec.msgpack.encode(Clock(clock.now_us, 0, clock.time_us))
+    clock = msgspec.msgpack.decode(row, type=RateLimitClock)
+    return msgspec.msgpack.encode(RateLimitClock(clock.now_us, 0, clock.time_us))
 
 
-class Quotas:
+class RateLimitTable:
     """Carries out the operations on quotas."""
 
     def __init__(self, state: State, settings: KeyValueSettings) -> None:
         self._state = state
         self._settings = settings
         self._encode = msgspec.msgpack.Encoder().encode
-        self._decode = msgspec.msgpack.Decoder(Quota).decode
-        self._clock: Clock | None = None  # None: there are no quotas
+        self._decode = msgspec.msgpack.Decoder(RateLimit).decode
+        self._clock: RateLimitClock | None = None  # None: there are no quotas
         self._review_us = 0  # the time of the first review
         self._term = self._format = 0  # of the present command
         self._retimed = False  # whether its time is that of an earlier entry
@@ -91,7 +91,7 @@ class Quotas:
     def load(self) -> None:
         """Read the clock from the state."""
         row = self._state.get(_CURRENT, CLOCK)
-        self._clock = None if row is None else msgspec.msgpack.decode(row, type=Clock)
+        self._clock = None if row is None else msgspec.msgpack.decode(row, type=RateLimitClock)
         self._review_us = self._first_review_us() or 0
 
     def begin_command(self, command: Command) -> None:
@@ -99,39 +99,39 @@ class Quotas:
         self._term, self._retimed, self._room_bytes = command.term, command.retimed, _ENTRY_BYTES
         self._format = command.version
 
-    def carry_out(self, asked: QuotaOperation, time_us: int) -> QuotaResult | Failed:
+    def carry_out(self, asked: RateLimitOperation, time_us: int) -> RateLimitResult | Failed:
         """Carry out one operation at this replicated time."""
         if self._room_bytes <= 0:
-            return Postponed()
-        if isinstance(asked, Age):
+            return BorrowPostponed()
+        if isinstance(asked, AdvanceClock):
             return self._age(time_us)
-        refused = refused_name(self._settings, asked.name)
-        if isinstance(asked, Correct):
-            return refused or _refused_correction(asked) or self._correct(asked, time_us)
-        return refused or _refused(asked) or self._draw(asked, time_us)
+        refused = validate_name(self._settings, asked.name)
+        if isinstance(asked, CorrectUsage):
+            return refused or _validate_correction(asked) or self._correct(asked, time_us)
+        return refused or _validate_borrow(asked) or self._draw(asked, time_us)
 
-    def due(self, time_us: int) -> Age | None:
+    def due(self, time_us: int) -> AdvanceClock | None:
         """The operation that the leader should propose at this replicated time, if any."""
         clock = self._clock
         if clock is None:
             return None
         passed_us = time_us - clock.time_us
         is_overdue = clock.now_us + passed_us > self._review_us + _OVERDUE_US
-        return Age() if is_overdue or passed_us >= AGE_EVERY_US else None
+        return AdvanceClock() if is_overdue or passed_us >= AGE_EVERY_US else None
 
     def clock_us(self, time_us: int) -> int:
         """The time of the quotas at this replicated time, if no other leader comes first."""
         clock = self._clock
         return 0 if clock is None else clock.now_us + max(0, time_us - clock.time_us)
 
-    def from_name(self, start: bytes) -> Iterator[tuple[bytes, Quota]]:
+    def from_name(self, start: bytes) -> Iterator[tuple[bytes, RateLimit]]:
         """Copies of the quotas from this name on, in order."""
-        for key, row in self._state.scan(_CURRENT, _QUOTA + start, _REVIEW):
-            yield key[len(_QUOTA) :], self._decode(row)
+        for key, row in self._state.scan(_CURRENT, _RATE_LIMIT + start, _REVIEW):
+            yield key[len(_RATE_LIMIT) :], self._decode(row)
 
     def _advance(self, time_us: int) -> int | None:
         """The time of a command; None for one that a later leader's has overtaken."""
-        clock = self._clock = self._clock or Clock(0, self._term, time_us)
+        clock = self._clock = self._clock or RateLimitClock(0, self._term, time_us)
         if self._term < clock.term:
             return None
         if self._term == clock.term and not self._retimed:
@@ -140,15 +140,15 @@ class Quotas:
         self._state.put(_CURRENT, CLOCK, self._encode(clock))
         return clock.now_us
 
-    def _draw(self, asked: Draw, time_us: int) -> Drawn | Postponed | Failed:
+    def _draw(self, asked: BorrowPermits, time_us: int) -> PermitsLent | BorrowPostponed | Failed:
         now_us = self._advance(time_us)
         if now_us is None:
-            return Postponed()
+            return BorrowPostponed()
         stored = self._read(asked.name)
-        quota = stored or Quota()
+        quota = stored or RateLimit()
         quota.forget(now_us)
         if quota.is_outdated(asked):
-            return Postponed()
+            return BorrowPostponed()
         if not quota.has_room_for(asked.rules):
             return self._too_many_rules(asked.name, quota)
         if asked.need > quota.most_at_once:  # it would hold up all others, for good
@@ -156,52 +156,54 @@ class Quotas:
                 f"{asked.need} permits of {asked.name[:64]!r} are never free at once while another"
                 f" program's limit or burst of {quota.most_at_once} holds; take them in parts"
             )
-            return Failed(Failure.CAPACITY, quota.most_at_once, message)
+            return Failed(FailureCode.CAPACITY, quota.most_at_once, message)
         drawn = quota.draw(asked, now_us)
         self._write(asked.name, quota, is_new=stored is None)
         if self._format >= 5:
             return replace(drawn, time_us=time_us)
         # Sessions store answers, so this has the bytes of the release that wrote the command.
-        return cast(Drawn, (Drawn.__struct_config__.tag, *astuple(drawn)[:-1]))
+        return cast(PermitsLent, (PermitsLent.__struct_config__.tag, *astuple(drawn)[:-1]))
 
-    def _correct(self, asked: Correct, time_us: int) -> Corrected | Postponed | Failed:
+    def _correct(
+        self, asked: CorrectUsage, time_us: int
+    ) -> UsageCorrected | BorrowPostponed | Failed:
         stored = self._read(asked.name)
         if stored is None and asked.permits < 0:
-            return Corrected()
+            return UsageCorrected()
         now_us = self._advance(time_us)
         if now_us is None:
-            return Postponed()
-        quota = stored or Quota()
+            return BorrowPostponed()
+        quota = stored or RateLimit()
         quota.forget(now_us)
         if asked.permits < 0:
             if not quota.has_recorded(asked):
-                return Postponed()
+                return BorrowPostponed()
             # This clock is never faster than replicated time, so the age is not too low.
             quota.refund(asked, time_us - asked.lent_us, now_us)
         elif not quota.has_room_for(asked.rules):
             return self._too_many_rules(asked.name, quota)
         elif quota.recorded + asked.permits >= _MAX_NUMBER:
-            return invalid("the permits in a window must fit 62 bits")
+            return invalid_failure("the permits in a window must fit 62 bits")
         else:
             quota.charge(asked, now_us)
         self._write(asked.name, quota, is_new=stored is None)
-        return Corrected()
+        return UsageCorrected()
 
-    def _too_many_rules(self, name: bytes, quota: Quota) -> Failed:
+    def _too_many_rules(self, name: bytes, quota: RateLimit) -> Failed:
         shown = name[:64].decode(errors="replace") if self._format >= 5 else name[:64]
         kind = "rate limit" if self._format >= 5 else "quota"  # sessions store the message
-        return invalid(
+        return invalid_failure(
             f"the {kind} {shown!r} has {len(quota.windows)} different limits and "
-            f"bursts in force, and {MOST_RULES} is the most; use one of them, or another name"
+            f"bursts in force, and {MAX_RULES} is the most; use one of them, or another name"
         )
 
-    def _age(self, time_us: int) -> Aged:
+    def _age(self, time_us: int) -> ClockAdvanced:
         now_us = None if self._clock is None else self._advance(time_us)
         if now_us is None:
-            return Aged(0)
+            return ClockAdvanced(0)
         rows = self._state.scan(_CURRENT, _REVIEW, _REVIEW + now_us.to_bytes(8))
         deleted = 0
-        for key, _ in [*islice(rows, self._room_bytes // _LEAST_BYTES + 1)]:
+        for key, _ in [*islice(rows, self._room_bytes // _MIN_BYTES + 1)]:
             if self._room_bytes <= 0:
                 break
             name = key[_NAME_AT:]
@@ -210,22 +212,22 @@ class Quotas:
             if quota is not None and quota.ends_us >= now_us:
                 self._review_at(quota.ends_us, name)
             else:
-                self._state.delete(_CURRENT, _QUOTA + name)
+                self._state.delete(_CURRENT, _RATE_LIMIT + name)
                 deleted += 1
-        self._room_bytes -= _LEAST_BYTES
+        self._room_bytes -= _MIN_BYTES
         self._review_us = self._first_review_us() or 0
         if not self._review_us:
             self._clock = None
             self._state.delete(_CURRENT, CLOCK)
-        return Aged(deleted)
+        return ClockAdvanced(deleted)
 
-    def _read(self, name: bytes) -> Quota | None:
-        row = self._state.get(_CURRENT, _QUOTA + name)
-        self._room_bytes -= max(len(row or b""), _LEAST_BYTES)
+    def _read(self, name: bytes) -> RateLimit | None:
+        row = self._state.get(_CURRENT, _RATE_LIMIT + name)
+        self._room_bytes -= max(len(row or b""), _MIN_BYTES)
         return None if row is None else self._decode(row)
 
-    def _write(self, name: bytes, quota: Quota, *, is_new: bool) -> None:
-        self._state.put(_CURRENT, _QUOTA + name, self._encode(quota))
+    def _write(self, name: bytes, quota: RateLimit, *, is_new: bool) -> None:
+        self._state.put(_CURRENT, _RATE_LIMIT + name, self._encode(quota))
         if is_new:
             self._review_at(quota.ends_us, name)
             self._review_us = min(self._review_us or quota.ends_us, quota.ends_us)
@@ -239,36 +241,40 @@ class Quotas:
         return None
 
 
-def _refused(asked: Draw) -> Failed | None:
+def _validate_borrow(asked: BorrowPermits) -> Failed | None:
     """The reason to refuse the numbers of a draw, or None."""
     rules, places = asked.rules, asked.places
-    if not 0 < len(rules) <= MOST_RULES or len(places) > MOST_PLACES:
-        return invalid(f"a draw has 1 to {MOST_RULES} rules, and at most {MOST_PLACES} places")
-    if not all(map(_is_valid, rules)):
-        return invalid(
-            f"a limit is 1 to {MOST_PERMITS} permits in 1 to {LONGEST_WINDOW_US} microseconds"
+    if not 0 < len(rules) <= MAX_RULES or len(places) > MAX_WAITER_GROUPS:
+        return invalid_failure(
+            f"a draw has 1 to {MAX_RULES} rules, and at most {MAX_WAITER_GROUPS} places"
         )
-    if not 0 < asked.loan_us <= LONGEST_LOAN_US:
-        return invalid(f"a loan lasts 1 to {LONGEST_LOAN_US} microseconds")
+    if not all(map(_is_valid, rules)):
+        return invalid_failure(
+            f"a limit is 1 to {MAX_PERMITS} permits in 1 to {MAX_WINDOW_US} microseconds"
+        )
+    if not 0 < asked.loan_us <= MAX_LOAN_US:
+        return invalid_failure(f"a loan lasts 1 to {MAX_LOAN_US} microseconds")
     numbers = [asked.taker, asked.number, asked.used, asked.idle_us, asked.kept, asked.spare]
     for place in places:
         numbers += place.permits - 1, place.waited_us, place.call
     if not all(0 <= number < _MAX_NUMBER for number in numbers):
-        return invalid("the numbers of a draw are not negative, and fit 62 bits")
+        return invalid_failure("the numbers of a draw are not negative, and fit 62 bits")
     wanted = sum(place.permits for place in places)
     if not bool(places) <= asked.need <= min(wanted, *(rule.limit for rule in rules)):
-        return invalid("a draw needs some of the permits of its places, and no more than a limit")
+        return invalid_failure(
+            "a draw needs some of the permits of its places, and no more than a limit"
+        )
     return None
 
 
-def _refused_correction(asked: Correct) -> Failed | None:
+def _validate_correction(asked: CorrectUsage) -> Failed | None:
     """The reason to refuse the numbers of a correction, or None."""
-    if not 0 < len(asked.rules) <= MOST_RULES or not all(map(_is_valid, asked.rules)):
-        return invalid(f"a correction has 1 to {MOST_RULES} valid rules")
-    if not 0 < abs(asked.permits) <= MOST_PERMITS:
-        return invalid(f"a correction adds or removes 1 to {MOST_PERMITS} permits")
+    if not 0 < len(asked.rules) <= MAX_RULES or not all(map(_is_valid, asked.rules)):
+        return invalid_failure(f"a correction has 1 to {MAX_RULES} valid rules")
+    if not 0 < abs(asked.permits) <= MAX_PERMITS:
+        return invalid_failure(f"a correction adds or removes 1 to {MAX_PERMITS} permits")
     return None
 
 
-def _is_valid(rule: Rule) -> bool:
-    return 0 < rule.limit <= MOST_PERMITS and 0 < rule.per_us <= LONGEST_WINDOW_US
+def _is_valid(rule: RateRule) -> bool:
+    return 0 < rule.limit <= MAX_PERMITS and 0 < rule.per_us <= MAX_WINDOW_US

@@ -12,23 +12,25 @@ from operator import add, sub
 from msgspec.structs import astuple
 from sortedcontainers import SortedSet
 
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.stats.messages import Counts, Only
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.stats.messages import ItemCounts, QueueFilter
 
-_EMPTY = Counts()
+_EMPTY = ItemCounts()
 
 
 class QueueIndex:
     """The queues that had items at the last `update`."""
 
-    def __init__(self, queues: Queues) -> None:
+    def __init__(self, queues: QueueTable) -> None:
         self._queues = queues
         self._clear()
 
     def _clear(self) -> None:
-        self.counts: dict[bytes, Counts] = {}
+        self.counts: dict[bytes, ItemCounts] = {}
         self.total = _EMPTY
-        self._names: dict[Only, SortedSet[bytes]] = {only: SortedSet() for only in Only}
+        self._names: dict[QueueFilter, SortedSet[bytes]] = {
+            only: SortedSet() for only in QueueFilter
+        }
 
     def update(self) -> None:
         """Take in the changes since the last call."""
@@ -37,22 +39,22 @@ class QueueIndex:
             self._clear()
             changed = {*self._queues.names(b"")}
         for name in changed:
-            self._set(name, Counts(*self._queues.sizes(name)))
+            self._set(name, ItemCounts(*self._queues.sizes(name)))
 
-    def names(self, start: bytes, only: Only) -> Iterator[bytes]:
+    def names(self, start: bytes, only: QueueFilter) -> Iterator[bytes]:
         """The names from `start` on, in order."""
         names: Iterator[bytes] = self._names[only].irange(start)
         return names
 
-    def _set(self, name: bytes, counts: Counts) -> None:
+    def _set(self, name: bytes, counts: ItemCounts) -> None:
         others = map(sub, astuple(self.total), astuple(self.counts.pop(name, _EMPTY)))
-        self.total = Counts(*map(add, others, astuple(counts)))
+        self.total = ItemCounts(*map(add, others, astuple(counts)))
         if counts != _EMPTY:
             self.counts[name] = counts
         for only, belongs in (
-            (Only.ALL, counts != _EMPTY),
-            (Only.FAILED, counts.failed),
-            (Only.IDLE, counts.free and not counts.taken),
+            (QueueFilter.ALL, counts != _EMPTY),
+            (QueueFilter.FAILED, counts.failed),
+            (QueueFilter.IDLE, counts.free and not counts.taken),
         ):
             if belongs:
                 self._names[only].add(name)

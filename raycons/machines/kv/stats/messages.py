@@ -16,7 +16,7 @@ class _Wire(msgspec.Struct, frozen=True, array_like=True, gc=False):
     pass
 
 
-class Only(enum.IntEnum):
+class QueueFilter(enum.IntEnum):
     """Which queues to list."""
 
     ALL = 0
@@ -29,7 +29,7 @@ class ListQueues(_Wire, tag=110, frozen=True):
 
     start: bytes
     limit: int
-    only: Only = Only.ALL
+    only: QueueFilter = QueueFilter.ALL
 
 
 class ListHolders(_Wire, tag=111, frozen=True):
@@ -46,13 +46,13 @@ class ListLimits(_Wire, tag=112, frozen=True):
     limit: int
 
 
-class TimesToLive(_Wire, tag=113, frozen=True):
+class GetTtls(_Wire, tag=113, frozen=True):
     """How long these keys have until they expire."""
 
     keys: tuple[bytes, ...]
 
 
-class Counts(_Wire, frozen=True):
+class ItemCounts(_Wire, frozen=True):
     """Numbers of items."""
 
     free: int = 0
@@ -65,7 +65,7 @@ class QueueRow(_Wire, frozen=True):
     """A queue that has items."""
 
     name: bytes
-    counts: Counts
+    counts: ItemCounts
     oldest: int  # the place of the oldest free item; 0: none is free
     oldest_us: int | None  # for how long it has been free; None also if an earlier format put it
     idle_us: int | None  # for how long items have been free and none taken; None: one is taken
@@ -78,7 +78,7 @@ class QueuesListed(_Wire, tag=110, frozen=True):
     rows: tuple[QueueRow, ...]
     more: bool
     queues: int
-    counts: Counts
+    counts: ItemCounts
     done: int  # items, since this replica's process started
 
 
@@ -113,11 +113,11 @@ class LimitsListed(_Wire, tag=112, frozen=True):
     next: bytes | None  # the name at which the next page starts
 
 
-class TimesLeft(_Wire, tag=113, frozen=True):
+class Ttls(_Wire, tag=113, frozen=True):
     """For each key, the time until it or its lease expires; None: never, or it does not exist."""
 
     left_us: tuple[int | None, ...]
 
 
-StatsQuestion = ListQueues | ListHolders | ListLimits | TimesToLive
-StatsReply = QueuesListed | HoldersListed | LimitsListed | TimesLeft
+StatsQuestion = ListQueues | ListHolders | ListLimits | GetTtls
+StatsReply = QueuesListed | HoldersListed | LimitsListed | Ttls

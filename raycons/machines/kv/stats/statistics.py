@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from itertools import islice
 
-from raycons.machines.kv.attachments import Bonds
-from raycons.machines.kv.leases import Leases
-from raycons.machines.kv.queues.table import Queues
-from raycons.machines.kv.rate_limits.table import Quotas
+from raycons.machines.kv.attachments import Attachments
+from raycons.machines.kv.leases import LeaseTable
+from raycons.machines.kv.queues.table import QueueTable
+from raycons.machines.kv.rate_limits.table import RateLimitTable
 from raycons.machines.kv.stats.index import QueueIndex
 from raycons.machines.kv.stats.messages import (
     MAX_ROWS,
+    GetTtls,
     HolderRow,
     HoldersListed,
     LimitRow,
@@ -22,15 +23,16 @@ from raycons.machines.kv.stats.messages import (
     QueuesListed,
     StatsQuestion,
     StatsReply,
-    TimesLeft,
-    TimesToLive,
+    Ttls,
 )
 
 
 class Statistics:
     """The statistics of one replica."""
 
-    def __init__(self, queues: Queues, leases: Leases, quotas: Quotas, bonds: Bonds) -> None:
+    def __init__(
+        self, queues: QueueTable, leases: LeaseTable, quotas: RateLimitTable, bonds: Attachments
+    ) -> None:
         self._queues = queues
         self._leases = leases
         self._quotas = quotas
@@ -53,8 +55,8 @@ class Statistics:
                 return self._list_holders(asked)
             case ListLimits():
                 return self._list_limits(asked)
-            case TimesToLive():
-                return TimesLeft(tuple(map(self._left_us, asked.keys[:MAX_ROWS])))
+            case GetTtls():
+                return Ttls(tuple(map(self._left_us, asked.keys[:MAX_ROWS])))
 
     def _list_queues(self, asked: ListQueues) -> QueuesListed:
         index, limit = self._index, _bounded(asked.limit)
