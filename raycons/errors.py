@@ -230,6 +230,10 @@ class BatchCancelled(BadArgument):
         return former_class("raycons.batches.description:Cancelled"), self.args, vars(self)
 
 
+class BatchPaused(BadArgument):
+    """The batch runs no units until the next `map` or `retry`; see its message and its cause."""
+
+
 class BatchDeleted(BadArgument):
     """The batch was deleted with its results."""
 

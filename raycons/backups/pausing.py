@@ -36,7 +36,7 @@ def _paused_batch(description: bytes, original: str) -> bytes:
     except msgspec.DecodeError:
         return description  # no coordinator can read it either
     fields["paused"] = (
-        f"paused, because it was restored from a backup of cluster {original!r}: "
+        f"it was restored from a backup of cluster {original!r}: "
         "call `map` again to continue it here"
     )
     return msgspec.msgpack.encode(fields)

@@ -34,9 +34,9 @@ T = TypeVar("T")
 class Batch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
-    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
-    None: the client's own limit applies to each request.
+    Iterating over it returns the results, and raises BatchCancelled, BatchPaused or BatchDeleted if
+    the next one will not come. The `timeout` of a method is the seconds for which it waits for the
+    cluster; None: the client's own limit applies to each request.
     """
 
     def __init__(

@@ -77,9 +77,9 @@ class FailedUnit(NamedTuple):
 class AsyncBatch(NotPicklable, Generic[R]):
     """A parallel map that goes on without its program; made by `cluster.map` and `cluster.batch`.
 
-    Iterating over it returns the results, and raises BatchCancelled or BatchDeleted if the next one
-    will not come. The `timeout` of a method is the seconds for which it waits for the cluster;
-    None: the client's own limit applies to each request.
+    Iterating over it returns the results, and raises BatchCancelled, BatchPaused or BatchDeleted if
+    the next one will not come. The `timeout` of a method is the seconds for which it waits for the
+    cluster; None: the client's own limit applies to each request.
     """
 
     holder: object = None  # the handle, which would close the client if nothing referred to it
@@ -127,6 +127,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
         Raises:
             BatchCancelled: the batch was cancelled.
+            BatchPaused: the batch cannot go on as it is.
             BatchDeleted: the batch was deleted.
             BadArgument: the batch has other inputs now.
             TimeoutError: it has not ended after `timeout` seconds, and goes on.

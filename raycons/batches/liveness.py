@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+from raycons.batches.pauses import paused_error
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, inputs_replaced_error
@@ -23,7 +24,7 @@ class LivenessCheck:
         self._trouble = ""  # that was logged
 
     async def check(self) -> None:
-        """Raise BatchDeleted, BatchCancelled or Replaced if some answer will not come.
+        """Raise BatchDeleted, BatchCancelled, BatchPaused or Replaced if an answer will not come.
 
         Logs why no unit can run, if there is a reason.
         """
@@ -34,7 +35,9 @@ class LivenessCheck:
             raise BatchCancelled(
                 f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
             )
-        trouble = description.paused or (await self._records.pace()).trouble
+        if description.paused and await self._missing():
+            raise await paused_error(self._records, description)
+        trouble = (await self._records.pace()).trouble
         if trouble and trouble != self._trouble:
             log.warning(
                 "event=batch-waits batch=%s reason=%s", printable(description.name), trouble

@@ -14,8 +14,8 @@ RECENT_S = 20.0
 RECENT_RUNS = 32
 
 
-class Progress(NamedTuple):
-    """How far a batch is."""
+class _ProgressFields(NamedTuple):
+    """The fields of `Progress` as a tuple, whose length programs and pickles rely on."""
 
     done: int  # units with a result
     failed: int
@@ -25,10 +25,16 @@ class Progress(NamedTuple):
     trouble: str = ""  # why no unit can run now, such as a missing module; "": nothing keeps them
     cancelled: bool = False  # before its end
 
+
+class Progress(_ProgressFields):
+    """How far a batch is."""
+
+    reading: bool = False  # whether more inputs will follow the `total` so far
+
     @property
     def finished(self) -> bool:
         """Whether every unit has a result, or has failed."""
-        return self.done + self.failed == self.total
+        return self.done + self.failed == self.total and not self.reading
 
 
 async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:

@@ -15,8 +15,10 @@ from typing import Protocol
 
 from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunPlanner, RunReport
 from raycons.batches.failures import clear_failures
+from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import finish_code_change
+from raycons.batches.running.worker import InitFailed
 from raycons.batches.storage.deaths import load_deaths, store_deaths
 from raycons.batches.storage.records import BatchRecords, Throughput
 from raycons.batches.storage.spec import BatchSpec
@@ -30,6 +32,7 @@ log = logging.getLogger(__name__)
 POLL_S = 2.0  # the longest time between two looks at the number of slots
 MIN_BACKOFF_S = 0.5  # after a run that could not begin; doubles
 MAX_BACKOFF_S = 30.0
+INIT_TRIES = 3  # in a row, after which a class whose `__init__` raises pauses its batch
 NOTHING_RAN = RunReport(recorded=0, raised=0, executed=0, took_s=0.0)
 
 
@@ -68,6 +71,7 @@ class BatchScheduler:
         self, client: AsyncClient, id: str, description: BatchSpec, hands: Executor
     ) -> None:
         self.trouble = ""  # why no unit can run now
+        self._client = client
         self._records = BatchRecords(client, id)
         self._description = description
         self._hands = hands
@@ -78,6 +82,7 @@ class BatchScheduler:
         self._storing_deaths = asyncio.Lock()
         self._pause_s = MIN_BACKOFF_S
         self._paused_until = 0.0
+        self._failed_inits = 0
         self._is_deleted = False
         self._speedometer = RateMeter(time.monotonic())
         self._told_at = time.monotonic()
@@ -93,8 +98,8 @@ class BatchScheduler:
             for task in self._running:  # some may wait for a process, and must not begin
                 task.cancel()
             self._planner = RunPlanner({}, slots=1)
-        if description.code != before.code:  # which may be what the runs have waited for
-            self._paused_until, self._pause_s = 0.0, MIN_BACKOFF_S
+        if description.code != before.code or before.paused:  # the runs may have waited for this
+            self._paused_until, self._pause_s, self._failed_inits = 0.0, MIN_BACKOFF_S, 0
         self._wake.set()
 
     async def conduct(self) -> None:
@@ -180,13 +185,15 @@ class BatchScheduler:
     async def _carry_out(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
         try:
             report = await self._hands.carry_out(run, description)
-            self.trouble, self._pause_s = "", MIN_BACKOFF_S
+            self.trouble, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
             self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
             planner.finished(run, report, time.monotonic())
         except WorkerDied as death:
             await self._count_death(planner, run, description, death)
         except BatchDeleted:
             self._is_deleted = True
+        except InitFailed as error:
+            await self._count_failed_init(description, error)
         except Exception as error:  # noqa: BLE001  a module is missing, or Ray has no such resource
             if self._description is description:  # otherwise the run was ended for that
                 self._pause(error)
@@ -205,6 +212,16 @@ class BatchScheduler:
                 RayconsError
             ):  # the disks are full, for example; the planner still counts
                 await store_deaths(records, description, run.page, planner.deaths(run.page))
+
+    async def _count_failed_init(self, spec: BatchSpec, error: InitFailed) -> None:
+        if spec.code != self._description.code or time.monotonic() < self._paused_until:
+            return  # the runs that wait for an instance all fail with it
+        self._pause(error)
+        self._failed_inits += 1
+        if self._failed_inits >= INIT_TRIES:
+            reason = f"{error}. Mend it, and call map again"
+            with suppress(RayconsError):  # the next failure tries again
+                await pause(self._client, self._records.id, spec, reason, error.args[1])
 
     async def _wait_for_better(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""

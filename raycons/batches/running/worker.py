@@ -38,11 +38,19 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 DISK_FULL_RETRY_S = 1.0  # before answers are sent again to members whose disks were full
+REASON_CHARS = 500  # of an error that becomes a part of the batch's description
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
 
 
 class CannotRun(Exception):
     """This process cannot load the function or its inputs, for which no unit is to blame."""
+
+
+class InitFailed(CannotRun):
+    """The user's class has raised. The arguments are the error in words, and `encode_failure`."""
+
+    def __str__(self) -> str:
+        return f"its class cannot make an instance: {self.args[0]}"
 
 
 class _LoadedFunction(NamedTuple):
@@ -124,7 +132,7 @@ class BatchWorker:
         try:
             references = _references_of(data)  # first: another Ray reuses the ids of objects
             code = load_function(data)
-            function = code() if is_callable_class(code) else code
+            function = _instance_of(code) if is_callable_class(code) else code
             return _LoadedFunction(function, fence, references, load_retry_on(data))
         except PythonMismatch as error:
             raise CannotRun(f"{error}: call map again") from error
@@ -195,6 +203,16 @@ class BatchWorker:
 
     def _wait(self, call: Callable[[], Awaitable[T]]) -> T:
         return self._client.run(lambda _: retry_while_full(call))
+
+
+def _instance_of(kind: Callable[[], Any]) -> Any:
+    """An instance of the user's class; raises InitFailed."""
+    try:
+        return kind()
+    except BaseException as error:  # the user's code may raise anything
+        if _is_worker_exit(error):
+            raise
+        raise InitFailed(repr(error)[:REASON_CHARS], encode_failure(error)) from error
 
 
 def _references_of(function: bytes) -> list[Any]:

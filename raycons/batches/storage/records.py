@@ -7,6 +7,7 @@ raycons/batches/data/ID/pages/PAGE   the units of a page with an answer; see `co
 raycons/batches/data/ID/out/UNIT     the answers from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
+raycons/batches/data/ID/pause        the error for which it was paused last; see `pauses`
 raycons/batches/data/ID/deaths/PAGE  the units of a page whose workers have died; see `deaths`
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 
@@ -396,6 +397,19 @@ class BatchRecords:
         """The last stored pace."""
         found = await self._kv.get(self._data + b"pace")
         return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
+
+    async def put_pause_failure(self, reason: str, failure: bytes) -> None:
+        """Store the error for which the batch will be paused with this reason."""
+        value = msgspec.msgpack.encode((reason, await self.packed(failure)))
+        await self._write([self._kv.op.put(self._data + b"pause", value)])
+
+    async def pause_failure(self, reason: str) -> bytes:
+        """The error that was stored with this reason; b"": none."""
+        found = await self._kv.get(self._data + b"pause")
+        if found is None:
+            return b""
+        stored, packed = msgspec.msgpack.decode(found, type=tuple[str, bytes])
+        return await self.unpacked(packed) if stored == reason else b""
 
     async def revision(self) -> int:
         """The store's revision."""

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import importlib
+import os
+import sys
+import traceback
 import warnings
 from collections.abc import Iterator
 from functools import partial
@@ -118,3 +122,34 @@ def test_bad_arguments_are_refused_with_their_remedy(cluster: Cluster) -> None:
 def test_numbers_may_have_any_type(cluster: Cluster) -> None:
     numbers: Any = {"parallel": numpy.int64(1), "attempts": 2.0, "delay": numpy.float32(0.5)}
     assert list(cluster.map("numbers", abs, [], **numbers)) == []
+
+
+def test_a_class_that_cannot_begin_pauses_its_batch_until_a_helper_is_mended(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    helper, tries = tmp_path / "weights.py", tmp_path / "tries"
+    helper.write_text("def load():\n    raise KeyError('no such model')\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    weights = importlib.import_module("weights")
+
+    class Model:
+        def __init__(self) -> None:
+            with tries.open("a") as file:
+                print(os.getpid(), file=file)
+            self.weight = weights.load()
+
+        def __call__(self, number: int) -> int:
+            return number * self.weight
+
+    batch = cluster.map("mended", Model, range(4))
+    with pytest.raises(raycons.BatchPaused, match=r"'mended' is paused: .*no such model") as raised:
+        list(batch)
+    assert isinstance(raised.value.__cause__, KeyError)
+    assert 'weights.py", line 2, in load' in "".join(traceback.format_exception(raised.value))
+    workers = tries.read_text().split()
+    assert (len(workers), batch.progress().failed) == (3, 0)
+    eventually(lambda: not any(Path("/proc", pid).exists() for pid in workers))
+
+    helper.write_text("def load():\n    return 2\n")
+    assert list(cluster.map("mended", Model, range(4))) == [0, 2, 4, 6]
+    del sys.modules["weights"]

@@ -1,0 +1,40 @@
+"""Pauses a batch that cannot go on as it is, and gives waiting programs the reason.
+
+The next `map` or `retry` ends the pause.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.outcomes import decode_failure
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.shell import AsyncClient
+from raycons.errors import BatchPaused
+
+
+async def pause(
+    client: AsyncClient, id: str, spec: BatchSpec, reason: str, failure: bytes = b""
+) -> None:
+    """Run no more units, unless the batch has other code than `spec` by now, or was retried.
+
+    `failure` is the error behind the reason, from `encode_failure`. Raises BatchDeleted.
+    """
+
+    def paused(now: BatchSpec) -> BatchSpec:
+        is_same = (now.code, now.retried) == (spec.code, spec.retried)
+        return msgspec.structs.replace(now, paused=reason) if is_same else now
+
+    if failure:
+        await BatchRecords(client, id).put_pause_failure(reason, failure)
+    await BatchCatalog(client).change(id, paused)
+
+
+async def paused_error(records: BatchRecords, spec: BatchSpec) -> BatchPaused:
+    """The error for a program that waits for a paused batch."""
+    error = BatchPaused(f"batch {spec.name!r} is paused: {spec.paused}")
+    if failure := await records.pause_failure(spec.paused):
+        error.__cause__ = decode_failure(failure)
+    return error
