@@ -99,7 +99,6 @@ if TYPE_CHECKING:
     from raycons.batches.blocking import Batch
     from raycons.batches.handle import FailedUnit
     from raycons.batches.progress import Progress
-    from raycons.client.blocking import Kv, Txn, Watch
     from raycons.client.settings import ClientSettings
     from raycons.cluster.listing import ClusterSummary
     from raycons.cluster.status import ClusterStatus, ReplicaStatus
@@ -113,6 +112,7 @@ if TYPE_CHECKING:
     from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod, synod
     from raycons.decree.spec import AcceptorStatus
     from raycons.etcd.settings import EtcdSettings
+    from raycons.kv.blocking import Kv, Txn, Watch
     from raycons.kv.entries import Entries, Entry, Outcome
     from raycons.kv.transactions import Condition, KeyOf, Step, Steps
     from raycons.kv.watch import Change
@@ -266,7 +266,7 @@ __all__ = [
 # raycons's dependencies can import this package.
 _LATE = {
     "raycons.batches.progress": ("Progress",),
-    "raycons.client.blocking": ("Kv", "Txn", "Watch"),
+    "raycons.kv.blocking": ("Kv", "Txn", "Watch"),
     "raycons.locks.blocking": ("Election", "Lease", "Lock", "RwLock"),
     "raycons.queues.blocking": ("Item", "Items", "Queue", "Ticket"),
     "raycons.locks.claimants": ("Claimant",),

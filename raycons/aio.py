@@ -27,14 +27,12 @@ from raycons.api.arguments import (
     restore_overrides,
     settings_of_start,
 )
-from raycons.api.features import AsyncRwLock
-from raycons.api.handle import AsyncCluster
-from raycons.backups.restoring import restore_backup
+from raycons.api.handle import AsyncCluster, connect_cluster
+from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster
 from raycons.backups.saving import Progress
 from raycons.client.settings import ClientSettings
 from raycons.cluster import lifecycle
 from raycons.cluster.host_count import check_machines
-from raycons.cluster.joining import connect_cluster
 from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.cluster.naming import check_name
 from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
@@ -48,11 +46,11 @@ from raycons.decree.lifecycle import start_synod
 from raycons.errors import Conflict
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import refuse_fork
-from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv, AsyncTxn
 from raycons.kv.watch import AsyncWatch
 from raycons.limiters.handles import AsyncLimiter, AsyncReservation
-from raycons.locks.handles import AsyncElection, AsyncLock
+from raycons.locks.handles import AsyncElection, AsyncLock, AsyncRwLock
+from raycons.locks.lease import AsyncLease
 from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.serialization.codecs import codec_named
 from raycons.steps.handle import AsyncOnce
@@ -153,7 +151,7 @@ async def start(
     check_name(name)
     loop = asyncio.get_running_loop()
     await loop.run_in_executor(None, join_or_start_ray, name, settings.path)
-    return await lifecycle.start_cluster(
+    return await start_cluster(
         name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
     )
 
@@ -179,7 +177,7 @@ async def restore(
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
-    return await lifecycle.shutdown_ray_on_failure(restoring)
+    return await restoring
 
 
 async def connect(
@@ -207,7 +205,7 @@ async def stop(
     root, timeout = absolute_root(path), check_seconds("timeout", timeout)
     if await asyncio.to_thread(lifecycle.stop_without_ray, name, destroy=destroy, path=root):
         return
-    await lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout)
+    await stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout)
 
 
 async def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:

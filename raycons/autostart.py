@@ -23,7 +23,9 @@ from typing import Any
 from raycons.client.names import quoted, unquoted
 from raycons.client.shell import AsyncClient
 from raycons.cluster.hosts import install_raycons
+from raycons.cluster.member_actors import MemberActors
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
+from raycons.cluster.supervision.service import Service
 from raycons.errors import PythonMismatch, RayconsError, Unavailable
 from raycons.forks import refuse_fork, without_ray
 from raycons.kv.entries import Entry
@@ -142,10 +144,12 @@ def load_starter(cluster: str, function: bytes) -> Callable[[], Any]:
     return start_again  # of a `DurableClass`
 
 
-class Autostart:
+class Autostart(Service):
     """Starts the programs of a cluster in the background, until each has started once."""
 
-    def __init__(self, cluster: str) -> None:
+    def __init__(
+        self, cluster: str, fleet: Callable[[], MemberActors | None] | None = None
+    ) -> None:
         self._cluster = cluster
         self._started: set[bytes] = set()  # keys
         self._client: AsyncClient | None = None
@@ -163,6 +167,10 @@ class Autostart:
         if self._task is not None:
             self._task.cancel()
         self._client = self._task = None
+
+    async def halt(self) -> None:
+        """See Service."""
+        self.stop()
 
     async def _run(self, client: AsyncClient) -> None:
         pause_s = FIRST_RETRY_S

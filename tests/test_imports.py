@@ -1,9 +1,12 @@
-"""After `import raycons`, the public modules are loaded at their first use."""
+"""Modules are loaded at their first use, and only by the processes that need them."""
 
 from __future__ import annotations
 
+import graphlib
 import subprocess
 import sys
+
+import grimp
 
 PROGRAM = """
 import sys
@@ -16,3 +19,34 @@ raycons.aio.start, raycons.verify.check, raycons.charts.__all__, raycons.trace.r
 
 def test_the_public_modules_need_no_import_of_their_own() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=120)
+
+
+def loaded_by(*statements: str) -> set[str]:
+    program = "\n".join([*statements, "import sys", "print(*sys.modules)"])
+    printed = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
+    return set(printed.splitlines()[-1].split())
+
+
+def test_clients_load_no_engine() -> None:
+    """It takes as long to import as all the rest of theirs."""
+    loaded = loaded_by("from raycons import *", "from raycons.aio import *")
+    assert "raycons.api.blocking" in loaded
+    assert not loaded & {"raycons.member.process.hosting", "raycons.member.shell"}
+
+
+def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
+    loaded = loaded_by(
+        "import raycons.aio, raycons.actors.handles, raycons.chaos.run",
+        "import raycons.cluster.supervision.supervising, raycons.member.process.hosting",
+        "from raycons.cli.main import run",
+        "run(['--help'])",
+    )
+    of_etcd = {name for name in loaded if name.startswith(("raycons.etcd.", "h11", "hpack"))}
+    assert {name for name in of_etcd if ".hosting" not in name} == {"raycons.etcd.settings"}
+    assert "raycons.etcd.hosting.process" not in loaded
+
+
+def test_no_modules_import_each_other_in_a_circle() -> None:
+    graph = grimp.build_graph("raycons", exclude_type_checking_imports=True, cache_dir=None)
+    imports = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
+    graphlib.TopologicalSorter(imports).prepare()  # raises CycleError, with the circle

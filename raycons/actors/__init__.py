@@ -1,1 +1,23 @@
-"""Durable actors: Ray actors whose state outlives their processes."""
+"""Durable actors: Ray actors whose state outlives their processes.
+
+handles             `@raycons.durable`, and the handle of an actor
+classes             which classes can be durable
+finding             finds or starts the Ray actor
+listing             lists, restarts and deletes durable actors
+host                the Ray actor
+start               loads the state, or creates the object
+runner              runs calls, with three threads
+core                the same without clock, threads and I/O
+methods             the thread that runs the methods
+order               keeps the order of each caller's calls
+results             the latest results, which deduplicate repeated calls
+fields              finds the fields that a call changed
+attributes          where an object keeps them
+class_attributes    the same for attributes of the class
+defaults            values for fields that a stored actor lacks
+maps                `Map`, which is stored key by key
+storage             the state in the key-value store
+waits               the calls for which a method waits
+deadlocks           finds methods that wait for each other
+deadlock_detector   looks for them in running actors
+"""

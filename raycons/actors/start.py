@@ -25,9 +25,8 @@ from raycons.actors.storage import (
     class_label,
     class_origin,
 )
-from raycons.api.handle import AsyncCluster
+from raycons.api.handle import AsyncCluster, connect_cluster
 from raycons.autostart import kill_program, program_key, running_programs
-from raycons.cluster.joining import connect_cluster
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.errors import BadArgument, ClusterNotFound, NotApplied, RayconsError
 from raycons.serialization.origins import file_of

@@ -28,7 +28,7 @@ from raycons.kv.transactions import allow_on_full_disk
 from raycons.serialization.origins import CodeOrigin, file_of, module_of
 
 if TYPE_CHECKING:
-    from raycons.client.blocking import Kv
+    from raycons.kv.blocking import Kv
 
 ROOT = "raycons/actors/"
 

@@ -1,1 +1,14 @@
-"""Api."""
+"""`Cluster` and `AsyncCluster`, and the calls that make them. Each method leads to one feature.
+
+blocking            `raycons.start`, `connect`, `restore` and `stop`, and `Cluster`
+blocking_features   its locks, queues, steps and batches
+handle              `AsyncCluster`: keys, status and members
+features            its locks, queues, steps and batches
+arguments           checks the arguments of `start`
+lifecycle           starts and stops a cluster with the parts of all features
+supervisor          the supervisor's actor, and the services that features run in it
+references          what a handle takes along to another process
+passing             the handles that arrive there
+shared_clients      their clients
+without_ray         the status while Ray's head is away
+"""

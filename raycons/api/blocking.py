@@ -21,29 +21,31 @@ from raycons.api.arguments import (
     settings_of_start,
 )
 from raycons.api.blocking_features import Coordination
-from raycons.api.handle import AsyncCluster, open_handles
+from raycons.api.handle import AsyncCluster, connect_cluster, open_handles
+from raycons.api.lifecycle import restore_backup, start_cluster, stop_cluster
 from raycons.api.references import unpickler_for
-from raycons.backups.restoring import restore_backup
 from raycons.backups.saving import Backup, Progress  # noqa: F401 - see `forward`
 from raycons.client.background import background
-from raycons.client.blocking import BlockingClient, Kv
+from raycons.client.blocking import BlockingClient
 from raycons.client.forwarding import forward
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster import lifecycle
 from raycons.cluster.connection import reopen_client
 from raycons.cluster.host_count import check_machines
-from raycons.cluster.joining import connect_cluster
+from raycons.cluster.joining import Connection
 from raycons.cluster.listing import ClusterSummary, list_with_timeout, try_join_ray
 from raycons.cluster.naming import check_name
 from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_start_ray, join_ray
 from raycons.cluster.settings import Protocol, Reads, Storage, TransportKind, check_seconds
 from raycons.cluster.status import ClusterStatus  # noqa: F401 - see `forward`
+from raycons.cluster.task_clients import task_connections
 from raycons.config import MemberSettings, RaftSettings, Roles
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import Closed
 from raycons.etcd.settings import EtcdSettings
 from raycons.forks import forked, refuse_fork, without_ray
+from raycons.kv.blocking import Kv
 from raycons.limiters.handles import Limiters
 from raycons.serialization.codecs import ValueCodec
 from raycons.serialization.unreadable import TolerantCodec
@@ -135,8 +137,9 @@ async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncC
         return cluster.client
     # A handle that was sent, as to the processes of a pool, lacks the secret, but the child has
     # inherited the handles of its parent.
-    inherited = (each for each in open_handles(cluster.name) if each.uuid == cluster.uuid)
-    known = next((each for each in (cluster, *inherited) if each.charter.secret), None)
+    inherited: list[AsyncCluster | Connection] = [*open_handles(cluster.name), *task_connections()]
+    same = (each for each in (cluster, *inherited) if each.charter.uuid == cluster.uuid)
+    known = next((each for each in same if each.charter.secret), None)
     if known is None:
         raise forked("a handle that came from another process")
     reopened = await reopen_client(known.charter, known.client.members, cluster.client_settings)
@@ -239,7 +242,7 @@ def start(
     machines = check_machines(machines)
     check_name(name)
     join_or_start_ray(name, settings.path)
-    opening = lifecycle.start_cluster(
+    opening = start_cluster(
         name, settings, timeout_s=timeout, asked=asked, client=client, machines=machines, etcd=wish
     )
     return Cluster(background().run(opening))
@@ -287,7 +290,7 @@ def restore(
     restoring = restore_backup(
         Path(file), name, chosen, machines=machines, timeout_s=timeout, progress=progress
     )
-    return Cluster(background().run(lifecycle.shutdown_ray_on_failure(restoring)))
+    return Cluster(background().run(restoring))
 
 
 def connect(name: str, *, client: ClientSettings | None = None, timeout: float = 60.0) -> Cluster:
@@ -331,7 +334,7 @@ def stop(
     root, timeout = absolute_root(path), check_seconds("timeout", timeout)
     if lifecycle.stop_without_ray(name, destroy=destroy, path=root):
         return
-    background().run(lifecycle.stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
+    background().run(stop_cluster(name, destroy=destroy, path=root, timeout_s=timeout))
 
 
 def clusters(*, timeout: float = 600.0) -> tuple[ClusterSummary, ...]:

@@ -7,15 +7,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from raycons.api.features import AsyncCoordination, check_ttl
+from raycons.api.features import AsyncCoordination
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import text_bytes
-from raycons.kv.fencing import AsyncLease
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
 from raycons.locks.claimants import Claimant, decode_claimants
 from raycons.locks.handles import EVERYTHING, lock_claim_request
+from raycons.locks.lease import AsyncLease, check_ttl
 from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import Length, Schedule, lengths
 from raycons.queues.blocking import Queue

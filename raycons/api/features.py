@@ -10,11 +10,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from raycons.client.claims.acquiring import OnLost
 from raycons.client.claims.wanted import ClaimRequest
 from raycons.client.names import text_bytes
-from raycons.cluster.settings import check_seconds
-from raycons.errors import BadArgument
-from raycons.kv.fencing import AsyncLease
 from raycons.locks.claimants import Claimant, decode_claimants
-from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock, lock_claim_request
+from raycons.locks.handles import (
+    EVERYTHING,
+    AsyncElection,
+    AsyncLock,
+    AsyncRwLock,
+    lock_claim_request,
+)
+from raycons.locks.lease import AsyncLease, check_ttl
 from raycons.machines.kv.coordination import ListClaims
 from raycons.queues import AsyncQueue, Length, Schedule, lengths
 from raycons.queues.builder import KEEP_S, Delay, QueueOperationBuilder
@@ -33,24 +37,6 @@ if TYPE_CHECKING:
 
 V = TypeVar("V")
 H = TypeVar("H", AsyncLock, AsyncElection, AsyncLease)
-
-
-class AsyncRwLock:
-    """Many readers, or one writer; made by `cluster.rwlock(name)`.
-
-    First come, first served: readers queue behind a writer that waits.
-    """
-
-    def __init__(self, side: Callable[[int], AsyncLock]) -> None:
-        self._side = side
-
-    def read(self) -> AsyncLock:
-        """The lock for reading, which many can hold at a time."""
-        return self._side(1)
-
-    def write(self) -> AsyncLock:
-        """The lock for writing, which excludes all others."""
-        return self._side(EVERYTHING)
 
 
 class AsyncCoordination:
@@ -321,14 +307,3 @@ class AsyncCoordination:
         """Let `made` reference this handle, so that the client stays open while it is used."""
         made.holder = self
         return made
-
-
-def check_ttl(ttl: float, election_timeout_s: float) -> float:
-    """The seconds; raises BadArgument for a lease that would expire during an election."""
-    ttl = check_seconds("ttl", ttl)
-    if ttl <= election_timeout_s:
-        raise BadArgument(
-            f"ttl is {ttl:g} s; give more than the {election_timeout_s:g} s after which the members"
-            " elect another leader, or the lease would end with every leader"
-        )
-    return ttl

@@ -19,13 +19,9 @@ from raycons.api.features import AsyncCoordination
 from raycons.api.references import ClusterReference, HandleUnpickler, unpickler_for
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.cluster.connection import (
-    find_live_members,
-    has_supervisor,
-    open_client,
-    wait_for_member,
-)
+from raycons.cluster.connection import find_live_members, has_supervisor, wait_for_member
 from raycons.cluster.deadline import MARGIN_S, with_deadline
+from raycons.cluster.joining import Connection, open_connection
 from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.naming import running_members
 from raycons.cluster.runtime.addresses import is_head_down
@@ -43,13 +39,14 @@ from raycons.cluster.status import (
 from raycons.cluster.survey import collect_statuses, has_answered
 from raycons.consensus.configuration import Configuration, Duty, Peer
 from raycons.errors import BadArgument, Closed, NoSuchMember, OutcomeUnknown, Unavailable
+from raycons.etcd.hosting.orders import gateway_urls
 from raycons.forks import refuse_fork
 from raycons.kv.handle import AsyncKv
 from raycons.limiters.handles import AsyncLimiters
 from raycons.member.protocol import TransferLeadership
 from raycons.member.runtime.lookup import actor_named, call_in_thread
 from raycons.member.runtime.naming import supervisor_name
-from raycons.member.runtime.rediscovery import REST_S, FoundMember
+from raycons.member.runtime.rediscovery import FoundMember
 from raycons.numeric import whole_number
 from raycons.serialization.codecs import ValueCodec
 from raycons.serialization.unreadable import TolerantCodec
@@ -114,10 +111,12 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
         `found` are the members that answered just now; None: look for them.
         """
-        if found is None:
-            found = await find_live_members(charter, REST_S)
-        cluster = cls(charter, await open_client(charter, settings, found))
-        cluster._fleet.take(found)
+        return cls._of(await Connection.open(charter, settings, found))
+
+    @classmethod
+    def _of(cls, connection: Connection) -> AsyncCluster:
+        cluster = cls(connection.charter, connection.client)
+        cluster._fleet.take(connection.found)
         return cluster
 
     @property
@@ -203,7 +202,9 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
                 if trouble or not had_actors or not await has_supervisor(self.name):
                     await find_live_members(self.charter)  # raises the reason
             self._known = newest_configuration(answers) or self._known
-        return summarize(self.charter, answers, notes, self.client.leader, self._known)
+        return summarize(
+            self.charter, answers, notes, self.client.leader, self._known, gateway_urls
+        )
 
     async def _named(self, seconds: float) -> tuple[list[PeerId], str]:
         """The members that have an actor, or the reason why Ray does not list them.
@@ -432,3 +433,10 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
     def __repr__(self) -> str:
         return f"AsyncCluster({self.name!r}, uuid={self.uuid!r})"
+
+
+async def connect_cluster(
+    name: str, client: ClientSettings | None = None, *, timeout_s: float = 60.0
+) -> AsyncCluster:
+    """A handle on the running cluster `name`; raises as `open_connection` does."""
+    return AsyncCluster._of(await open_connection(name, client, timeout_s=timeout_s))

@@ -17,12 +17,12 @@ from raycons.api.blocking import Cluster
 from raycons.api.handle import AsyncCluster
 from raycons.api.references import ClusterReference
 from raycons.api.shared_clients import PooledClient, client_for
-from raycons.client.blocking import Kv
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.errors import ClusterError
 from raycons.forks import refuse_fork, without_ray
+from raycons.kv.blocking import Kv
 from raycons.kv.builder import OperationBuilder
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Steps

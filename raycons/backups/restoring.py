@@ -8,30 +8,31 @@ import os
 from pathlib import Path
 from typing import Any
 
-from raycons.api.handle import AsyncCluster
 from raycons.backups.file import BackupReader
 from raycons.backups.saving import Progress
+from raycons.backups.source import BackupSource
 from raycons.cluster import lifecycle
-from raycons.cluster.hosts import decode_settings, install_raycons
-from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
+from raycons.cluster.hosts import decode_settings
+from raycons.cluster.joining import Connection
+from raycons.cluster.runtime.shipping import worker_runtime_env
 from raycons.cluster.settings import settings_for_restore
-from raycons.cluster.supervision.initial_state import BackupSource, InitialState
-from raycons.errors import ClusterError
+from raycons.cluster.supervision.initial_state import InitialState
 from raycons.machines.restored import SKIPPED_INDEXES
 from raycons.member.storage.layout import LogBase
 
 POLL_S = 0.1  # between two reports of a restore's progress
 
 
-async def restore_backup(
+async def restore_file(
     file: Path,
     name: str | None,
     chosen: dict[str, Any],
+    supervisor_class: type,
     *,
     machines: int,
     timeout_s: float,
     progress: Progress | None = None,
-) -> AsyncCluster:
+) -> Connection:
     """Create a cluster with the state in `file`. `chosen` are settings that replace the old ones.
 
     Raises BadArgument, StoreCorrupt or StoreFormatMismatch for the file, ClusterExists if the name
@@ -50,13 +51,14 @@ async def restore_backup(
     name = name or header.cluster
     renamed = () if name == header.cluster else (name,)  # workers of earlier releases take no name
 
-    async def load() -> AsyncCluster:
+    async def load() -> Connection:
         source = await asyncio.to_thread(_start_local_source, file, *renamed)
         beginning = asyncio.ensure_future(
-            lifecycle.restore_cluster(
+            lifecycle.restore(
                 name,
                 settings,
                 InitialState(source, base),
+                supervisor_class,
                 timeout_s=timeout_s,
                 machines=machines,
             )
@@ -67,21 +69,15 @@ async def restore_backup(
             beginning.cancel()
             ray.kill(source)  # if this was interrupted, the supervisor removes what there is
 
-    try:
-        return await load()
-    except ClusterError as error:
-        if not lacks_raycons(error):
-            raise
-    await install_raycons()
-    return await load()
+    return await lifecycle.with_raycons(load)
 
 
 async def _with_progress(
-    beginning: asyncio.Future[AsyncCluster],
+    beginning: asyncio.Future[Connection],
     source: Any,
     size_bytes: int,
     progress: Progress | None,
-) -> AsyncCluster:
+) -> Connection:
     """The result of `beginning`; reports meanwhile how much of the file `source` has read."""
     import ray
 

@@ -1,1 +1,19 @@
-"""Batches: durable parallel maps, which survive their programs, their workers and Ray's head."""
+"""Batches: durable parallel maps (`cluster.map`), which survive programs, workers and Ray's head.
+
+handle       a batch for asyncio
+blocking     the same for blocking code
+arguments    checks the arguments of `map`
+starting     creates a batch, or finds the one of this name
+inputs/      stores the inputs, and recognizes them in a later run
+code/        stores the function, and recognizes changes of it
+storage/     the keys of a batch
+core/        decides what runs next, without clock and I/O
+running/     the coordinator and the workers on Ray
+results      the results, for a loop that waits
+reading      reads them in order, or as they come
+liveness     whether the missing results can still come
+failures     lists failed units, and runs them again
+provenance   which version of the function computed which results
+progress     how far a batch is
+bar          shows that
+"""

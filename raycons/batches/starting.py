@@ -44,7 +44,7 @@ from raycons.batches.storage.selection import UnitSelection, encode
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, BatchDeleted, LeaseEnded
-from raycons.kv.fencing import AsyncLease
+from raycons.locks.lease import AsyncLease
 
 LEASE_S = 60.0  # a program that is silent for longer has to start again
 

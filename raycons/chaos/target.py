@@ -7,9 +7,9 @@ import contextlib
 from typing import TYPE_CHECKING, Any
 
 from raycons.aio import AsyncCluster
+from raycons.api.lifecycle import start_cluster, stop_cluster
 from raycons.chaos.hosts import Hosts
 from raycons.chaos.nodes import Nodes
-from raycons.cluster.lifecycle import start_cluster, stop_cluster
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.errors import RayconsError
 from raycons.member.runtime.naming import NAMESPACE, member_name

@@ -16,7 +16,7 @@ from raycons.cli.session import connected, running_option, timeout_option
 from raycons.legible import printable_lines
 
 if TYPE_CHECKING:
-    from raycons.client.blocking import Kv
+    from raycons.kv.blocking import Kv
     from raycons.kv.entries import Entry
 
 

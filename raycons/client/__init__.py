@@ -1,1 +1,17 @@
-"""The client: a core without I/O (routing, retries, sessions, errors), and the users' handles."""
+"""The client: sessions, routing, retries and leases. It knows no feature.
+
+shell              the client for asyncio
+requests/          its core, without clock and I/O
+claims/            its leases, and the claims under them
+settings           its limits and timings
+discovery          finds the members' addresses outside the group
+timers             timers for a loop that may be held up
+shared_questions   sends equal questions once
+retrying           calls that wait as long as it takes
+names              the names of keys and claims, as bytes
+blocking           the client for blocking code
+background         its event loop
+interrupts         what a thread acquires although it can be interrupted
+forwarding         blocking methods that only call their asyncio twins
+not_picklable      which handles can be pickled
+"""

@@ -11,7 +11,7 @@ import os
 import random
 from _thread import get_ident
 from asyncio import Future
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any
 
@@ -37,7 +37,6 @@ from raycons.client.requests.recipients import ResultReceiver, complete, range_r
 from raycons.client.settings import ClientSettings
 from raycons.client.shared_questions import SharedLongPolls
 from raycons.client.timers import ResettableTimer
-from raycons.limiters.loans import close_permit_pools
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import ChangesDone, ChangesPart, GetChanges
 from raycons.machines.kv.formats import AnyOperation, Question
@@ -111,6 +110,8 @@ class AsyncClient(NotPicklable):
         self._closing: asyncio.Task[None] | None = None  # closes a client that was dropped
         self._coordinator: LeaseManager | None = None
         self.companions: dict[type, Any] = {}  # what higher layers keep as long as this client
+        # Called while operations still work, with the reason if there is no cluster any more.
+        self.before_close: list[Callable[[errors.ClusterLost | None], Awaitable[None]]] = []
         self._changes: SharedLongPolls[GetChanges] = SharedLongPolls(
             partial(self.ask, timeout_s=QUESTION_S)
         )
@@ -332,7 +333,8 @@ class AsyncClient(NotPicklable):
         if asyncio.get_running_loop() is not self._loop:
             await self._close_at_home()
             return
-        await close_permit_pools(self, self._lost)
+        for call in self.before_close:
+            await call(self._lost)
         await self.end_claims()
         await self._close()
 

@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
+from typing import Self
 
-from raycons.api.handle import AsyncCluster
 from raycons.client.settings import ClientSettings
+from raycons.client.shell import AsyncClient
+from raycons.cluster.connection import find_live_members, open_client
 from raycons.cluster.deadline import with_deadline
-from raycons.cluster.member_actors import PAUSE_S, cluster_spec_of, find_cluster
+from raycons.cluster.member_actors import PAUSE_S, ClusterSpec, cluster_spec_of, find_cluster
 from raycons.cluster.naming import check_name, running_clusters
 from raycons.errors import ClusterNotFound, MembersMissing
 from raycons.member.runtime.lookup import call_in_thread
@@ -19,9 +22,38 @@ from raycons.member.runtime.rediscovery import REST_S, FoundMember
 from raycons.transport.contract import PeerId
 
 
-async def connect_cluster(
+class Connection:
+    """A client of a running cluster; `async with` closes it. `raycons.api` makes handles of it."""
+
+    def __init__(
+        self, charter: ClusterSpec, client: AsyncClient, found: Mapping[PeerId, FoundMember]
+    ) -> None:
+        self.charter = charter
+        self.client = client
+        self.found = found  # the members that answered
+
+    @classmethod
+    async def open(
+        cls,
+        charter: ClusterSpec,
+        settings: ClientSettings | None,
+        found: Mapping[PeerId, FoundMember] | None = None,
+    ) -> Self:
+        """`found` are the members that answered just now; None: look for them."""
+        if found is None:
+            found = await find_live_members(charter, REST_S)
+        return cls(charter, await open_client(charter, settings, found), found)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.client.close()
+
+
+async def open_connection(
     name: str, client: ClientSettings | None = None, *, timeout_s: float = 60.0
-) -> AsyncCluster:
+) -> Connection:
     """Connect to the running cluster `name`.
 
     Raises ClusterNotFound, which lists the known names; Unavailable if no member answers within
@@ -37,7 +69,7 @@ async def connect_cluster(
             advice = f"raycons.start({name!r}) creates it, or resumes it from its stores"
             raise await not_found_error(name, advice)
         charter = cluster_spec_of(name, next(iter(found.values())).introduction)
-        return await AsyncCluster.open(charter, client, found)
+        return await Connection.open(charter, client, found)
 
 
 async def _wait_for_any_member(name: str) -> dict[PeerId, FoundMember]:

@@ -1,8 +1,7 @@
-"""Starting, finding and stopping clusters, for asyncio; `raycons` wraps it for blocking code.
+"""Starts and stops clusters. `raycons.api.lifecycle` adds the features' parts, and the handle.
 
 start     ask the supervisor, which creates, resumes, or finds the cluster
-connect   find a member by name; it provides the addresses and the secret for a client
-stop      end the supervisor, the gateways, then the members; with destroy=True delete their stores
+stop      end the supervisor, the features' actors, then the members; perhaps delete their stores
 """
 
 from __future__ import annotations
@@ -12,11 +11,10 @@ import contextlib
 import logging
 import os
 import warnings
-from collections.abc import Collection, Coroutine
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Collection, Coroutine
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
-from raycons.api.handle import AsyncCluster, open_handles
-from raycons.autostart import kill_programs
 from raycons.client.settings import ClientSettings
 from raycons.cluster import store_holders
 from raycons.cluster.deadline import MARGIN_S, with_deadline
@@ -27,7 +25,7 @@ from raycons.cluster.hosts import (
     inspect_hosts,
     install_raycons,
 )
-from raycons.cluster.joining import not_found_error
+from raycons.cluster.joining import Connection, not_found_error
 from raycons.cluster.listing import local_cluster
 from raycons.cluster.member_actors import (
     CALLS,
@@ -41,7 +39,6 @@ from raycons.cluster.naming import check_name, running_clusters
 from raycons.cluster.runtime.connecting import join_ray, shutdown_unused_ray, unwrap_ray_error
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.settings import COMPARED, ClusterSettings
-from raycons.cluster.supervision.actor import Supervisor
 from raycons.cluster.supervision.initial_state import InitialState
 from raycons.cluster.supervision.opening import free_stores
 from raycons.errors import (
@@ -50,10 +47,7 @@ from raycons.errors import (
     ClusterNotFound,
     MembersMissing,
     RayconsError,
-    Unsupported,
 )
-from raycons.etcd.hosting.actor import stop_gateways
-from raycons.etcd.hosting.service import GatewayRequest, old_release_error
 from raycons.member.runtime.lookup import actor_named, call_in_thread, translate_ray_error
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from raycons.member.runtime.portable import portable
@@ -69,27 +63,48 @@ HALT_S = 30.0  # a supervisor finishes a change in progress first
 ON_HEAD = "node:__internal_head__"  # a resource that Ray gives only to the node of its head
 
 
-async def start_cluster(
+Configure = Callable[[Any, float], Awaitable[None]]  # gets the supervisor, and the seconds left
+
+
+class Stopping(NamedTuple):
+    """What the features do during a stop; each gets the cluster's name."""
+
+    before_supervisor: Callable[[str], Awaitable[None]]
+    before_members: Callable[[str], Awaitable[None]]
+
+
+async def start(
     name: str,
     settings: ClusterSettings,
+    supervisor_class: type,
+    configure: Configure,
     *,
     timeout_s: float,
     asked: Collection[str] = COMPARED,
     client: ClientSettings | None = None,
     machines: int = 1,
-    etcd: GatewayRequest = None,
-) -> AsyncCluster:
+) -> Connection:
     """Create the cluster `name`, resume it from its stores, or find it running.
 
     `asked` names the settings that the user chose; an existing cluster keeps its own values for the
-    others. A new one is created only when Ray has `machines` hosts. Raises ClusterExists,
-    MembersMissing, ClusterError; see `raycons.start`.
+    others. A new one is created only when Ray has `machines` hosts. `configure` runs once
+    the cluster has a leader. Raises ClusterExists, MembersMissing, ClusterError.
     """
     import ray
 
+    attempt = partial(
+        _start_and_open,
+        name,
+        settings,
+        supervisor_class,
+        configure,
+        timeout_s,
+        asked,
+        client,
+        machines,
+    )
     try:
-        starting = _start_here(name, settings, timeout_s, asked, client, machines, etcd)
-        return await shutdown_ray_on_failure(starting)
+        return await shutdown_ray_on_failure(with_raycons(attempt))
     except ClusterHeld as held:
         if ray.is_initialized():
             raise
@@ -98,7 +113,7 @@ async def start_cluster(
             await asyncio.to_thread(join_ray, name, settings.path)
         except ClusterNotFound:
             raise held from None
-    return await _start_here(name, settings, timeout_s, asked, client, machines, etcd)
+    return await with_raycons(attempt)
 
 
 async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
@@ -110,54 +125,57 @@ async def shutdown_ray_on_failure(starting: Coroutine[Any, Any, T]) -> T:
         raise
 
 
-async def _start_here(
-    name: str,
-    settings: ClusterSettings,
-    timeout_s: float,
-    asked: Collection[str],
-    client: ClientSettings | None,
-    machines: int,
-    etcd: GatewayRequest,
-) -> AsyncCluster:
-    """Start the cluster in the Ray of this process, whose workers may lack raycons."""
+async def with_raycons(attempt: Callable[[], Awaitable[T]]) -> T:
+    """The result of `attempt`, in a Ray whose workers may lack raycons at first."""
     try:
-        return await _start_and_open(name, settings, timeout_s, asked, client, machines, etcd)
+        return await attempt()
     except ClusterError as error:
         if not lacks_raycons(error):
             raise
     await install_raycons()
-    return await _start_and_open(name, settings, timeout_s, asked, client, machines, etcd)
+    return await attempt()
 
 
 async def _start_and_open(
     name: str,
     settings: ClusterSettings,
+    supervisor_class: type,
+    configure: Configure,
     timeout_s: float,
     asked: Collection[str],
     client: ClientSettings | None,
     machines: int,
-    etcd: GatewayRequest,
-) -> AsyncCluster:
+) -> Connection:
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
     silent = f"cluster {name!r} did not start: Ray, or the cluster's supervisor, does not answer"
     async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await call_in_thread(_supervisor, check_name(name))
+        supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
         charter = await _start(supervisor, settings, deadline - loop.time(), asked)
-        await _serve_etcd(name, supervisor, etcd, deadline - loop.time())
+        await configure(supervisor, deadline - loop.time())
         await _emit_warnings(supervisor)
         if settings.path is None and settings.storage == "disk" and "RAYCONS_HOME" in os.environ:
             await _warn_of_other_root(name, supervisor)
-        cluster = await AsyncCluster.open(charter, client)
-        await warn_of_shared_hosts(name, cluster.client)
-        return cluster
+        connection = await Connection.open(charter, client)
+        try:
+            await warn_of_shared_hosts(name, connection.client)
+        except BaseException:
+            connection.client.drop()
+            raise
+        return connection
 
 
-async def restore_cluster(
-    name: str, settings: ClusterSettings, seed: InitialState, *, timeout_s: float, machines: int
-) -> AsyncCluster:
+async def restore(
+    name: str,
+    settings: ClusterSettings,
+    seed: InitialState,
+    supervisor_class: type,
+    *,
+    timeout_s: float,
+    machines: int,
+) -> Connection:
     """Create the cluster `name` with the state of a backup.
 
     `timeout_s` is for the hosts, and for a leader once the state is loaded. Raises ClusterExists,
@@ -169,7 +187,7 @@ async def restore_cluster(
     async with with_deadline(timeout_s, silent, ClusterError, MARGIN_S):
         if machines > 1:
             await wait_for_machines(name, settings, machines, timeout_s)
-        supervisor = await call_in_thread(_supervisor, check_name(name))
+        supervisor = await call_in_thread(_supervisor, check_name(name), supervisor_class)
     try:
         charter = await _await(supervisor.restore.remote(settings, timeout_s, seed))
     except ray.exceptions.RayTaskError as error:
@@ -177,15 +195,13 @@ async def restore_cluster(
     except ray.exceptions.RayError as error:
         what = "the supervisor ended while it restored the cluster; restore it again"
         raise ClusterError(f"{what}: {error}") from error
-    return await AsyncCluster.open(charter, None)
+    return await Connection.open(charter, None)
 
 
-def _supervisor(name: str) -> Any:
+def _supervisor(name: str, kind: type) -> Any:
     import ray
 
-    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(
-        portable(Supervisor)
-    ).options(
+    made = ray.remote(num_cpus=0, max_restarts=-1, max_task_retries=0)(portable(kind)).options(
         # Nothing can be repaired without Ray's head. If another host is cut off, Ray restarts its
         # actors only after a minute.
         resources={ON_HEAD: 0.001},
@@ -232,24 +248,7 @@ async def _start(
     return charter
 
 
-async def _serve_etcd(name: str, supervisor: Any, wish: GatewayRequest, timeout_s: float) -> None:
-    """Wait until the gateways for etcd's protocol are as wished; see `GatewayService.serve`."""
-    import ray
-
-    try:
-        if await _has_method(supervisor, "serve_etcd"):
-            await supervisor.serve_etcd.remote(wish, timeout_s)
-        elif wish:
-            raise Unsupported(old_release_error(name, "its supervisor runs"))
-    except ray.exceptions.RayTaskError as error:
-        raise unwrap_ray_error(error) from None
-    except ray.exceptions.RayError as error:
-        if wish is not None:
-            what = "the supervisor ended while it changed the gateways; start the cluster again"
-            raise ClusterError(f"{what}: {error}") from error
-
-
-async def _has_method(supervisor: Any, method: str) -> bool:
+async def has_method(supervisor: Any, method: str) -> bool:
     """Whether the supervisor's release has a method: calling one that it lacks ends its process.
 
     The handle does not tell, because it has the methods of this process's release, too.
@@ -278,7 +277,7 @@ async def _warn_of_other_root(name: str, supervisor: Any) -> None:
 
     ours = os.environ["RAYCONS_HOME"]
     with contextlib.suppress(TimeoutError, ray.exceptions.RayError):
-        if not await asyncio.wait_for(_has_method(supervisor, "default_root"), NOTES_S):
+        if not await asyncio.wait_for(has_method(supervisor, "default_root"), NOTES_S):
             return
         theirs = await asyncio.wait_for(_await(supervisor.default_root.remote()), NOTES_S)
         if theirs != str(expanded(ours).absolute()):
@@ -318,8 +317,8 @@ def stop_without_ray(name: str, *, destroy: bool, path: str | None) -> bool:
     return True
 
 
-async def stop_cluster(
-    name: str, *, destroy: bool, path: str | None, timeout_s: float = 600.0
+async def stop(
+    name: str, features: Stopping, *, destroy: bool, path: str | None, timeout_s: float
 ) -> None:
     """End the cluster's actors once everything is on disk; with `destroy`, delete its stores.
 
@@ -330,16 +329,14 @@ async def stop_cluster(
     check_name(name)
     late = f"cluster {name!r} was not stopped completely; Ray's head may be down: stop it again"
     async with with_deadline(timeout_s, late, ClusterError):
-        await _stop(name, destroy=destroy, path=path)
+        await _stop(name, features, destroy=destroy, path=path)
 
 
-async def _stop(name: str, *, destroy: bool, path: str | None) -> None:
+async def _stop(name: str, features: Stopping, *, destroy: bool, path: str | None) -> None:
     await call_in_thread(running_clusters)  # raises if Ray does not answer; then end nothing
-    for handle in open_handles(name):
-        await handle.close()
+    await features.before_supervisor(name)
     ran = await _stop_supervisor(name)
-    await call_in_thread(kill_programs, name)
-    await stop_gateways(name)
+    await features.before_members(name)
     fleet = await _responsive_members(name)
     if fleet is not None:
         ran = True

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from itertools import combinations
 from typing import TYPE_CHECKING, Any
 
@@ -10,7 +10,6 @@ import msgspec
 
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration, Duty
-from raycons.etcd.hosting.orders import gateway_urls
 from raycons.member.monitoring.report import ElectionWon, RoleChange
 from raycons.transport.contract import PeerId
 
@@ -117,6 +116,7 @@ def summarize(
     notes: tuple[str, ...],
     asked: PeerId = 0,
     known: Configuration = NO_MEMBER,
+    gateway_urls: Callable[[Mapping[PeerId, Mapping[str, Any]]], tuple[str, ...]] = lambda _: (),
 ) -> ClusterStatus:
     """The cluster's status, from its members' answers; `asked` is the member that the client uses.
 

@@ -7,8 +7,8 @@ Other clusters take part like databases (`other_clusters`).
 
 from __future__ import annotations
 
-from raycons.client.blocking import Kv
 from raycons.client.names import key_bytes
+from raycons.kv.blocking import Kv
 from raycons.kv.entries import Entry, Key
 from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Condition, Step

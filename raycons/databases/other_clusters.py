@@ -16,10 +16,9 @@ from typing import Any
 
 import msgspec
 
-from raycons.api.handle import AsyncCluster
+from raycons.api.handle import AsyncCluster, connect_cluster
 from raycons.client.names import key_bytes
 from raycons.client.shell import AsyncClient
-from raycons.cluster.joining import connect_cluster
 from raycons.consensus.commitment.recovery import Prepared
 from raycons.databases.participants import Away, Participant
 from raycons.errors import NotApplied, OutcomeUnknown, RayconsError

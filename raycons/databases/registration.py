@@ -18,7 +18,7 @@ from raycons.databases.introductions import DatabaseRegistry, ReachabilityCheck
 from raycons.databases.participants import Participant
 from raycons.databases.records import TransactionRecords
 from raycons.errors import RayconsError
-from raycons.kv.fencing import AsyncLease
+from raycons.locks.lease import AsyncLease
 
 TTL_S = 3.0  # how long a coordinator counts as alive after its whole host has become silent
 

@@ -17,7 +17,7 @@ from typing import Any
 
 from raycons.autostart import NAMESPACE, ray_name, run_actor, start_program
 from raycons.client.shell import AsyncClient
-from raycons.cluster.joining import connect_cluster
+from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.addresses import is_node_gone
 from raycons.cluster.runtime.connecting import join_ray
 from raycons.consensus.commitment.attention import Attention
@@ -192,8 +192,8 @@ class ResolverLoop:
     async def _run(self) -> None:
         while True:
             try:
-                async with await connect_cluster(self._cluster, None, timeout_s=60.0) as cluster:
-                    await self._go_round(cluster.client)
+                async with await open_connection(self._cluster) as connection:
+                    await self._go_round(connection.client)
             except RayconsError as error:
                 log.warning("event=resolving-postponed cluster=%s error=%s", self._cluster, error)
             except Exception:

@@ -8,17 +8,13 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from types import TracebackType
-from typing import Any, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
 from raycons import errors
-from raycons.client.claims.leases import ClientLease, LeaseKeeper
-from raycons.client.not_picklable import NotPicklable
 from raycons.client.requests import outcome
 from raycons.errors import BadArgument
-from raycons.kv.builder import timeout_seconds
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.commands import Append, CompareAndSwap, Delete, Put, Txn
 from raycons.machines.kv.coordination import FencedWrite, Increment, PutAttached, WriteWithTtl
@@ -189,119 +185,3 @@ async def await_outcome(answer: Awaitable[T], timeout: float | None, what: str) 
             f"the cluster did not confirm within {timeout:g} s that {what}; this process goes on"
             " trying"
         ) from None
-
-
-class AsyncLease(NotPicklable, LoopBound):
-    """When it ends, the cluster deletes all keys put with `lease=`; made by `cluster.lease()`.
-
-    It ends with its `async with` block, or with this process. If it ends earlier, `lost` is set,
-    and leaving the block raises LeaseEnded, unless the block raised another exception.
-    """
-
-    holder: object = None  # the handle, which would close the client if nothing referred to it
-
-    def __init__(
-        self, leases: LeaseKeeper, ttl_s: float, on_lost: Callable[[str], object] | None
-    ) -> None:
-        super().__init__()
-        self.ttl = float(ttl_s)
-        self.lost = asyncio.Event()
-        self._leases = leases
-        self._on_lost = on_lost
-        self._lease: ClientLease | None = None
-        self._reason = ""
-
-    @property
-    def id(self) -> int:
-        """The lease's number in the cluster; raises LeaseEnded if the lease is not active."""
-        return self._begun().id
-
-    async def begin(self, *, timeout: float | None = None) -> None:
-        """Begin the lease; raises NotApplied or Refused if the cluster does not grant it.
-
-        `timeout`: seconds, at most those of the lease, which are the default.
-        """
-        self.check_loop()
-        timeout = timeout_seconds(timeout)
-        if self._lease is not None:
-            raise BadArgument("this lease has begun already; cluster.lease() makes another")
-        granted: asyncio.Future[Any] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if not granted.done():
-                granted.set_result(result)
-            else:
-                self._return(result)
-
-        self._leases.grant(self.ttl, tell, self._lose)
-        try:
-            async with asyncio.timeout(timeout):
-                result = await granted
-        except (TimeoutError, asyncio.CancelledError) as error:
-            if not granted.cancelled():  # the grant came at the same moment
-                self._return(granted.result())
-            if isinstance(error, asyncio.CancelledError):
-                raise
-            raise errors.Unavailable.timed_out(
-                f"no lease was granted within {timeout:g} s"
-            ) from None
-        if not isinstance(result, ClientLease):
-            raise outcome.to_exception(result)
-        self.lost.clear()
-        self._lease = result
-
-    def _return(self, result: Any) -> None:
-        """End a lease that was granted after `begin` had ended."""
-        if isinstance(result, ClientLease):
-            self._leases.end(result, lambda _: None)
-
-    async def end(self, *, timeout: float | None = None) -> None:
-        """End the lease and delete its keys; raises LeaseEnded if it had already ended.
-
-        Raises OutcomeUnknown after `timeout` seconds; the lease then ends in the background. If the
-        cluster is out of reach, it waits for two times to live at most.
-        """
-        self.check_loop()
-        timeout = timeout_seconds(timeout)
-        lease, self._lease = self._begun(), None
-        ended: asyncio.Future[Any] = self._loop.create_future()
-
-        def tell(result: Any) -> None:
-            if not ended.done():
-                ended.set_result(result)
-
-        self._leases.end(lease, tell)
-        result = await await_outcome(ended, timeout, "the lease has ended")
-        if isinstance(result, Exception):
-            raise result
-        if not result:
-            raise errors.LeaseEnded("the lease had ended before")
-
-    async def __aenter__(self) -> Self:
-        await self.begin()
-        return self
-
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        at: TracebackType | None,
-    ) -> None:
-        try:
-            await self.end()
-        except errors.RayconsError:  # the lease was lost, or the cluster does not answer
-            if error is None:
-                raise
-
-    def _begun(self) -> ClientLease:
-        if self._lease is not None:
-            return self._lease
-        if self.lost.is_set():
-            raise errors.LeaseEnded(f"the lease was lost: {self._reason}")
-        raise errors.LeaseEnded("the lease has not begun, or was ended: use it in a with statement")
-
-    def _lose(self, reason: str) -> None:
-        self._lease = None
-        self._reason = reason
-        self.lost.set()
-        self.report_loss(self._on_lost, reason)

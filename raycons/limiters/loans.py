@@ -113,7 +113,12 @@ class PermitPools:
         limits: PermitPools | None = client.companions.get(cls)
         if limits is None:
             limits = client.companions[cls] = cls(client)
+            client.before_close.append(limits._end_with_client)
         return limits
+
+    async def _end_with_client(self, lost: errors.ClusterLost | None) -> None:
+        """End the calls, and give back the stocks, for `RETURN_TIMEOUT_S` at most."""
+        await self.end(lost or errors.Closed("the handle was closed; no permit was taken"))
 
     # --- calls ------------------------------------------------------------------------------------
 
@@ -374,17 +379,6 @@ def _send(client: AsyncClient, asked: BorrowPermits) -> asyncio.Future[Any]:
         done = asyncio.get_running_loop().create_future()
         done.set_exception(error)
     return done
-
-
-async def close_permit_pools(client: AsyncClient, lost: errors.ClusterLost | None) -> None:
-    """End the calls of a client that closes, and give back its stocks, for `RETURN_TIMEOUT_S` at
-    most.
-
-    `lost`: why there is no cluster any more.
-    """
-    limits: PermitPools | None = client.companions.get(PermitPools)
-    if limits is not None:
-        await limits.end(lost or errors.Closed("the handle was closed; no permit was taken"))
 
 
 def _timed_out(request: PermitRequest) -> bool:

@@ -1,1 +1,10 @@
-"""Locks."""
+"""Locks, semaphores, read-write locks, elections and leases.
+
+A lock is a claim under the lease of its client (`raycons.client.claims`).
+
+handles         locks and elections for asyncio
+lease           leases for asyncio
+blocking        all of them for blocking code
+claimants       the programs that hold a lock, or wait for one
+blocked_loops   warns of a blocking lock that is held across an `await`
+"""

@@ -25,10 +25,11 @@ from raycons.client.forwarding import forward
 from raycons.client.interrupts import Acquisition, PreparedRelease, starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import AsyncLease, HeldClaim
+from raycons.kv.fencing import HeldClaim
 from raycons.locks.blocked_loops import note_acquired, note_released, warn_if_blocking_loop
 from raycons.locks.claimants import Claimant  # noqa: F401 - see `forward`
 from raycons.locks.handles import EVERYTHING, AsyncElection, AsyncLock
+from raycons.locks.lease import AsyncLease
 
 M = TypeVar("M", bound=AsyncLock | AsyncLease)
 T = TypeVar("T")

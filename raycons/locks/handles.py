@@ -15,6 +15,7 @@ outside raycons is safe only if it refuses tokens lower than the highest that it
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from types import TracebackType
 from typing import Any, Self
 
@@ -312,3 +313,21 @@ def checked_at_most(kind: str, at_most: Any) -> float:
             "holder that is stuck, or None for never"
         )
     return seconds
+
+
+class AsyncRwLock:
+    """Many readers, or one writer; made by `cluster.rwlock(name)`.
+
+    First come, first served: readers queue behind a writer that waits.
+    """
+
+    def __init__(self, side: Callable[[int], AsyncLock]) -> None:
+        self._side = side
+
+    def read(self) -> AsyncLock:
+        """The lock for reading, which many can hold at a time."""
+        return self._side(1)
+
+    def write(self) -> AsyncLock:
+        """The lock for writing, which excludes all others."""
+        return self._side(EVERYTHING)

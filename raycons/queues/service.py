@@ -8,17 +8,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 
 from raycons.client.shell import AsyncClient
+from raycons.cluster.member_actors import MemberActors
+from raycons.cluster.supervision.service import Service
 from raycons.queues.ticker import ScheduleTicker
 
 log = logging.getLogger(__name__)
 
 
-class TickerService:
+class TickerService(Service):
     """Runs a `ScheduleTicker` with the supervisor's client, until that is closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, cluster: str, fleet: Callable[[], MemberActors | None]) -> None:
         self._client: AsyncClient | None = None
         self._task: asyncio.Task[None] | None = None
 

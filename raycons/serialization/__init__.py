@@ -1,1 +1,12 @@
-"""Serialization."""
+"""Converts the values of programs to bytes and back.
+
+codecs           the codecs that handles take
+round_trip       finds the part of a value that a codec would change
+unreadable       values that another program wrote in another format
+pickles          pickles nearly any object
+bytecode         marks pickles with bytecode with their version of Python
+classes          classes that other processes cannot import by name
+origins          recognizes a function, whether its file is run or imported
+copies           gives arriving values the classes of the receiving program
+legacy_handles   opens handles that the first durable actors stored
+"""

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import functools
-import threading
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
 from raycons.client.blocking import BlockingClient
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.runtime.private_ray import check_ray_alive
-from raycons.errors import BadArgument, ClusterLost, RayconsError
+from raycons.cluster.task_clients import forget_client, with_client
+from raycons.errors import BadArgument, RayconsError
 from raycons.forks import refuse_fork
 from raycons.locks.blocking import Lock
 from raycons.serialization.classes import adopt_classes
@@ -29,9 +29,6 @@ from raycons.steps.handle import (
 )
 from raycons.steps.nesting import RunningStep, RunningSteps, inside_steps, running_steps
 from raycons.steps.wait_warnings import actor
-
-if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -149,27 +146,15 @@ def run_nested(outer: RunningSteps, /, *arguments: Any, **named: Any) -> Any:
         return run_in_task(*arguments, **named)
 
 
-_lock = threading.Lock()
-_clusters: dict[str, Cluster] = {}  # that tasks in this process are connected to
-
-
 def run_in_task(
     cluster: str, name: str, step: Callable[..., Any], /, *arguments: Any, **named: Any
 ) -> Any:
     """Run a step inside a Ray task. The process keeps its connection for later tasks."""
-    from raycons.api.blocking import connect
-
     adopt_classes(step)
-    while True:
-        with _lock:
-            known = _clusters.get(cluster)
-            is_new = known is None
-            if known is None:
-                known = _clusters[cluster] = connect(cluster)
-        try:
-            return known.once(name, step, *arguments, **named)
-        except RayconsError as error:
-            with _lock:
-                _clusters.pop(cluster, None)
-            if is_new or not isinstance(error, ClusterLost):  # else another may have its name now
-                raise
+    try:
+        return with_client(
+            cluster, lambda client: Once(client, cluster)(name, step, *arguments, **named)
+        )
+    except RayconsError:
+        forget_client(cluster)
+        raise

@@ -15,8 +15,8 @@ from raycons.client.settings import ClientSettings
 from raycons.serialization.origins import origin_of
 from raycons.serialization.pickles import loads
 from raycons.steps.handle import _StepRecord
-from tests.actors.released import Account, State
 from tests.actors.test_core import PREFIX, Disk
+from tests.programs.released import Account, State
 
 OPEN = (
     b"\x80\x05\x95+\x00\x00\x00\x00\x00\x00\x00\x8c\x17tests.programs.released\x94"
@@ -54,7 +54,7 @@ HANDLE = (
     b"\x8c\x1ftests.programs.released.Account\x94\x8c\x04look\x94\x8c\x05spend\x94\x86\x94"
     b"NK\x01t\x94R\x94a."
 )
-STEP = b"\x94\xd9$tests.actors.released.Account.look\xc46" + OPEN + b"\x00\x00"
+STEP = b"\x94\xd9$tests.programs.released.Account.look\xc46" + OPEN + b"\x00\x00"
 
 
 def test_a_stored_actor_opens_whole(monkeypatch: pytest.MonkeyPatch) -> None:

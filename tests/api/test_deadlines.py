@@ -24,10 +24,10 @@ from raycons.batches.handle import AsyncBatch
 from raycons.client import shell
 from raycons.cluster import connection, lifecycle, member_actors
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
-from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv, AsyncTxn
 from raycons.limiters.handles import AsyncLimiter
 from raycons.locks.handles import AsyncElection
+from raycons.locks.lease import AsyncLease
 from raycons.machines.kv.formats import COORDINATION
 from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.steps.handle import AsyncOnce

@@ -13,18 +13,17 @@ import pytest
 import raycons
 import raycons.aio
 from raycons.api.blocking import Cluster
-from raycons.api.features import AsyncRwLock
 from raycons.api.handle import AsyncCluster
 from raycons.batches.blocking import Batch
 from raycons.batches.handle import AsyncBatch
-from raycons.client.blocking import Kv, Txn
 from raycons.decree.blocking import Acceptor, Learner, Proposer, Synod
 from raycons.decree.handle import AsyncAcceptor, AsyncLearner, AsyncProposer, AsyncSynod
-from raycons.kv.fencing import AsyncLease
+from raycons.kv.blocking import Kv, Txn
 from raycons.kv.handle import AsyncKv, AsyncTxn
 from raycons.limiters.handles import AsyncLimiter, AsyncReservation, Limiter, Reservation
 from raycons.locks.blocking import Election, Lease, Lock, RwLock
-from raycons.locks.handles import AsyncElection, AsyncLock
+from raycons.locks.handles import AsyncElection, AsyncLock, AsyncRwLock
+from raycons.locks.lease import AsyncLease
 from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.queues.blocking import Item, Items, Queue, Ticket
 

@@ -10,7 +10,7 @@ import pytest
 
 from raycons.api import passing
 from raycons.api.blocking import Cluster
-from raycons.client.blocking import Kv
+from raycons.kv.blocking import Kv
 
 # Four handles of cluster "prod" that had seen revision 7, as commit 514b2f5 pickled them.
 STORED = Path(__file__).with_name("handles.pickle")

@@ -21,7 +21,7 @@ from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import AsyncLease
+from raycons.locks.lease import AsyncLease
 from tests.client.cluster import ADDRESSES, Cluster
 
 

@@ -18,8 +18,8 @@ from raycons.batches.storage.records import DATA, ROOT, BatchRecords
 from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
-from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv
+from raycons.locks.lease import AsyncLease
 from tests.batches.house import Killed, house, make, results, run_all
 
 

@@ -16,9 +16,9 @@ import pytest
 from raycons.client.blocking import BlockingClient
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import AsyncLease
 from raycons.locks.blocking import Lease, Lock
 from raycons.locks.handles import lock_claim_request
+from raycons.locks.lease import AsyncLease
 from raycons.machines.kv.coordination import ClaimsListed, GetQueueLengths, ListClaims, QueueLengths
 from raycons.machines.kv.formats import Replies
 from raycons.queues.blocking import Queue

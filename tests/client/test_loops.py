@@ -10,13 +10,13 @@ import pytest
 
 from raycons import errors
 from raycons.client.shell import AsyncClient
-from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv
 from raycons.locks.handles import AsyncLock
+from raycons.locks.lease import AsyncLease
 from raycons.member.protocol import TransferLeadership
+from tests.locks.test_locks import Town
 
 from .cluster import ADDRESSES, Cluster
-from .test_locks import Town
 from .test_presence import Client
 
 Use = Callable[[AsyncKv[bytes]], Coroutine[Any, Any, Any]]

@@ -31,10 +31,10 @@ from raycons.cluster import connection, joining, member_actors
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, OutcomeUnknown, QueueEmpty, Unavailable
-from raycons.kv.fencing import AsyncLease
 from raycons.kv.handle import AsyncKv, AsyncTxn
 from raycons.limiters.handles import AsyncLimiter
 from raycons.locks.handles import AsyncElection, AsyncLock
+from raycons.locks.lease import AsyncLease
 from raycons.machines.contract import VERSION
 from raycons.queues import AsyncItem, AsyncItems, AsyncQueue, AsyncTicket
 from raycons.steps.handle import AsyncOnce
@@ -273,8 +273,8 @@ def test_connect_waits_for_a_member_that_is_paused(
         return charter
 
     monkeypatch.setattr(member_actors, "running_members", running_members)
-    monkeypatch.setattr(AsyncCluster, "open", opened)
-    assert asyncio.run(joining.connect_cluster("prod", timeout_s=100)) == CHARTER
+    monkeypatch.setattr(joining.Connection, "open", opened)
+    assert asyncio.run(joining.open_connection("prod", timeout_s=100)) == CHARTER
 
 
 def test_the_timeout_of_a_command_is_also_for_its_connection(

@@ -65,7 +65,7 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
     keeper: Any = supervising.SupervisorLoop.__new__(supervising.SupervisorLoop)
     keeper._name, keeper._fleet, keeper._hosts = "prod", fleet, []
     keeper._losses, keeper._moves, keeper._leader = DowntimeTracker(), Rebalancer(), 0
-    keeper.gateways = SimpleNamespace(learn=lambda *_: None, notes=())
+    keeper._services = {}
     for several in (False, True):
         assert asyncio.run(keeper._look_at_everyone(fleet))
         assert keeper.notes() == (host_count.NO_PERSISTENCE_WARNING,) * several

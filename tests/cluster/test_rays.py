@@ -17,6 +17,8 @@ import ray
 from ray._private import services, utils
 
 from raycons import errors
+from raycons.api.handle import AsyncCluster
+from raycons.api.lifecycle import start_cluster
 from raycons.cluster import host_count, hosts, joining, lifecycle, listing, member_actors
 from raycons.cluster.runtime import connecting, tokens
 from raycons.cluster.settings import ClusterSettings
@@ -162,11 +164,12 @@ def test_the_slower_of_two_programs_joins_the_faster(
             raise error
         return "started"
 
-    monkeypatch.setattr(lifecycle, "_start_here", start)
+    monkeypatch.setattr(lifecycle, "_start_and_open", start)
+    monkeypatch.setattr(AsyncCluster, "_of", lambda connection: connection)
     monkeypatch.setattr(lifecycle, "shutdown_unused_ray", lambda: None)
     monkeypatch.setattr(lifecycle, "join_ray", lambda *cluster: joined.append(cluster))
     monkeypatch.setattr(ray, "is_initialized", lambda: has_ray)
-    starting = lifecycle.start_cluster("prod", ClusterSettings(path="/data"), timeout_s=1.0)
+    starting = start_cluster("prod", ClusterSettings(path="/data"), timeout_s=1.0)
     if has_ray:
         with pytest.raises(errors.ClusterHeld):
             asyncio.run(starting)

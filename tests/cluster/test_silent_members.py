@@ -11,8 +11,8 @@ import ray
 
 import raycons
 from raycons import errors
+from raycons.api.handle import connect_cluster
 from raycons.cluster import member_actors
-from raycons.cluster.joining import connect_cluster
 from raycons.cluster.naming import running_members
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from tests.cluster.yard import Yard

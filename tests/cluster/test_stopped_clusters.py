@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 import raycons
+from raycons.api.lifecycle import stop_cluster
 from raycons.cluster import hosts, joining, lifecycle, listing
 from raycons.cluster.listing import StoredCluster, local_clusters, summaries
 from raycons.cluster.markers import ClusterMarker, write_marker
@@ -78,9 +79,9 @@ def test_stopping_an_unknown_cluster_does_not_advise_starting_it(
     for step in ("_stop_supervisor", "_responsive_members", "kill_members", "_has_data_left"):
         monkeypatch.setattr(lifecycle, step, nothing)
     monkeypatch.setattr(lifecycle, "_data_roots", places)
-    monkeypatch.setattr(lifecycle, "kill_programs", lambda name: None)
+    monkeypatch.setattr("raycons.api.lifecycle._end_actors", nothing)
     with pytest.raises(ClusterNotFound, match="these do: 'prod'") as told:
-        asyncio.run(lifecycle.stop_cluster("default", destroy=False, path=None))
+        asyncio.run(stop_cluster("default", destroy=False, path=None))
     assert "start" not in str(told.value)
 
 

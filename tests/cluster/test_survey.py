@@ -10,8 +10,9 @@ import pytest
 import ray
 
 import raycons
+from raycons.api import without_ray
 from raycons.client.shell import AsyncClient
-from raycons.cluster import survey, without_ray
+from raycons.cluster import survey
 from raycons.cluster.survey import PortState, with_port_state
 from raycons.transport.contract import Address
 from tests.client import cluster as fakes
@@ -95,17 +96,17 @@ def test_a_member_of_this_host_shows_the_cluster_without_ray(
     cluster = yard.start(storage=storage)
     eventually(whole(cluster), within_s=20, what="all three serve")
     monkeypatch.setenv("RAYCONS_HOME", str(yard.root))
-    assert yard.name not in without_ray.running_local_clusters()  # Ray's head answers
+    assert yard.name not in without_ray.neighbours()  # Ray's head answers
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: "10.0.0.9:6379")
-    assert yard.name not in without_ray.running_local_clusters()  # the silent one is of another Ray
+    assert yard.name not in without_ray.neighbours()  # the silent one is of another Ray
     head = ray.get_runtime_context().gcs_address
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: head)
     monkeypatch.setattr(without_ray, "is_alive", lambda _: False)
-    shown = without_ray.running_local_clusters()[yard.name].status()
+    shown = without_ray.neighbours()[yard.name].status()
     usual = cluster.status()
     assert serving(shown) == [1, 2, 3]
     assert (shown.leader, shown.tolerates) == (usual.leader, 1)
     assert [each.pid for each in shown.replicas] == [each.pid for each in usual.replicas]
     assert f"{head}, does not answer" in shown.notes[0]
     raycons.stop(yard.name)
-    assert yard.name not in without_ray.running_local_clusters()
+    assert yard.name not in without_ray.neighbours()

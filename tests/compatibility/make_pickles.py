@@ -20,9 +20,9 @@ from typing import Any
 
 from ray import cloudpickle
 
-from tests.actors.released import Durable
 from tests.compatibility import pickles
 from tests.compatibility.annotations import fields, is_ours, name_of, namespace
+from tests.programs.released import Durable
 
 ACTORS = (
     "cluster.batch_coordinator:Coordinator",

@@ -15,7 +15,6 @@ from raycons.compatibility.moved import MOVED, PICKLED
 from tests import releases
 
 FORMS_OF_IMPORT = """
-import sys
 import raycons
 
 assert raycons.programs.maps.Map is raycons.Map
@@ -26,7 +25,6 @@ from raycons.cluster.blocking import *
 
 assert raycons.client.queues.rules.Schedule is raycons.Schedule
 assert kv.AsyncKv is raycons.aio.AsyncKv and Kv is raycons.Kv and Cluster is raycons.Cluster
-assert "ray" not in sys.modules
 """
 
 

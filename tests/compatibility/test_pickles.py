@@ -46,9 +46,8 @@ def test_the_release_loads_the_pickles_of_this_code(tmp_path: Path) -> None:
 
 
 def test_the_coordinator_of_the_release_does_not_inherit_the_mark() -> None:
-    released, *_ = pickle.loads(
-        RELEASED["actor raycons.batches.running.coordinator:Coordinator"][0]
-    )
+    name = "actor raycons.cluster.batch_coordinator:Coordinator"  # as released
+    released, *_ = pickle.loads(RELEASED[name][0])
     assert issubclass(batch_coordinator.coordinator_class(), released)
     assert not hasattr(released, "stores_deaths")
 

@@ -15,8 +15,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.kv.transactions import Condition
 from raycons.machines.kv.commands import Compare, Relation, Target
 from raycons.machines.kv.keys import after_prefix
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 Ask = Callable[[AsyncKv[Any]], Coroutine[Any, Any, Any]]
 

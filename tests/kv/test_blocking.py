@@ -14,12 +14,12 @@ import pytest
 
 from raycons import errors
 from raycons.client.background import background
-from raycons.client.blocking import BlockingClient, Kv
+from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
+from raycons.kv.blocking import Kv
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.formats import COORDINATION
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 
 @pytest.fixture

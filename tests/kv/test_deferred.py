@@ -18,9 +18,8 @@ from raycons.machines.kv import KeyValueMachine, KeyValueSettings
 from raycons.machines.kv.keys import BULK
 from raycons.machines.sessions import SessionTable
 from raycons.member.protocol import AWAITED, Read
+from tests.client.cluster import ADDRESSES, Cluster
 from tests.machines.dict_state import DictState
-
-from .cluster import ADDRESSES, Cluster
 
 
 class WorkingCluster(Cluster):

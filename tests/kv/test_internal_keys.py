@@ -12,8 +12,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.machines.contract import VERSION
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 INTERNAL = [b"raycons/actors/till/fields/cash", b"raycons/once/load"]
 NEW = b"raycons/once/new"

@@ -9,8 +9,7 @@ import pytest
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument, Unsupported
 from raycons.kv.handle import AsyncKv
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 
 @pytest.mark.parametrize("version", [2, 3])

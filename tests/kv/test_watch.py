@@ -10,8 +10,7 @@ from raycons import errors
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.formats import COORDINATION
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 
 def test_a_watch_of_compacted_changes_says_how_to_go_on() -> None:

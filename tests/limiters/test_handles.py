@@ -21,9 +21,8 @@ from raycons.limiters.handles import AsyncLimiter
 from raycons.machines.contract import VERSION
 from tests.api.test_deadlines import in_child
 from tests.api.test_dropped_handles import eventually, handle_on, opened
-
-from . import cluster as fakes
-from .test_interrupts import Strike
+from tests.client import cluster as fakes
+from tests.client.test_interrupts import Strike
 
 HOUR = 3600.0  # the time of this cluster hardly moves, so no permit returns
 SOON_S = 10.0

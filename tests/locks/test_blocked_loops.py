@@ -10,8 +10,7 @@ import pytest
 
 from raycons.locks.blocking import Lock
 from raycons.locks.handles import lock_claim_request
-
-from .test_interrupts import Town
+from tests.client.test_interrupts import Town
 
 
 def entered(lock: Lock) -> Callable[[], object]:

@@ -13,12 +13,12 @@ from raycons.client.blocking import BlockingClient
 from raycons.client.claims import acquiring
 from raycons.client.claims.wanted import ClaimRequest
 from raycons.errors import BadArgument, LockLost, NotHeld, OutcomeUnknown, Unavailable
-from raycons.kv.fencing import AsyncLease, fenced_with_resume
+from raycons.kv.fencing import fenced_with_resume
 from raycons.locks.blocking import Lock
 from raycons.locks.handles import AsyncLock, lock_claim_request
+from raycons.locks.lease import AsyncLease
 from raycons.machines.kv.commands import Put
-
-from .test_presence import Client, World
+from tests.client.test_presence import Client, World
 
 T = TypeVar("T")
 

@@ -10,9 +10,10 @@ import pytest
 import ray
 
 from raycons import errors
-from raycons.cluster import connection, hosts, lifecycle
+from raycons.api.handle import connect_cluster
+from raycons.api.lifecycle import stop_cluster
+from raycons.cluster import connection, hosts
 from raycons.cluster.connection import ClusterLocator, find_live_members, has_supervisor
-from raycons.cluster.joining import connect_cluster
 from raycons.cluster.member_actors import ClusterSpec, MemberActors
 from raycons.cluster.settings import ClusterSettings
 from raycons.member.runtime.lookup import actor_named, actor_names, member_resolver
@@ -58,7 +59,7 @@ def test_a_refusal_names_the_remedy(refused: None) -> None:
         lambda: has_supervisor("prod"),
         lambda: MemberActors(CHARTER).refresh(),
         lambda: connect_cluster("prod"),
-        lambda: lifecycle.stop_cluster("prod", destroy=True, path=None),
+        lambda: stop_cluster("prod", destroy=True, path=None),
         lambda: hosts.inspect_hosts("prod", ClusterSettings()),
     ],
     ids=["find", "supervisor", "refresh", "connect", "stop", "hosts"],
@@ -84,7 +85,7 @@ def test_a_stop_that_cannot_find_the_members_ends_nobody(
     """Handles of actors that are known can be had all the same, and what they name be killed."""
     monkeypatch.setattr(ray, "get_actor", lambda *_, **__: pytest.fail("found the supervisor"))
     with pytest.raises(errors.Unavailable):
-        asyncio.run(lifecycle.stop_cluster("prod", destroy=True, path=None))
+        asyncio.run(stop_cluster("prod", destroy=True, path=None))
 
 
 def test_a_missing_actor_is_no_refusal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,8 +12,7 @@ from raycons.machines.kv.formats import COORDINATION
 from raycons.queues import AsyncQueue
 from raycons.queues.builder import QueueOperationBuilder
 from raycons.serialization.codecs import codec_named
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 
 class Failing:

@@ -27,8 +27,7 @@ from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.rules import LATE_US
 from raycons.queues.ticker import ScheduleTicker, wall_us
 from raycons.serialization.codecs import codec_named
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 SECOND_US = 1_000_000
 

@@ -111,6 +111,7 @@ UNRECORDED = {
     "client": "one machine that plays the members",
     "bench/test_demo_story.py::Handle": "the same",
     "batches": "the same",
+    "limiters/test_handles.py": "the same",
     "kv": "the same",
     "serialization": "the same",
     "queues/test_work_queues.py": "the same",

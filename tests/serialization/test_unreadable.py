@@ -13,8 +13,7 @@ from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.formats import COORDINATION
 from raycons.serialization.unreadable import TolerantCodec, Unreadable
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 Read = Callable[[AsyncKv[Any]], Coroutine[Any, Any, Any]]
 

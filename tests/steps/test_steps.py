@@ -11,8 +11,7 @@ from raycons.locks.handles import AsyncLock
 from raycons.machines.contract import Command
 from raycons.machines.kv.coordination import RevokeLease
 from raycons.steps.handle import AsyncOnce, step_lock
-
-from .cluster import ADDRESSES, Cluster
+from tests.client.cluster import ADDRESSES, Cluster
 
 
 def test_a_finished_step_does_not_run_again_though_another_program_had_begun_it() -> None:

@@ -23,6 +23,7 @@ from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import MADE
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.shell import AsyncClient
+from raycons.cluster.joining import open_connection
 from raycons.cluster.runtime.shipping import lacks_raycons
 from raycons.errors import Compacted, RayconsError
 from raycons.kv.handle import AsyncKv
@@ -45,14 +46,12 @@ class CoordinatorLoop:
         self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def _run(self) -> None:
-        from raycons.cluster.joining import connect_cluster  # which imports what imports this
-
         while True:
             try:
-                async with await connect_cluster(self._cluster, None, timeout_s=60.0) as cluster:
-                    sweeping = asyncio.create_task(_delete_abandoned_inputs(cluster.client))
+                async with await open_connection(self._cluster) as connection:
+                    sweeping = asyncio.create_task(_delete_abandoned_inputs(connection.client))
                     try:
-                        await self._follow(cluster.client)
+                        await self._follow(connection.client)
                     finally:
                         sweeping.cancel()
             except RayconsError as error:

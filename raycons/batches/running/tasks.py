@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import threading
 import time
 from asyncio import Future
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.running.instances import ActorPool
@@ -30,14 +29,12 @@ from raycons.batches.running.ray_options import (
 from raycons.batches.running.scheduler import UnattributedDeath, WorkerDied
 from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import BlockingClient
 from raycons.cluster.hosts import install_raycons
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
-from raycons.errors import ClusterLost, RayconsError
+from raycons.cluster.task_clients import with_client
 from raycons.limiters.loans import return_unused_permits
-
-if TYPE_CHECKING:
-    from raycons.api.blocking import Cluster
 
 T = TypeVar("T")
 
@@ -47,8 +44,6 @@ START_S = 8.0  # after which it is trouble that Ray has started no worker
 UNEXPLAINED = "its process has crashed or was killed, perhaps for lack of memory"
 
 _bringing = asyncio.Lock()
-_lock = threading.Lock()
-_clusters: dict[str, Cluster] = {}  # that tasks in this process are connected to
 
 
 def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> RunReport:
@@ -67,28 +62,14 @@ def load(cluster: str, id: str, attempts: int, code: int) -> None:
 def _with_worker(
     cluster: str, id: str, attempts: int, code: int, call: Callable[[BatchWorker], T]
 ) -> T:
-    from raycons.api.blocking import connect
-
     drop_inherited_variables()
-    while True:
-        with _lock:
-            known = _clusters.get(cluster)
-            is_new = known is None
-            if known is None:
-                known = _clusters[cluster] = connect(cluster)
-        try:
-            return call(_worker(known, id, attempts, code))
-        except RayconsError as error:
-            if is_new or not isinstance(error, ClusterLost):  # else another may have its name now
-                raise
-            with _lock:
-                _clusters.pop(cluster, None)
+    return with_client(cluster, lambda client: call(_worker(client, id, attempts, code)))
 
 
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn
-def _worker(cluster: Cluster, id: str, attempts: int, code: int) -> BatchWorker:
+def _worker(client: BlockingClient, id: str, attempts: int, code: int) -> BatchWorker:
     """The worker for this version of the batch's function."""
-    return BatchWorker(cluster._client, id, attempts=attempts)
+    return BatchWorker(client, id, attempts=attempts)
 
 
 class Instance:

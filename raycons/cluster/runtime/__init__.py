@@ -1,1 +1,11 @@
-"""Runtime."""
+"""Connects this process to Ray.
+
+connecting    joins a running Ray, or starts one
+addresses     which Ray to join
+heads         what listens at an address
+ray_record    the Ray that `raycons up` started
+private_ray   notices the end of another program's Ray
+tokens        Ray's token
+sigterm       keeps the program's handler for SIGTERM
+shipping      sends raycons to workers that lack it
+"""

@@ -9,10 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection
-from typing import Any
+from collections.abc import Collection, Iterable
+from typing import Any, TypeVar, cast
 
-from raycons.autostart import Autostart
 from raycons.cluster.host_count import head_warnings
 from raycons.cluster.hosts import ray_nodes
 from raycons.cluster.member_actors import ClusterSpec, MemberActors, find_member_actors
@@ -33,6 +32,7 @@ from raycons.cluster.supervision.repair import (
     next_rebalancing_step,
     plan_repair,
 )
+from raycons.cluster.supervision.service import Service
 from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.consensus import membership
 from raycons.consensus.configuration import Configuration, Role
@@ -46,13 +46,13 @@ from raycons.errors import (
     Refused,
     Unavailable,
 )
-from raycons.etcd.hosting.service import GatewayService
 from raycons.member.clock import boottime
 from raycons.member.protocol import RemoveReplica
-from raycons.queues.service import TickerService
 from raycons.transport.contract import PeerId
 
 log = logging.getLogger(__name__)
+
+S = TypeVar("S", bound=Service)
 
 FULL_CHECK_S = 20.0  # between two checks of every member, while the leader reports no problem
 
@@ -60,16 +60,21 @@ FULL_CHECK_S = 20.0  # between two checks of every member, while the leader repo
 class SupervisorLoop(MemberManager):
     """What the supervisor's actor runs on its event loop."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, services: Iterable[type[Service]] = ()) -> None:
         super().__init__(name)
         self._notes: tuple[str, ...] = ()
         self._leader: PeerId = 0  # at the last check
         self._calm = False  # at the last check, there was nothing to do
         self._looked_at = float("-inf")
-        self._revival = Autostart(name)
-        self.gateways = GatewayService(name, lambda: self._fleet)
-        self._ticking = TickerService()
+        self._services = {kind: kind(name, self._serving_fleet) for kind in services}
         self._task = asyncio.get_running_loop().create_task(self._supervise())
+
+    def service(self, kind: type[S]) -> S:
+        """The service of this class."""
+        return cast(S, self._services[kind])
+
+    def _serving_fleet(self) -> MemberActors | None:
+        return None if self._stopping else self._fleet
 
     # --- start ------------------------------------------------------------------------------------
 
@@ -87,7 +92,8 @@ class SupervisorLoop(MemberManager):
         deadline = boottime() + timeout_s
         fleet = await self._opened(settings, deadline, asked)
         statuses = await wait_for_leader(fleet, deadline)
-        self.gateways.learn(fleet, statuses)
+        for service in self._services.values():
+            service.learn(fleet, statuses)
         slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
         self._notes = slow + await head_warnings()
         return fleet.charter
@@ -133,8 +139,8 @@ class SupervisorLoop(MemberManager):
         self._looked_at = boottime()
         self._calm = await self._look_at_everyone(self._fleet)
         if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
-            self._ticking.follow(await self._connected())
-            self._revival.follow(await self._connected())
+            for service in self._services.values():
+                service.follow(await self._connected())
 
     async def _leader_is_content(self) -> bool:
         """Whether the leader is connected to all members. This needs one call instead of many."""
@@ -347,14 +353,15 @@ class SupervisorLoop(MemberManager):
         """Stop supervising, because the members are about to be stopped."""
         async with self._changing:
             self._stopping = True
-            self._revival.stop()
+            for service in self._services.values():
+                await service.halt()
             await self._forget_fleet()
-            await self.gateways.halt()
 
     def notes(self) -> tuple[str, ...]:
         """The repairs that are in progress or wait, for the status."""
         cautions = self._fleet.cautions if self._fleet is not None else ()
-        return self._notes + self.gateways.notes + cautions
+        of_services = (note for service in self._services.values() for note in service.notes)
+        return (*self._notes, *of_services, *cautions)
 
 
 def _check_resizable(name: str, configuration: Configuration) -> None:

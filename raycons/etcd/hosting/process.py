@@ -20,7 +20,7 @@ from raycons.cluster.connection import (
     local_host,
     open_client,
 )
-from raycons.cluster.joining import connect_cluster
+from raycons.cluster.joining import open_connection
 from raycons.cluster.markers import read_marker
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.runtime.connecting import join_ray
@@ -161,9 +161,9 @@ def _read_files(settings: EtcdSettings) -> dict[str, bytes]:
 
 
 async def fetch_cluster_spec(name: str) -> ClusterSpec:
-    """What the members of the running cluster `name` share. Raises as `connect_cluster` does."""
-    async with await connect_cluster(name) as cluster:
-        return cluster.charter
+    """What the members of the running cluster `name` share. Raises as `open_connection` does."""
+    async with await open_connection(name) as connection:
+        return connection.charter
 
 
 class ClusterMonitor:

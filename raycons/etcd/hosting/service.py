@@ -13,6 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from raycons.cluster.member_actors import PAUSE_S, STATUS_S, MemberActors
 from raycons.cluster.status import configuration_of, has_quorum, leader_status
+from raycons.cluster.supervision.service import Service
 from raycons.config import WITH_A_LOG
 from raycons.consensus.configuration import Configuration
 from raycons.errors import ClusterError, OutcomeUnknown, RayconsError, Unavailable, Unsupported
@@ -54,7 +55,7 @@ class _QuorumView(NamedTuple):
     statuses: Statuses
 
 
-class GatewayService:
+class GatewayService(Service):
     """The gateways of the cluster `name`, whose members `fleet` returns; None: it has none now."""
 
     def __init__(self, name: str, fleet: Callable[[], MemberActors | None]) -> None:
@@ -65,7 +66,7 @@ class GatewayService:
         self._task = asyncio.get_running_loop().create_task(self._tend_for_ever())
 
     def _begin_with(self, fleet: MemberActors | None) -> None:
-        self.notes: tuple[str, ...] = ()  # about gateways that do not answer
+        self.notes = ()  # about gateways that do not answer
         self._fleet = fleet
         self._order = GatewayConfig()
         self._homes: dict[PeerId, GatewayHost] = {}  # also of members that are silent now

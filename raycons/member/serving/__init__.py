@@ -1,1 +1,11 @@
-"""Serving."""
+"""How a member serves its clients.
+
+service          handles their requests
+requests         those that wait for an answer
+applier          applies committed entries
+bounded_reads    reads that any member answers
+watches          questions that wait for news
+streams          whole states, for followers, backups and digests
+management       changes of the members
+separate_roles   requests in MultiPaxos with separate roles
+"""

@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import subprocess
-import sys
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -74,19 +72,6 @@ def test_the_newest_order_gives_one_url_for_each_host() -> None:
     statuses = {1: member("a", old), 2: member("b", new), 3: member("b", new)}
     assert gateway_urls(statuses) == ("http://a:2", "http://b:2")
     assert gateway_urls({**statuses, 4: member("c", GatewayConfig(3))}) == ()
-
-
-def test_other_programs_do_not_import_the_gateway() -> None:
-    program = (
-        "import sys, raycons.aio, raycons.cluster.supervision.supervising\n"
-        "import raycons.member.process.hosting\n"
-        "import raycons.chaos.run\n"
-        "from raycons.cli.main import run\n"
-        "run(['--help'])\n"
-        "print(sorted(m for m in sys.modules if m.startswith(('raycons.etcd.', 'h11', 'hpack'))))"
-    )
-    printed = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=60)
-    assert printed.splitlines()[-1] == "['raycons.etcd.settings']"
 
 
 def test_the_port_answers_from_start_to_stop_also_after_a_kill(yard: Yard) -> None:

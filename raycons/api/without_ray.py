@@ -25,14 +25,15 @@ from raycons.cluster.runtime.heads import accepts_connections, is_alive, unreach
 from raycons.cluster.status import ClusterStatus, head_down_note, summarize
 from raycons.cluster.store_holders import holding_ray_address
 from raycons.cluster.survey import collect_statuses
+from raycons.etcd.hosting.orders import gateway_urls
 from raycons.member.runtime.notices import LocalEndpoint, local_endpoints
 from raycons.store import directory
 from raycons.transport.contract import Address, PeerId
 
-MAX_S = 1.0  # for a member on this host to answer
+LONGEST_S = 1.0  # for a member on this host to answer
 
 
-class LocalCluster(NamedTuple):
+class Neighbour(NamedTuple):
     """A cluster with a living member on this host."""
 
     charter: ClusterSpec
@@ -41,7 +42,7 @@ class LocalCluster(NamedTuple):
 
     def status(self, *, timeout: float = 10.0) -> ClusterStatus:
         """The cluster's status. Raises Unavailable if no member on this host answers."""
-        return background().run(self._status(min(MAX_S, timeout)))
+        return background().run(self._status(min(LONGEST_S, timeout)))
 
     async def _status(self, longest_s: float) -> ClusterStatus:
         settings = client_settings(self.charter.settings.member)
@@ -51,10 +52,12 @@ class LocalCluster(NamedTuple):
             answers = await collect_statuses(client, None, (), longest_s)
         finally:
             await client.close()
-        return summarize(self.charter, answers, (head_down_note(self.head),))
+        return summarize(
+            self.charter, answers, (head_down_note(self.head),), gateway_urls=gateway_urls
+        )
 
 
-def running_local_clusters() -> dict[str, LocalCluster]:
+def neighbours() -> dict[str, Neighbour]:
     """The clusters with a living member on this host, by name, but for those whose Ray's head
     answers.
     """
@@ -65,16 +68,14 @@ def running_local_clusters() -> dict[str, LocalCluster]:
         names = sorted(filter(is_valid_name, os.listdir(directory.default_root())))
     except OSError:  # there is none, or it is another user's
         names = []
-    found = {
-        name: _local_cluster(name, head) for name in names if not _runs_in_other_ray(name, head)
-    }
+    found = {name: _neighbour(name, head) for name in names if not _has_another(name, head)}
     on_disk = {name: each for name, each in found.items() if each is not None}
     return _in_memory(local_endpoints()) | on_disk
 
 
-def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, LocalCluster]:
+def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, Neighbour]:
     away = {head for head in {notice.head for notice in posted} if not is_alive(head)}
-    found: dict[str, LocalCluster] = {}
+    found: dict[str, Neighbour] = {}
     for each in posted:
         if each.head in away and accepts_connections(*each.address):
             with contextlib.suppress(msgspec.MsgspecError):  # another release
@@ -84,13 +85,13 @@ def _in_memory(posted: Sequence[LocalEndpoint]) -> dict[str, LocalCluster]:
                     secret=each.secret,
                     settings=decode_settings(each.settings),
                 )
-                first = found.setdefault(each.cluster, LocalCluster(charter, {}, each.head))
+                first = found.setdefault(each.cluster, Neighbour(charter, {}, each.head))
                 if first.charter.uuid == each.uuid:  # each Ray may have a cluster of the name
                     first.members[each.id] = each.address
     return found
 
 
-def _runs_in_other_ray(name: str, silent: str) -> bool:
+def _has_another(name: str, silent: str) -> bool:
     """Whether the cluster runs in a Ray on this host with another head, which answers.
 
     Such as the Ray that a notebook has started, beside the address of one that was killed.
@@ -99,7 +100,7 @@ def _runs_in_other_ray(name: str, silent: str) -> bool:
     return head not in ("", silent) and is_alive(head)
 
 
-def _local_cluster(name: str, head: str) -> LocalCluster | None:
+def _neighbour(name: str, head: str) -> Neighbour | None:
     marker = read_marker(name)
     root = Path(marker.path) if marker is not None and marker.path else directory.default_root()
     members: dict[PeerId, Address] = {}
@@ -116,4 +117,4 @@ def _local_cluster(name: str, head: str) -> LocalCluster | None:
                     secret=(path / directory.SECRET).read_bytes(),
                     settings=decode_settings((path / directory.SETTINGS).read_bytes()),
                 )
-    return LocalCluster(charter, members, head) if charter is not None else None
+    return Neighbour(charter, members, head) if charter is not None else None

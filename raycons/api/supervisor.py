@@ -7,12 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from raycons.autostart import Autostart
 from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import COMPARED, ClusterSettings
 from raycons.cluster.supervision.initial_state import InitialState
-from raycons.etcd.hosting.service import GatewayRequest
+from raycons.etcd.hosting.service import GatewayRequest, GatewayService
+from raycons.queues.service import TickerService
 from raycons.store.host import default_root
 from raycons.transport.contract import PeerId
+
+# What the features do in the supervisor, in the order in which they are halted.
+SERVICES = (Autostart, TickerService, GatewayService)
 
 
 class Supervisor:
@@ -26,7 +31,7 @@ class Supervisor:
 
         log_to_file(supervisor_name(name))
         exit_with_raylet()
-        self._supervising = SupervisorLoop(name)
+        self._supervising = SupervisorLoop(name, SERVICES)
 
     async def start(
         self, settings: ClusterSettings, timeout_s: float, asked: Collection[str] = COMPARED
@@ -42,7 +47,7 @@ class Supervisor:
 
     async def serve_etcd(self, wish: GatewayRequest, timeout_s: float) -> None:
         """Start, change or end the gateways for etcd's protocol."""
-        await self._supervising.gateways.serve(wish, timeout_s)
+        await self._supervising.service(GatewayService).serve(wish, timeout_s)
 
     async def add_member(self, timeout_s: float) -> PeerId:
         """Add a voter."""

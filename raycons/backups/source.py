@@ -1,0 +1,49 @@
+"""The Ray actor that reads a backup for the members of a new cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raycons.backups.file import BackupReader
+from raycons.backups.pausing import pause_record
+from raycons.machines.restored import restored_records
+from raycons.member.storage.state_view import decode_chunk, encode_chunk
+
+PIECE_BYTES = 1024 * 1024
+
+
+class BackupSource:
+    """A Ray actor beside the file of a backup. It reads the state in order, once."""
+
+    def __init__(self, file: str, name: str = "") -> None:
+        """`name` is that of the new cluster, if the backup has another."""
+        self._reader = BackupReader(Path(file))
+        self._name = name
+        self._pieces = self._reader.pieces()
+        self._left = self._reader.count()
+
+    def next_piece(self) -> tuple[bytes, bool]:
+        """The next piece for a new cluster, and whether more follow.
+
+        It has several pieces of the file: the members sync their disks after each one.
+        """
+        pairs: list[tuple[int, bytes, bytes]] = []
+        size_bytes = 0
+        while self._left and size_bytes < PIECE_BYTES:
+            piece = next(self._pieces)
+            size_bytes += len(piece)
+            self._left -= 1
+            records = decode_chunk(piece)
+            pairs += [
+                (0, *pair) for pair in restored_records((key, value) for _, key, value in records)
+            ]
+        original = self._reader.header.cluster
+        if self._name not in ("", original):
+            pairs = [
+                (table, key, pause_record(key, value, original)) for table, key, value in pairs
+            ]
+        return encode_chunk(pairs), self._left > 0
+
+    def position(self) -> int:
+        """How many bytes of the file were read."""
+        return self._reader.position

@@ -1,0 +1,1 @@
+"""Programs of users. Stored pickles of the releases name their modules, so they stay here."""
