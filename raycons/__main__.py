@@ -2,10 +2,10 @@
 
 import sys
 
-from raycons.bench import bare
+from raycons.bench import bare_hosts
 
-if bare.in_bare_job():
-    sys.exit(bare.run_again(sys.argv[1:]))
+if bare_hosts.in_bare_job():
+    sys.exit(bare_hosts.run_again(sys.argv[1:]))
 
 from raycons.cli.main import main  # needs packages that a Ray job may lack
 

@@ -16,7 +16,7 @@ from hypothesis import settings
 from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.lanes import Lanes
 from tests.recording import Recordings
 

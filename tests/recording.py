@@ -15,7 +15,7 @@ from typing import Any, Self
 import pytest
 
 from raycons.verify import Recorder, check, read_history
-from raycons.verify.story import story
+from raycons.verify.explanation import story
 
 CHECK_S = 60.0  # at most, for the search through one history
 

@@ -18,7 +18,7 @@ import msgspec
 import ray
 from ray.job_submission import JobDetails, JobSubmissionClient
 
-from raycons.bench.bare import IN_A_JOB, PACKAGE, command, with_raycons, worker_of
+from raycons.bench.bare_hosts import IN_A_JOB, PACKAGE, command, with_raycons, worker_of
 from raycons.bench.suite.environment import REVISION, revision
 from raycons.bench.suite.records import SUITE, Records, Suite
 from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray

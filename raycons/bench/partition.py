@@ -22,8 +22,8 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
+from raycons.bench.partitioned_transport import SeveredClientTransport
 from raycons.bench.reading import Freshness
-from raycons.bench.severed import SeveredClientTransport
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find_live_members, serving_members, transport_to

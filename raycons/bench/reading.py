@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.bench.crowd import crowd
+from raycons.bench.client_processes import crowd
 from raycons.bench.workload import Load, closed_loop
 
 KEYS = 1000  # the number of keys, which the load uses in turn

@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.bench.crowd import crowd
+from raycons.bench.client_processes import crowd
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 

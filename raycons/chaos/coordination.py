@@ -19,8 +19,8 @@ from raycons.aio import AsyncCluster
 from raycons.chaos.proofs import Proof
 from raycons.errors import Compacted, LockLost, RayconsError
 from raycons.verify import Operation, check
+from raycons.verify.explanation import story
 from raycons.verify.models import FencedLock, Semaphore
-from raycons.verify.story import story
 
 HOLDERS = 6
 SEATS = 2  # the capacity of the semaphore

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from raycons.chaos.control import GcsOutage
 from raycons.chaos.disk import BadDisk, SlowDisk
 from raycons.chaos.faults import Fault, Kill, Partition, Pause
 from raycons.chaos.gateways import KillGateway
+from raycons.chaos.gcs import GcsOutage
 from raycons.chaos.hosts import Cut, Hosts, host_of
 from raycons.chaos.membership import Churn, Transfer
 from raycons.chaos.namespaces import BOTH_WAYS, Chain

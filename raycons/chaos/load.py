@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 
 from raycons.chaos.coordination import HOLDERS, Coordination
 from raycons.chaos.ledger import Ledger
+from raycons.chaos.recorded_clients import WITNESSES, Witnesses
 from raycons.chaos.target import Target
 from raycons.chaos.timeline import Timeline
-from raycons.chaos.witnesses import WITNESSES, Witnesses
 from raycons.errors import RayconsError
 
 WRITERS = 16

@@ -2,7 +2,7 @@
 
 Each node has its own data directory, like a separate host. The first has Ray's head and the
 program that injects the faults, so it is never killed. Only its control plane, the GCS, can fail
-(`raycons.chaos.control`), because it stores its state on disk.
+(`raycons.chaos.gcs`), because it stores its state on disk.
 """
 
 from __future__ import annotations

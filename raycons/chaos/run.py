@@ -21,12 +21,12 @@ from raycons.chaos.ledger import Ledger
 from raycons.chaos.load import WRITERS, Load
 from raycons.chaos.nodes import Nodes
 from raycons.chaos.proofs import Proof
+from raycons.chaos.recorded_clients import Evidence, Witnesses
 from raycons.chaos.registers import RegisterLedger
 from raycons.chaos.report import ChaosReport, Incident, availability, by_kind, recovered
 from raycons.chaos.rounds import Rounds
 from raycons.chaos.schedule import rounds
 from raycons.chaos.target import Target
-from raycons.chaos.witnesses import Evidence, Witnesses
 from raycons.cluster.status import ClusterStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import RayconsError

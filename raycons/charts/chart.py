@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raycons.charts.events import Event
-from raycons.charts.rows import rows
+from raycons.charts.layout import rows
 from raycons.charts.svg import svg
 from raycons.charts.text import text
 from raycons.errors import BadArgument

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 
 from raycons.charts.events import Kind
-from raycons.charts.rows import Arrow, Mark, Rows
+from raycons.charts.layout import Arrow, Mark, Rows
 from raycons.legible import printable
 
 LEFT, TOP, ROW, FOOT = 92, 74, 26, 26  # pixels: for the times, the names, a row, and the bottom

@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 from raycons.charts.events import Kind
-from raycons.charts.rows import Arrow, Mark, Rows
+from raycons.charts.layout import Arrow, Mark, Rows
 from raycons.legible import printable
 
 MARGIN = 9  # characters for the times

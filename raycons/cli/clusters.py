@@ -16,7 +16,7 @@ from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 
-from raycons.cli import abandoning, localray
+from raycons.cli import local_ray, open_transactions
 from raycons.cli.etcd import gateway_options
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
 from raycons.cli.quorums import FORMS, quorums_of
@@ -183,7 +183,7 @@ def ray_for(name: str) -> Iterator[None]:
     except ClusterNotFound:
         check_not_held(name)
         note("no Ray runs here: starting one for this host")
-        localray.start()
+        local_ray.start()
         os.environ.pop("RAY_ADDRESS", None)  # "local" would start another Ray, for this process
         starts_ray = True
     try:
@@ -212,7 +212,7 @@ def _check(name: str, asked: dict[str, Any], etcd: EtcdSettings | None) -> None:
 @click.option("--path", type=click.Path(), help="The data root, if it is not the default.")
 @click.option("--yes", is_flag=True, help="Do not ask before deleting data.")
 @click.option(
-    abandoning.OPTION,
+    open_transactions.OPTION,
     "abandons",
     is_flag=True,
     help="Delete the data although databases wait for decisions about transactions.",
@@ -238,7 +238,7 @@ def down(
         _confirm(name)
     prepare()
     if destroy and not abandons:
-        abandoning.check_abandoned(name, asks=not yes)
+        open_transactions.check_abandoned(name, asks=not yes)
     try:
         raycons.stop(name, destroy=destroy, path=path, timeout=timeout)
     except ClusterNotFound:
@@ -288,7 +288,7 @@ def _end_unused_ray(beside: str | None = None) -> bool:
     if beside is not None:
         _end_remains(beside)
     ray.shutdown()
-    localray.stop(record)
+    local_ray.stop(record)
     return True
 
 

@@ -10,7 +10,7 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.guidance import GuidingGroup, TextCommand
+from raycons.cli.hints import GuidingGroup, TextCommand
 from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option, timeout_option
 from raycons.legible import printable_lines

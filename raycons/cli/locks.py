@@ -12,7 +12,7 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli import children
+from raycons.cli import child_process
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
 from raycons.legible import printable
@@ -120,16 +120,16 @@ def _run_while_held(lock: Lock, command: Sequence[str], timeout: float | None) -
     if not lock.acquire(timeout=timeout):
         click.echo(f"raycons: {lock.name!r} was not free within {timeout:g} s", err=True)
         return 1
-    environment = {**os.environ, children.TOKEN: str(lock.token)}
+    environment = {**os.environ, child_process.TOKEN: str(lock.token)}
     process: subprocess.Popen[bytes] | None = None
 
     def pass_on(number: int) -> None:
         if process is not None and number == signal.SIGTERM:
             process.send_signal(number)
 
-    with children.handling_signals(pass_on):
-        process = subprocess.Popen(children.bound(command), env=environment)
-        code = children.wait(process, lock.lost.is_set)
+    with child_process.handling_signals(pass_on):
+        process = subprocess.Popen(child_process.bound(command), env=environment)
+        code = child_process.wait(process, lock.lost.is_set)
     if code is None:
         click.echo(f"raycons: {lock.name!r} was lost, and the command ended", err=True)
         return 1

@@ -20,7 +20,7 @@ from typing import Any
 
 import click
 
-from raycons.cli.guidance import GuidingGroup
+from raycons.cli.hints import GuidingGroup
 from raycons.errors import BadArgument, RayconsError
 from raycons.legible import printable, printable_lines
 from raycons.version import __version__
@@ -49,13 +49,13 @@ COMMANDS = {
     "etcd": ("raycons.cli.etcd", "command"),
     "runtime-env": ("raycons.cli.runtime_env", "command"),
     "bench": ("raycons.cli.bench", "bench"),
-    "report": ("raycons.cli.report", "command"),
-    "chaos": ("raycons.cli.chaos", "chaos"),
-    "simulate": ("raycons.cli.simulate", "command"),
-    "mutants": ("raycons.cli.mutants", "command"),
-    "explore": ("raycons.cli.explore", "command"),
-    "check": ("raycons.cli.check", "command"),
-    "demo": ("raycons.cli.demo", "demo"),
+    "report": ("raycons.cli.tools.report", "command"),
+    "chaos": ("raycons.cli.tools.chaos", "chaos"),
+    "simulate": ("raycons.cli.tools.simulate", "command"),
+    "mutants": ("raycons.cli.tools.mutants", "command"),
+    "explore": ("raycons.cli.tools.explore", "command"),
+    "check": ("raycons.cli.tools.check", "command"),
+    "demo": ("raycons.cli.tools.demo", "demo"),
 }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 import msgspec
 
-from raycons.cli.guidance import GuidingGroup
+from raycons.cli.hints import GuidingGroup
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option, timeout_option
 

@@ -22,7 +22,7 @@ from typing import IO, TYPE_CHECKING, Any, NoReturn
 
 import msgspec
 
-from raycons.cli import children
+from raycons.cli import child_process
 from raycons.cli.output import note
 from raycons.errors import BadArgument, LockLost, QueueEmpty, Unsupported
 
@@ -121,9 +121,9 @@ def work_off(queue: Queue[bytes], codec: str, command: Sequence[str], timeout: f
 
     Raises BadArgument if the codec can decode no item.
     """
-    children.check_runnable(command)
+    child_process.check_runnable(command)
     signals, has_decoded = _Signals(), False
-    with children.handling_signals(signals.received):
+    with child_process.handling_signals(signals.received):
         while (item := _take(queue, timeout, signals)) is not None:
             try:
                 with item:
@@ -173,7 +173,7 @@ def _work_on(
     """Run the command, and finish the item."""
     environment = {
         **os.environ,
-        children.TOKEN: str(item.token),
+        child_process.TOKEN: str(item.token),
         "RAYCONS_ITEM": str(item.id),
         "RAYCONS_DELIVERIES": str(item.deliveries),
     }
@@ -182,11 +182,11 @@ def _work_on(
         stdin.seek(0)
         pipe = subprocess.PIPE
         process = subprocess.Popen(
-            children.bound(command), env=environment, stdin=stdin, stdout=pipe, stderr=pipe
+            child_process.bound(command), env=environment, stdin=stdin, stdout=pipe, stderr=pipe
         )
         output = _Copy(process.stdout, sys.stdout.buffer, RESULT_BYTES)
         errors = _Copy(process.stderr, sys.stderr.buffer, ERROR_BYTES)
-        code = children.wait(process, lambda: item.lost.is_set() or len(signals.numbers) > 1)
+        code = child_process.wait(process, lambda: item.lost.is_set() or len(signals.numbers) > 1)
         result, said = output.end(), errors.end().decode("utf-8", "backslashreplace").strip()
     if signals.interrupted(code):
         note(f"raycons: item {item.id} returns without counting an attempt")
@@ -227,7 +227,7 @@ class _Copy(threading.Thread):
 
     def end(self) -> bytes:
         """The last bytes; a process that the command has left behind may keep the pipe open."""
-        self.join(children.ENDING_S)
+        self.join(child_process.ENDING_S)
         kept = self._kept
         if self._size_bytes > len(kept):  # the cut may be inside a character of UTF-8
             kept = re.sub(rb"\A[\x80-\xbf]{1,3}", b"", kept)

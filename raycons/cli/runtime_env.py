@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from raycons.bench.bare import with_raycons
+from raycons.bench.bare_hosts import with_raycons
 from raycons.cli.output import Format, emit, fields
 
 

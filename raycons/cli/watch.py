@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from raycons.cli.guidance import TextCommand
+from raycons.cli.hints import TextCommand
 from raycons.cli.output import Format, format_option, json_line
 from raycons.cli.session import connected, running_option
 from raycons.legible import printable

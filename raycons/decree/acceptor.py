@@ -18,7 +18,7 @@ from raycons.consensus.contract import Send
 from raycons.consensus.paxos.messages import NO_BALLOT
 from raycons.consensus.paxos.synod import Acceptor, AcceptorState, Keep, LearnerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.post import Post, synod_directory
+from raycons.decree.messaging import Post, synod_directory
 from raycons.decree.spec import AcceptorStatus, Letter, SynodSpec, acceptor_name
 from raycons.errors import StoreCorrupt, StoreError, StoreLocked
 from raycons.member.storage.kernel_syncer import make_syncer

@@ -8,7 +8,7 @@ from typing import Any
 
 from raycons.cluster.hosts import destroy_here, on_every_node
 from raycons.cluster.runtime.connecting import unwrap_ray_error
-from raycons.decree.post import synod_directory
+from raycons.decree.messaging import synod_directory
 from raycons.decree.recording import read_recordings
 from raycons.decree.spec import SynodSpec
 

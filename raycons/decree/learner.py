@@ -6,7 +6,7 @@ import asyncio
 
 from raycons.consensus.paxos.synod import Chosen, Learner, LearnerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.post import Post
+from raycons.decree.messaging import Post
 from raycons.decree.spec import Letter, Nonces, SynodSpec, acceptor_name
 from raycons.errors import Unavailable
 

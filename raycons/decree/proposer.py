@@ -11,7 +11,7 @@ from raycons.consensus.contract import Send
 from raycons.consensus.paxos.messages import Accept
 from raycons.consensus.paxos.synod import Chosen, Proposer, ProposerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.post import Post
+from raycons.decree.messaging import Post
 from raycons.decree.spec import Nonces, SynodSpec, acceptor_name
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.member.clock import boottime

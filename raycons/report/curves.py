@@ -9,10 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from raycons.bench.suite.records import Case, Result, Samples
-from raycons.report.noise import spread
-from raycons.report.parts import Key, Picture
-from raycons.report.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
-from raycons.report.words import (
+from raycons.report.formatting import (
     Value,
     distinguished,
     heading,
@@ -20,6 +17,9 @@ from raycons.report.words import (
     parameter,
     spoken,
 )
+from raycons.report.noise import spread
+from raycons.report.parts import Key, Picture
+from raycons.report.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture

@@ -10,10 +10,10 @@ import numpy.typing as npt
 
 from raycons.bench.suite.records import Result, Samples
 from raycons.report.curves import against_parameter, distributions, otherwise_usual, pooled, sweeps
+from raycons.report.formatting import distinguished, number, parameters, short
 from raycons.report.noise import spread
 from raycons.report.parts import Key, Picture, Table
 from raycons.report.plot import Line, Point, legend_mark, plot, stacks
-from raycons.report.words import distinguished, number, parameters, short
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
 Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram

@@ -7,15 +7,15 @@ import html
 import re
 from collections.abc import Iterator, Sequence
 
-from raycons.report.against import changes, comparison, tally
 from raycons.report.archive import Archive
+from raycons.report.headlines import circumstances, claimed, completeness, headlines
+from raycons.report.loading import Reading
 from raycons.report.noise import Judgement
 from raycons.report.parts import Picture, Section, Table
-from raycons.report.reading import Reading
+from raycons.report.regressions import changes, comparison, tally
 from raycons.report.sections import sections
 from raycons.report.style import STYLE
 from raycons.report.text import environment, method, subtitle
-from raycons.report.verdict import circumstances, claimed, completeness, headlines
 
 # Prevents loading anything, even by mistake.
 POLICY = "default-src 'none'; style-src 'unsafe-inline'"

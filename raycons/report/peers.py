@@ -8,10 +8,10 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.bench.suite.records import Result
+from raycons.report.formatting import MORE_IS_BETTER, parameters, short, split, spoken
 from raycons.report.noise import Spread, spread
 from raycons.report.parts import Picture
 from raycons.report.plot import Point, bars
-from raycons.report.words import MORE_IS_BETTER, parameters, short, split, spoken
 
 OURS = "raycons"  # the prefix of raycons's own variants among the systems
 # The parameters that must be equal to compare systems; replication and storage may differ.

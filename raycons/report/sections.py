@@ -15,11 +15,11 @@ from raycons.report.curves import (
     throughput_latency,
 )
 from raycons.report.failovers import AllSamples, percentiles, timelines, waits
+from raycons.report.formatting import distinguished, heading, parameters, with_spread
+from raycons.report.loading import Reading
 from raycons.report.partition import partitions
 from raycons.report.parts import Picture, Section, Table
 from raycons.report.peers import out_of_turn, ratio_pictures
-from raycons.report.reading import Reading
-from raycons.report.words import distinguished, heading, parameters, with_spread
 
 Draw = Callable[[Sequence[Result], AllSamples], Iterator[Picture]]
 Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]

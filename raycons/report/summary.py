@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.report.against import comparison
+from raycons.report.headlines import circumstances, claimed, completeness, headlines
+from raycons.report.loading import Reading
 from raycons.report.parts import Section, Table
-from raycons.report.reading import Reading
+from raycons.report.regressions import comparison
 from raycons.report.sections import sections
 from raycons.report.text import environment, method, subtitle
-from raycons.report.verdict import circumstances, claimed, completeness, headlines
 
 
 def summary(reading: Reading, before: Reading | None = None) -> str:

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from raycons.bench.suite.records import Environment
 from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
+from raycons.report.formatting import number, size
+from raycons.report.loading import Reading
 from raycons.report.parts import Table
-from raycons.report.reading import Reading
-from raycons.report.words import number, size
 
 ROUNDS = (
     "Each case is measured in several rounds, in turns with the others, so that a slow minute of"

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from raycons.errors import BadArgument
 from raycons.report.archive import pack
+from raycons.report.loading import read
 from raycons.report.page import page
-from raycons.report.reading import read
 from raycons.report.summary import summary
 
 

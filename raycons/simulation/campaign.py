@@ -14,9 +14,9 @@ from functools import partial
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.simulation.life import Outcome
+from raycons.simulation.phases import Outcome
 from raycons.simulation.protocols import SIMULATED, simulated
-from raycons.simulation.rare import never_reached
+from raycons.simulation.rare_events import never_reached
 
 PROTOCOLS = tuple(SIMULATED)
 DEFAULT_SECONDS = 20.0
@@ -48,7 +48,7 @@ class Campaign(msgspec.Struct, frozen=True):
     events: int
     events_per_second: float
     coverage: dict[str, int]
-    never_reached: list[str]  # of the listed rare events (`raycons.simulation.rare`)
+    never_reached: list[str]  # of the listed rare events (`raycons.simulation.rare_events`)
     trace: str  # a checksum over all seeds: equal for equal campaigns
 
 

@@ -37,7 +37,7 @@ from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import Heartbeat
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.simulation.network import Weather
+from raycons.simulation.environment.network import Weather
 from raycons.simulation.world import World
 
 CRASHED: ReplicaId = 5  # the leader

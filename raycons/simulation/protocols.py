@@ -8,13 +8,13 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
-from raycons.simulation import rare
-from raycons.simulation.caspaxos import rare as rare_registers
+from raycons.simulation import rare_events
+from raycons.simulation.caspaxos import rare_events as rare_registers
 from raycons.simulation.caspaxos.run import RegisterRun
 from raycons.simulation.caspaxos.scenario import draw_registers
-from raycons.simulation.life import Outcome
-from raycons.simulation.network import Network
-from raycons.simulation.process import Process
+from raycons.simulation.environment.network import Network
+from raycons.simulation.phases import Outcome
+from raycons.simulation.processes.member_process import Process
 from raycons.simulation.run import Run
 from raycons.simulation.scenario import Scenario, draw_apart, draw_seed
 from raycons.simulation.transactions.run import LISTED as LISTED_OF_TRANSACTIONS
@@ -60,9 +60,11 @@ def _draw_apart(seed: int) -> Scenario:
 
 
 SIMULATED = {
-    "raft": Simulated(partial(draw_seed, protocol="raft"), Run, rare.LISTED),
-    "multipaxos": Simulated(partial(draw_seed, protocol="multipaxos"), Run, rare.LISTED_OF_SLOTS),
-    "multipaxos-apart": Simulated(_draw_apart, Run, rare.LISTED_APART),
+    "raft": Simulated(partial(draw_seed, protocol="raft"), Run, rare_events.LISTED),
+    "multipaxos": Simulated(
+        partial(draw_seed, protocol="multipaxos"), Run, rare_events.LISTED_OF_SLOTS
+    ),
+    "multipaxos-apart": Simulated(_draw_apart, Run, rare_events.LISTED_APART),
     "caspaxos": Simulated(draw_registers, RegisterRun, rare_registers.LISTED),
     "transactions": Simulated(draw_transactions, TransactionRun, LISTED_OF_TRANSACTIONS),
 }

@@ -20,26 +20,26 @@ from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import SessionTable
 from raycons.member.protocol import GetStatus, StatusReply
 from raycons.member.storage.state import WriteBehindState
-from raycons.simulation.clients import Caller, Worker
-from raycons.simulation.coordination.contenders import GRACE_S
-from raycons.simulation.coordination.sharers import Sharers
-from raycons.simulation.faults import Nemesis
-from raycons.simulation.history import SESSIONS
-from raycons.simulation.impostors import Impostors
-from raycons.simulation.levels import Expectations, Timeline
-from raycons.simulation.life import RECOVERY_S, Life, Outcome
-from raycons.simulation.members import VirtualMember
-from raycons.simulation.network import EndpointId, Network
-from raycons.simulation.operator import Operator, Successions
-from raycons.simulation.process import Process
-from raycons.simulation.provocation import Provocations
-from raycons.simulation.proxies import VirtualProxy
-from raycons.simulation.quorums import draw_shape
-from raycons.simulation.rare import TOLD_REASONS
+from raycons.simulation.checks.contract import watch_of
+from raycons.simulation.checks.history import SESSIONS
+from raycons.simulation.checks.observer import watch
+from raycons.simulation.checks.quorums import draw_shape
+from raycons.simulation.checks.replica_states import States, WatchedState
+from raycons.simulation.coordination.client_pool import Sharers
+from raycons.simulation.coordination.lock_clients import GRACE_S
+from raycons.simulation.environment.network import EndpointId, Network
+from raycons.simulation.nemesis.buggify import Provocations
+from raycons.simulation.nemesis.faults import Nemesis
+from raycons.simulation.nemesis.impostors import Impostors
+from raycons.simulation.nemesis.log_reconfiguration import Operator, Successions
+from raycons.simulation.phases import RECOVERY_S, Life, Outcome
+from raycons.simulation.processes.clients import Caller, Worker
+from raycons.simulation.processes.member_process import Process
+from raycons.simulation.processes.members import VirtualMember
+from raycons.simulation.processes.proxies import VirtualProxy
+from raycons.simulation.processes.read_levels import Expectations, Timeline
+from raycons.simulation.rare_events import TOLD_REASONS
 from raycons.simulation.scenario import Scenario, draw_seed
-from raycons.simulation.states import States, WatchedState
-from raycons.simulation.views import watch_of
-from raycons.simulation.watch import watch
 from raycons.simulation.world import Violation, World
 
 # A missing entry may need a message, a sync and an answer of its own, if the settings say so.

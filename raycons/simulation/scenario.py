@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
 from raycons.machines.kv.settings import KeyValueSettings
+from raycons.simulation.checks.quorums import KINDS, Kind
 from raycons.simulation.coordination.scenario import Sharing, draw_sharing
-from raycons.simulation.levels import Levels, draw_levels
-from raycons.simulation.network import Weather
-from raycons.simulation.provocation import SLOT_POINTS, draw_rates
-from raycons.simulation.quorums import KINDS, Kind
+from raycons.simulation.environment.network import Weather
+from raycons.simulation.nemesis.buggify import SLOT_POINTS, draw_rates
+from raycons.simulation.processes.read_levels import Levels, draw_levels
 from raycons.simulation.world import World
 
 # The kinds of faults, with the highest rate (per virtual second) that a seed may draw.

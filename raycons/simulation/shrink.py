@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from raycons.simulation.life import Outcome
+from raycons.simulation.phases import Outcome
 from raycons.simulation.protocols import simulated
 from raycons.simulation.scenario import Scenario
 

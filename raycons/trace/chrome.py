@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from raycons.charts.events import Event, Kind
-from raycons.trace.lives import outages, spans
+from raycons.trace.spans import outages, spans
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace

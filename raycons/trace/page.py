@@ -14,9 +14,9 @@ import msgspec
 
 from raycons.charts.events import Kind
 from raycons.trace import timeline
+from raycons.trace.animation import scene
 from raycons.trace.assets import SCRIPT, STYLE
-from raycons.trace.scene import scene
-from raycons.trace.telling import chart_words, summary
+from raycons.trace.text import chart_words, summary
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace

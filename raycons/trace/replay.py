@@ -25,8 +25,8 @@ def last_moments(
         seconds: the virtual seconds with faults.
         scenario: replaces the seed's own scenario.
     """
-    from raycons.simulation.onlooker import Onlooker
     from raycons.simulation.protocols import GroupLife, simulated
+    from raycons.simulation.tracing import Onlooker
 
     draw, begin, _ = simulated(protocol)
     life = begin(seed, scenario or draw(seed))

@@ -12,7 +12,7 @@ from raycons.trace.pairing import told_by
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.simulation.stage import Stage
+    from raycons.simulation.scripted_cluster import Stage
 
 PROTOCOLS = ("raft", "multipaxos")
 MOST_REPLICAS = 9
@@ -73,7 +73,7 @@ def simulate(
     if not 0 < end_s <= 60:
         raise BadArgument(f"{end_s} seconds: expected more than 0, and at most 60")
 
-    from raycons.simulation.stage import Stage
+    from raycons.simulation.scripted_cluster import Stage
 
     stage = Stage(seed, replicas, protocol, raft or RaftSettings())
     for step in steps:

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 
 from raycons.charts.events import Kind
 from raycons.trace.assets import STYLE
-from raycons.trace.lives import DOWN, Outage, Span, outages, spans
-from raycons.trace.pace import Pace, pace
-from raycons.trace.telling import sentence, story, summary
+from raycons.trace.spans import DOWN, Outage, Span, outages, spans
+from raycons.trace.text import sentence, story, summary
+from raycons.trace.time_scale import Pace, pace
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace

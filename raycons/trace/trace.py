@@ -13,10 +13,10 @@ from raycons.charts.events import Event, Kind
 from raycons.errors import BadArgument
 from raycons.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
-from raycons.trace.lives import state_at
-from raycons.trace.pace import pace
 from raycons.trace.pairing import whole_messages
-from raycons.trace.telling import story
+from raycons.trace.spans import state_at
+from raycons.trace.text import story
+from raycons.trace.time_scale import pace
 
 FORMATS: dict[str, Callable[[Trace], str]] = {
     ".html": page.document,

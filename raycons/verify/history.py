@@ -33,7 +33,7 @@ from typing import Any
 import msgspec
 
 from raycons.errors import BadHistory
-from raycons.verify.foreign import decoded, objects, tidy
+from raycons.verify.json_input import decoded, objects, tidy
 
 SHOWN_BYTES = 60  # the shown part of an invalid line
 
@@ -95,7 +95,8 @@ def read_history(
     """The operations of a file, in its order.
 
     Args:
-        path: a file of JSON lines, or of what other tools make of them (`raycons.verify.foreign`).
+        path: a file of JSON lines, or of what other tools make of them
+            (`raycons.verify.json_input`).
         operations: the names that `op` may have; those of the model.
         objection: what makes an operation invalid for the model (`Model.objection`).
 

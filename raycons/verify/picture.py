@@ -10,8 +10,8 @@ from html import escape
 from pathlib import Path
 
 from raycons.errors import BadArgument
+from raycons.verify.explanation import NS_PER_MS, remark, span, story
 from raycons.verify.history import Operation
-from raycons.verify.story import NS_PER_MS, remark, span, story
 from raycons.verify.violation import Violation
 
 # pixels: the clients' names, the time axis, space for bars without an end

@@ -41,10 +41,10 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
+from raycons.verify.dancing_links import Ring
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import IMPOSSIBLE, SEVERAL, Model
 from raycons.verify.order import Order
-from raycons.verify.ring import Ring
 from raycons.verify.unknowns import Unknowns, hashable
 
 LOOK_AT_CLOCK_EVERY = 256  # turns

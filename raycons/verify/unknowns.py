@@ -6,10 +6,10 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 
 from raycons.errors import BadArgument
+from raycons.verify.dancing_links import Ring
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import SEVERAL, Model
 from raycons.verify.order import Order
-from raycons.verify.ring import Ring
 
 
 class Unknowns:

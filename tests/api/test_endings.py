@@ -7,7 +7,7 @@ import sys
 
 import ray
 
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 PROGRAM = """
 import atexit

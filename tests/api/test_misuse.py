@@ -16,7 +16,7 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
 from raycons.config import MIB, MemberSettings, RaftSettings
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 BOUNDS = MemberSettings(max_value_bytes=4 * MIB)

@@ -23,7 +23,7 @@ from raycons import aio
 from raycons.api import shared_clients
 from raycons.api.blocking import Cluster
 from raycons.kv.handle import AsyncKv
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 
 @pytest.fixture(scope="module")

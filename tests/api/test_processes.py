@@ -14,7 +14,7 @@ import ray
 
 import raycons
 from raycons.api.blocking import Cluster
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 # A server loads the program, which connects, and forks its workers.
 SERVER = """

@@ -39,7 +39,7 @@ from raycons.errors import BadArgument, OutcomeUnknown, RayconsError
 from raycons.kv.handle import AsyncKv
 from raycons.serialization.pickles import dumps, loads
 from raycons.transport.contract import PeerId
-from tests.batches.house import take
+from tests.batches.in_memory import take
 from tests.client.cluster import ADDRESSES, Cluster, FakeTransport
 
 Page = tuple[str, int]  # the key, and the version of the content

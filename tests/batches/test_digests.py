@@ -24,7 +24,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.serialization.pickles import loads
-from tests.batches.house import house, stored, take
+from tests.batches.in_memory import house, stored, take
 from tests.batches.test_scheduler import Threads, units_of
 
 Page = tuple[str, Any]  # its name, which is the key, and its content

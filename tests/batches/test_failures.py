@@ -19,7 +19,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
-from tests.batches.house import house, make, results, run_all
+from tests.batches.in_memory import house, make, results, run_all
 from tests.batches.test_scheduler import Killed, Threads, units_of
 
 ran: Counter[int] = Counter()  # a global, so that the pickled function counts here

@@ -17,7 +17,7 @@ from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.errors import PythonMismatch
 from raycons.serialization import bytecode
 from raycons.serialization.pickles import dumps, dumps_with_references, loads
-from tests.batches.house import house, make, results, stored
+from tests.batches.in_memory import house, make, results, stored
 
 
 def test_a_batch_waits_for_the_next_map(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from raycons.batches.storage.outcomes import decode_failure, encode_failure
 from raycons.errors import UnitFailed
-from tests.batches.house import house, make, results, run_all
+from tests.batches.in_memory import house, make, results, run_all
 
 
 class Rejected(Exception):

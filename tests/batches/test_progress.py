@@ -12,7 +12,7 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
-from tests.batches.house import house, make, run_all
+from tests.batches.in_memory import house, make, run_all
 
 
 def inverse(number: int) -> float:

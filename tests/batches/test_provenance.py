@@ -34,7 +34,7 @@ from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
-from tests.batches.house import Killed, house, make, results, run_all, stored, take
+from tests.batches.in_memory import Killed, house, make, results, run_all, stored, take
 
 
 def label(code: str, value: Any) -> str:

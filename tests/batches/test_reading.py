@@ -16,7 +16,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection, encode
 from raycons.batches.storage.spec import BatchSpec, Cancelled, Deleted
 from raycons.client.shell import AsyncClient
-from tests.batches.house import house, make
+from tests.batches.in_memory import house, make
 from tests.batches.test_scheduler import square, units_of
 
 TEN = BatchSpec("squares", 10)

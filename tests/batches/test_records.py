@@ -20,7 +20,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
 from raycons.kv.handle import AsyncKv
 from raycons.locks.lease import AsyncLease
-from tests.batches.house import Killed, house, make, results, run_all
+from tests.batches.in_memory import Killed, house, make, results, run_all
 
 
 def square(number: int) -> int:

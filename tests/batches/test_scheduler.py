@@ -21,7 +21,7 @@ from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom, UnitFailed
-from tests.batches.house import Killed, house, make, results
+from tests.batches.in_memory import Killed, house, make, results
 
 TOTAL = 40
 SQUARES = BatchSpec("squares", TOTAL)

@@ -21,7 +21,7 @@ from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.serialization import bytecode
 from raycons.serialization.pickles import loads
-from tests.batches.house import house, results, run_all, stored, take
+from tests.batches.in_memory import house, results, run_all, stored, take
 
 
 def double(value: Any) -> Any:

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 import raycons
-from raycons.bench import bare
+from raycons.bench import bare_hosts
 from raycons.cli.runtime_env import command
 
 ROOT = Path(__file__).parent.parent.parent
@@ -19,7 +19,7 @@ BROUGHT_BY_RAY = {"ray", "click"}
 
 def test_a_job_gets_every_package_that_raycons_needs() -> None:
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    assert bare.runtime_env()["pip"] == [
+    assert bare_hosts.runtime_env()["pip"] == [
         package for package in needed if package.partition(">")[0] not in BROUGHT_BY_RAY
     ]
 
@@ -29,21 +29,21 @@ def test_a_users_job_gets_raycons_as_it_is_here() -> None:
     assert "\n" not in printed.strip()
     environment = json.loads(printed)
     assert environment["py_modules"] == [str(Path(raycons.__file__).parent)]
-    assert environment["pip"] == bare.runtime_env()["pip"]
+    assert environment["pip"] == bare_hosts.runtime_env()["pip"]
 
 
 def test_only_a_job_without_packages_is_bare(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv(bare.IN_A_JOB, raising=False)
-    monkeypatch.setattr(bare, "runtime_env", lambda: {"pip": ["no-such-package>=1"]})
-    assert not bare.in_bare_job()
-    monkeypatch.setenv(bare.IN_A_JOB, "{}")
-    assert bare.in_bare_job()
-    monkeypatch.setattr(bare, "runtime_env", lambda: {"pip": ["msgspec>=0.19", "caio>=0; x"]})
-    assert not bare.in_bare_job()
+    monkeypatch.delenv(bare_hosts.IN_A_JOB, raising=False)
+    monkeypatch.setattr(bare_hosts, "runtime_env", lambda: {"pip": ["no-such-package>=1"]})
+    assert not bare_hosts.in_bare_job()
+    monkeypatch.setenv(bare_hosts.IN_A_JOB, "{}")
+    assert bare_hosts.in_bare_job()
+    monkeypatch.setattr(bare_hosts, "runtime_env", lambda: {"pip": ["msgspec>=0.19", "caio>=0; x"]})
+    assert not bare_hosts.in_bare_job()
 
 
 def test_a_job_whose_python_has_no_ray_says_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(bare.IN_A_JOB, "{}")
-    monkeypatch.setattr(bare, "find_spec", lambda name: None)
+    monkeypatch.setenv(bare_hosts.IN_A_JOB, "{}")
+    monkeypatch.setattr(bare_hosts, "find_spec", lambda name: None)
     with pytest.raises(SystemExit, match="put that first on the PATH of `ray start`"):
-        bare.in_bare_job()
+        bare_hosts.in_bare_job()

@@ -10,7 +10,7 @@ import pytest
 
 from raycons.bench import failover, partition, reading, runs
 from raycons.cli import main
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 Bench = Callable[..., Any]
 BRIEFLY = ("--clients", "2", "--seconds", "0.2")

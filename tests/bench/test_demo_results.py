@@ -14,7 +14,7 @@ from raycons.bench.suite.records import Records
 from raycons.bench.workload import Load
 from raycons.chaos.proofs import Proof
 from raycons.report import failovers
-from raycons.report.reading import read
+from raycons.report.loading import read
 from raycons.report.sections import sections
 from tests.report.suites import ENVIRONMENT
 

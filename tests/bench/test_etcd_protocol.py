@@ -8,8 +8,8 @@ import pytest
 import uvloop
 
 from raycons.bench.suite.peers.cases import PeerCase, beside
+from raycons.bench.suite.peers.grpc_client import DATA, PREFIX, frame
 from raycons.bench.suite.peers.serving import Peers
-from raycons.bench.suite.peers.unary import DATA, PREFIX, frame
 from raycons.bench.suite.peers.watching import Watches, WatchStream
 from raycons.bench.suite.runner import Measurement
 from raycons.errors import ClusterError

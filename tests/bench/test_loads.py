@@ -11,8 +11,8 @@ import pytest
 import uvloop
 
 from raycons.bench.arena import Shape
+from raycons.bench.suite.dispatch import instruments
 from raycons.bench.suite.environment import observe
-from raycons.bench.suite.instruments import instruments
 from raycons.bench.suite.loads.cases import at_rate, closed, from_processes, lasting, mixed
 from raycons.bench.suite.loads.table import DRAWS, RECORDS, Table
 from raycons.bench.suite.loads.ycsb import CORE, Mix, draw
@@ -22,7 +22,7 @@ from raycons.bench.suite.runner import begin, missing, take
 from raycons.bench.suite.summary import sum_up
 from raycons.config import Roles
 from raycons.kv.handle import AsyncKv
-from tests.safety.town import leave_ray_out, play, town
+from tests.safety.local_cluster import leave_ray_out, play, town
 
 ONE = Shape(replicas=1)
 CASES = (

@@ -9,10 +9,8 @@ from typing import Any
 
 import pytest
 
-from raycons.bench.suite.peers import jute, unary
-from raycons.bench.suite.peers.jute import Session
-from raycons.bench.suite.peers.redis import Connection, Turns
-from raycons.bench.suite.peers.unary import (
+from raycons.bench.suite.peers import grpc_client, zookeeper_client
+from raycons.bench.suite.peers.grpc_client import (
     DATA,
     END_STREAM,
     HEADERS,
@@ -20,6 +18,8 @@ from raycons.bench.suite.peers.unary import (
     WINDOW_UPDATE,
     UnaryCalls,
 )
+from raycons.bench.suite.peers.redis import Connection, Turns
+from raycons.bench.suite.peers.zookeeper_client import Session
 
 Frame = tuple[int, int, int, bytes]  # kind, flags, stream, payload
 
@@ -39,7 +39,7 @@ class Wire(asyncio.Transport):
 
     def frames(self) -> list[Frame]:
         """What was written since the last time."""
-        data, self.written = self.written.removeprefix(unary.PREFACE), b""
+        data, self.written = self.written.removeprefix(grpc_client.PREFACE), b""
         frames = []
         while data:
             end = 9 + int.from_bytes(data[:3], "big")
@@ -141,7 +141,9 @@ def test_a_session_distinguishes_answers_from_pings() -> None:
         await session.opened
         read, refused = session.get(b"/node"), session.set(b"/gone", b"value")
         await asyncio.sleep(0)
-        answers = reply(1, 0) + reply(jute.PING_ID, 0) + reply(2, 0, b"old") + reply(3, -101)
+        answers = (
+            reply(1, 0) + reply(zookeeper_client.PING_ID, 0) + reply(2, 0, b"old") + reply(3, -101)
+        )
         for byte in answers:
             session.data_received(bytes((byte,)))
         assert await read == b"old"

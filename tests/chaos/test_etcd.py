@@ -16,16 +16,16 @@ from raycons.chaos.etcd_ledger import CLAIM, EtcdLedger
 from raycons.chaos.kinds import chosen
 from raycons.chaos.ledger import REFUSED, UNKNOWN
 from raycons.chaos.proofs import Proof
+from raycons.chaos.recorded_clients import Witnesses
 from raycons.chaos.run import Plan
-from raycons.chaos.witnesses import Witnesses
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.etcd.schema import Message
 from tests.chaos.test_run import unleashed
 from tests.cli.sandbox import Sandbox
+from tests.cluster.cluster_factory import Yard
 from tests.cluster.etcd_http import free_port
-from tests.cluster.yard import Yard
-from tests.etcd.site import Site, site
+from tests.etcd.gateway_cluster import Site, site
 
 NO_CLUSTER: Any = None  # these writers do not use the handle
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 import ray
 
-from tests.cluster.yard import Yard, eventually, whole
+from tests.cluster.cluster_factory import Yard, eventually, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(180)

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.chaos import control
-from raycons.chaos.control import GcsOutage
+from raycons.chaos import gcs
+from raycons.chaos.gcs import GcsOutage
 from raycons.chaos.kinds import chosen, fault
 from raycons.chaos.nodes import Reboot, Replacement
 from raycons.chaos.schedule import Planned
@@ -70,7 +70,7 @@ def test_what_comes_back(kind: type[Reboot], disk: str) -> None:
 def test_the_control_plane_is_back_after_its_time_and_when_interrupted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(control, "AWAY_S", (0.05, 3600.0))
+    monkeypatch.setattr(gcs, "AWAY_S", (0.05, 3600.0))
     nodes = FakeNodes()
 
     async def interrupted(outage: GcsOutage) -> None:
@@ -149,6 +149,6 @@ def test_clients_do_not_notice_that_the_control_plane_is_lost(
     assert len(outages) >= 2
     for one in outages:
         away_s = one["healed_s"] - one["began_s"]
-        assert away_s > control.AWAY_S[0]
+        assert away_s > gcs.AWAY_S[0]
         assert one["silence_ms"] < 1000 * away_s  # writes went on meanwhile
     assert any("kill" in one["kinds"] for one in report["incidents"])  # Ray still restarts members

@@ -19,7 +19,7 @@ from raycons.chaos.target import Target
 from raycons.client.shell import AsyncClient
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import Flexible, Majority
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 OLD, NEW = Ballot(1, 1, 7), Ballot(2, 3, 7)
 

@@ -19,7 +19,7 @@ from raycons.chaos.target import Target
 from raycons.errors import Unavailable
 from raycons.verify import read_history
 from raycons.verify.history import KEY_VALUE_OPERATIONS
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 pytestmark = pytest.mark.timeout(180)
 

@@ -9,9 +9,9 @@ import psycopg
 import pytest
 
 from raycons import errors
-from raycons.chaos.transactions.books import Book, proofs
+from raycons.chaos.transactions.accounts import Book, proofs
+from raycons.chaos.transactions.bank_client import Reply, read_journal, reply_of
 from raycons.chaos.transactions.run import KINDS
-from raycons.chaos.transactions.teller import Reply, read_journal, reply_of
 from raycons.cli.main import run
 from tests.cli.sandbox import Sandbox
 from tests.simulation.seeds import first_seed

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from raycons.charts import Chart, Event, Kind, several
+from raycons.charts import Chart, Event, Kind, combined
 from raycons.charts.events import ordered
-from raycons.charts.rows import Arrow, rows
+from raycons.charts.layout import Arrow, rows
 from raycons.errors import BadArgument
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -183,7 +183,7 @@ def test_a_chart_is_saved_by_the_name_of_its_file(tmp_path: Path) -> None:
 
 def test_several_charts_are_drawn_below_each_other() -> None:
     charts = [Chart(RUN, title="a < b"), Chart(RUN[:3], title="second")]
-    drawn = ElementTree.fromstring(several.svg(charts))
+    drawn = ElementTree.fromstring(combined.svg(charts))
     first, second = drawn.findall(f"{SVG}svg")
     assert int(second.get("y", "")) >= int(first.get("height", ""))
     assert int(drawn.get("height", "")) >= int(second.get("y", "")) + int(second.get("height", ""))

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.bench.demo.story import CLIENTS, HANDOVERS, KILLS
+from raycons.bench.demo.run import CLIENTS, HANDOVERS, KILLS
 from tests.cli.sandbox import Sandbox
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

@@ -12,8 +12,8 @@ import pytest
 
 from raycons.cli.main import run
 from tests.cli.sandbox import TIMEOUT_S, Sandbox, without_route_warning
+from tests.cluster.cluster_factory import eventually
 from tests.cluster.etcd_http import free_port, listens, post, value_at
-from tests.cluster.yard import eventually
 from tests.etcd.clients.programs import Etcdctl
 
 

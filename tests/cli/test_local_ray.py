@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cli import localray, main
+from raycons.cli import local_ray, main
 from raycons.cluster.runtime.ray_record import RECORD, LocalRay, read_ray_record
 from raycons.errors import ClusterError, ClusterHeld
 from raycons.system.processes import start_time
@@ -40,7 +40,7 @@ def test_a_head_has_our_environment_unless_the_user_says_otherwise(
     monkeypatch.setenv("RAY_ADDRESS", "elsewhere:1")
     monkeypatch.setenv("RAY_worker_niceness", "5")
     monkeypatch.delenv("RAY_event_stats", raising=False)
-    environment = localray.head_environment()
+    environment = local_ray.head_environment()
     assert environment["RAY_worker_niceness"] == "5"
     assert environment["RAY_event_stats"] == "0"
     assert environment["RAY_AUTH_MODE"] == "token"
@@ -61,7 +61,7 @@ def test_no_ray_is_started_for_wrong_arguments(
     assert (done.returncode, done.stdout) == (2, b"")
     assert says in done.stderr
     assert not record_of(empty).exists()
-    assert not (empty.root / "data" / localray.LOG).exists()
+    assert not (empty.root / "data" / local_ray.LOG).exists()
 
 
 def test_a_cluster_comes_up_in_the_ray_that_stays(
@@ -70,7 +70,7 @@ def test_a_cluster_comes_up_in_the_ray_that_stays(
     """RAY_ADDRESS=local means a new Ray, and not one more that ends with the command."""
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
     monkeypatch.setenv("RAY_ADDRESS", "local")
-    monkeypatch.setattr(localray, "start", lambda: None)
+    monkeypatch.setattr(local_ray, "start", lambda: None)
     chosen: list[str | None] = []
 
     def start(*_: Any, **__: Any) -> None:
@@ -138,7 +138,7 @@ def test_no_ray_is_started_for_a_cluster_that_a_program_runs(
     """It would end with the program, and `up` promises that it stays."""
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
     monkeypatch.setenv("RAY_ADDRESS", "local")
-    monkeypatch.setattr(localray, "start", lambda: pytest.fail("started a Ray"))
+    monkeypatch.setattr(local_ray, "start", lambda: pytest.fail("started a Ray"))
 
     def refuse(name: str) -> None:
         raise ClusterHeld("a notebook runs it")

@@ -14,15 +14,16 @@ import pytest
 from rich.console import Console
 
 from raycons.bench import arena
-from raycons.bench.demo import story
-from raycons.bench.demo.story import DemoReport
+from raycons.bench.demo import run
+from raycons.bench.demo.run import DemoReport
 from raycons.bench.failover import Milliseconds
 from raycons.bench.suite.records import Records
 from raycons.chaos.proofs import Proof
-from raycons.cli import clusters, demo, main, mutants, output, proofs, simulate
+from raycons.cli import clusters, main, output
+from raycons.cli.tools import demo, mutants, proofs, simulate
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.simulation.campaign import Finding
-from raycons.simulation.mutants.hunt import Found, Hunt
+from raycons.simulation.mutants.detection import Found, Hunt
 from tests.cli.sandbox import Sandbox
 from tests.report.suites import fill
 
@@ -156,7 +157,7 @@ def test_a_demo_whose_proof_fails_is_exit_code_one(
 
     monkeypatch.setattr(demo, "prepare", lambda: None)
     monkeypatch.setattr(arena, "private_ray", contextlib.nullcontext)
-    monkeypatch.setattr(story, "tell", told)
+    monkeypatch.setattr(run, "tell", told)
     page = tmp_path / "demo.html"
     assert main.run(["demo", "--report", str(page), "--format", "json"]) == code
     assert page.exists()

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.cli import children, locks, queue
+from raycons.cli import child_process, locks, queue
 from raycons.cli.output import Terminal
 from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, work_off
 from raycons.errors import BadArgument
@@ -89,7 +89,7 @@ def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Pr
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, subprocess restores the signals")
 @pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ])
 def test_a_command_inherits_no_signal_that_python_ignores(number: int) -> None:
-    command = children.bound(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
+    command = child_process.bound(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
     assert subprocess.run(command, check=False).returncode == -number
 
 

@@ -18,17 +18,8 @@ import pytest
 
 from raycons.actors.listing import DurableActorInfo
 from raycons.chaos.proofs import Proof
-from raycons.cli import (
-    actors,
-    clusters,
-    keyvalue,
-    locks,
-    main,
-    output,
-    proofs,
-    transactions,
-    watch,
-)
+from raycons.cli import actors, clusters, keyvalue, locks, main, output, transactions, watch
+from raycons.cli.tools import proofs
 from raycons.cluster.listing import ClusterSummary
 from raycons.errors import RayconsError
 from raycons.kv.watch import Change

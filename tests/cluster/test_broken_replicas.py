@@ -10,7 +10,7 @@ import ray
 
 from raycons.cluster.settings import Storage
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from tests.cluster.yard import Yard, eventually, whole
+from tests.cluster.cluster_factory import Yard, eventually, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)

@@ -8,7 +8,7 @@ import pytest
 
 from raycons import aio
 from raycons.bench.partition import WRITES, CapReport, cap_report, levels
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 
 @pytest.mark.parametrize("leader", [True, pytest.param(False, marks=pytest.mark.long)])

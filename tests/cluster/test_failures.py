@@ -16,8 +16,8 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
+from tests.cluster.cluster_factory import Yard, eventually, serving, whole
 from tests.cluster.writers import Writers
-from tests.cluster.yard import Yard, eventually, serving, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(180)

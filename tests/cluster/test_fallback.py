@@ -13,7 +13,7 @@ from raycons.cluster import connection
 from raycons.transport import fallback_client
 from raycons.transport.contract import Address
 from raycons.transport.dialer import Dialer
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 

@@ -21,7 +21,7 @@ from raycons.cluster.supervision.interrupted_start import never_served
 from raycons.cluster.supervision.lost_settings import no_member_started
 from raycons.errors import ClusterError, MembersMissing
 from raycons.store import directory
-from tests.cluster.yard import Yard, serving
+from tests.cluster.cluster_factory import Yard, serving
 from tests.recording import Recordings
 
 CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))

@@ -19,7 +19,7 @@ from raycons import errors
 from raycons.client.background import background
 from raycons.cluster.settings import LEASE_S, TransportKind
 from raycons.cluster.status import configuration_of
-from tests.cluster.yard import Yard, eventually, serving
+from tests.cluster.cluster_factory import Yard, eventually, serving
 from tests.recording import Recordings
 
 

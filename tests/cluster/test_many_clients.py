@@ -9,7 +9,7 @@ import ray
 from raycons.cluster import connection
 from raycons.member.runtime.lookup import member_resolver
 from raycons.transport.greeting import encode_greeting
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 
 def test_clients_that_wait_by_actor_calls_leave_room_for_others(yard: Yard) -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from raycons import errors
 from raycons.cluster.settings import TransportKind
-from tests.cluster.yard import Yard, eventually, whole
+from tests.cluster.cluster_factory import Yard, eventually, whole
 from tests.recording import Recordings
 
 

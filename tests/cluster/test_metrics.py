@@ -11,7 +11,7 @@ import ray
 
 from raycons.config import MemberSettings
 from raycons.transport.counters import NAMES as TRANSPORT_COUNTERS
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 from tests.recording import Recordings
 
 NAMES = (

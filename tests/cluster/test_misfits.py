@@ -18,7 +18,7 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.config import RaftSettings
 from raycons.store.directory import FORMAT
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 

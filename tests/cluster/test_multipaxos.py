@@ -10,8 +10,8 @@ import pytest
 
 import raycons
 from raycons import errors
+from tests.cluster.cluster_factory import Yard, eventually, serving, whole
 from tests.cluster.writers import Writers
-from tests.cluster.yard import Yard, eventually, serving, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(240)

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from raycons import aio, errors
 from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 VALUE = bytes(1000)

@@ -6,7 +6,7 @@ import pytest
 
 import raycons
 from raycons.errors import ClusterExists, Refused
-from tests.cluster.yard import Yard, eventually, serving, whole
+from tests.cluster.cluster_factory import Yard, eventually, serving, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(240)

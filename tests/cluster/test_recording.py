@@ -6,7 +6,7 @@ import os
 import signal
 
 from raycons.trace import Kind, record
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 

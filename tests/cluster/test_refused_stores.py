@@ -18,7 +18,7 @@ import pytest
 from raycons.api.blocking import Cluster
 from raycons.cluster.status import ReplicaStatus
 from raycons.store.directory import FORMAT
-from tests.cluster.yard import Yard, eventually, whole
+from tests.cluster.cluster_factory import Yard, eventually, whole
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)

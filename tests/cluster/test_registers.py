@@ -12,7 +12,7 @@ import pytest
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable, Unsupported
-from tests.cluster.yard import Yard, eventually, serving
+from tests.cluster.cluster_factory import Yard, eventually, serving
 from tests.recording import Recordings
 
 WRITERS = 4

@@ -21,7 +21,7 @@ from raycons.cluster.supervision import opening
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import ClusterExists
 from raycons.store import directory
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 FIVE = ClusterSettings(replicas=5, reads="lease", repair_grace_s=7.0)
 NOTHING: dict[str, Any] = dict.fromkeys(

@@ -12,8 +12,8 @@ import pytest
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
+from tests.cluster.cluster_factory import Yard, eventually
 from tests.cluster.writers import Writers
-from tests.cluster.yard import Yard, eventually
 from tests.recording import Recordings
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.long]

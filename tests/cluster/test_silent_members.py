@@ -15,7 +15,7 @@ from raycons.api.handle import connect_cluster
 from raycons.cluster import member_actors
 from raycons.cluster.naming import running_members
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)

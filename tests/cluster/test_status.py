@@ -30,7 +30,7 @@ from raycons.cluster.status import (
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Shape, Sizes, Weights
-from tests.cluster.yard import Yard, eventually, whole
+from tests.cluster.cluster_factory import Yard, eventually, whole
 from tests.recording import Recordings
 
 CHARTER = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())

@@ -16,7 +16,7 @@ from raycons.cluster import survey
 from raycons.cluster.survey import PortState, with_port_state
 from raycons.transport.contract import Address
 from tests.client import cluster as fakes
-from tests.cluster.yard import Yard, eventually, serving, whole
+from tests.cluster.cluster_factory import Yard, eventually, serving, whole
 
 AT = Address("10.0.0.3", 7000)
 

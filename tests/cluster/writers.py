@@ -7,7 +7,7 @@ import threading
 
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.recording import Recordings
 
 SHARED = ("shared/a", "shared/b")

@@ -14,7 +14,7 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import TransactionRecords
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.databases.interventions import add_database
 
 AWAY = Postgres("host=/nowhere dbname=orders user=app")

@@ -24,10 +24,10 @@ from raycons.bench.postgres import PostgresServer
 from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import ACCOUNTS, START, Bank
+from tests.databases.bank_clients import keep_moving, transfer, transfer_and_die
 from tests.databases.interventions import after, intervene
-from tests.databases.tellers import keep_moving, transfer, transfer_and_die
 
 REQUESTS = 5  # two votes, the decision, two commits
 TELLERS = 3

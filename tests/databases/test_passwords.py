@@ -26,7 +26,7 @@ from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import check_resolver_access
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import dumps
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
 
 WAIT_S = 60

@@ -19,7 +19,7 @@ from raycons.bench.transfers import TransferReport, transfer_report
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Away
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
 
 

@@ -12,7 +12,7 @@ from raycons.charts import Event, Kind
 from raycons.consensus.paxos.messages import Ballot, Prepare
 from raycons.decree import recording
 from raycons.decree.arguments import settings_of_synod
-from raycons.decree.post import Post
+from raycons.decree.messaging import Post
 from raycons.decree.recording import DIRECTORY, Recording, histories, read_recordings
 from raycons.decree.spec import SynodSpec
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from raycons.chaos.namespaces import BOTH_WAYS, Namespaces, missing
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.deploy.test_services import ROOT, command_of, service
 
 pytestmark = [

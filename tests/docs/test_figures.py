@@ -8,9 +8,10 @@ from random import Random
 import pytest
 
 from raycons.bench.suite.profiles import plan_of
-from raycons.simulation import levels, scenario
+from raycons.simulation import scenario
 from raycons.simulation.caspaxos.scenario import draw_registers
 from raycons.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
+from raycons.simulation.processes import read_levels
 from tests.deploy import commands
 
 from .pages import PAGES, compare, prose, quoted, read, rows
@@ -66,4 +67,4 @@ def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
         said = f"{share} {phrase}".lower() in text.lower()
         assert said, f"docs/internals/verification.md should say '{share} {phrase}'"
     assert f"In {SHARING_SEEDS * 100:g} % of the Raft and MultiPaxos seeds" in text
-    assert f"**Levels.** In {levels.SHARE_OF_SEEDS * 100:g} % of the seeds" in text
+    assert f"**Levels.** In {read_levels.SHARE_OF_SEEDS * 100:g} % of the seeds" in text

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.etcd.site import Etcd, Site, site
+from tests.etcd.gateway_cluster import Etcd, Site, site
 
 
 @pytest.fixture

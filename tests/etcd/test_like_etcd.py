@@ -21,8 +21,8 @@ from aetcd.rpc import rpc_pb2 as pb
 
 from raycons.bench.suite.peers.installed import program
 from raycons.bench.suite.peers.processes import free_ports
-from tests.etcd.site import Etcd, Site, create
-from tests.safety.town import DEADLINE_S
+from tests.etcd.gateway_cluster import Etcd, Site, create
+from tests.safety.local_cluster import DEADLINE_S
 
 KEYS = [b"a", b"a\0", b"a/1", b"a/2", b"b", b"\xff"]  # older builds of etcd sort only six stably
 ENDS = [b"", b"", b"", b"\0", b"a0", b"b", b"c", b"a/2"]

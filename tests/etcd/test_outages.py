@@ -16,9 +16,9 @@ from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
 from raycons.client.settings import ClientSettings
-from tests.etcd.site import Site, create, refused
-from tests.safety import town
-from tests.safety.town import DEADLINE_S, eventually
+from tests.etcd.gateway_cluster import Site, create, refused
+from tests.safety import local_cluster
+from tests.safety.local_cluster import DEADLINE_S, eventually
 
 NEEDS_LEADER = [("hasleader", "true")]
 HEALTH = "/grpc.health.v1.Health/"
@@ -73,7 +73,7 @@ def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the
 ) -> None:
     # A request to a member that hangs is never repeated.
     patient = partial(ClientSettings, attempt_timeout_s=600.0, last_attempt_timeout_s=600.0)
-    monkeypatch.setattr(town, "ClientSettings", patient)
+    monkeypatch.setattr(local_cluster, "ClientSettings", patient)
     gateway = fresh.gateway(timeout_s=600.0)
     etcd, port, client = connect(gateway.port), gateway.port, gateway._store.client
     revision = etcd.put(b"a")

@@ -17,9 +17,9 @@ from raycons.client.names import INTERNAL
 from raycons.client.requests.routing import Router
 from raycons.machines.kv.commands import Delete, Put
 from raycons.machines.kv.etcd.messages import HIDDEN
-from tests.etcd.site import Etcd, Site, create, refused, site
+from tests.etcd.gateway_cluster import Etcd, Site, create, refused, site
 from tests.etcd.test_services import method
-from tests.safety.town import DEADLINE_S
+from tests.safety.local_cluster import DEADLINE_S
 
 KEY = b"raycons/transactions/databases/a"
 ALL = {"key": b"\0", "range_end": b"\0"}

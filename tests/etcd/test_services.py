@@ -18,8 +18,8 @@ from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 from raycons.etcd.users import read_users
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import Put, Txn
-from tests.etcd.site import Etcd, Site, create, refused
-from tests.safety.town import DEADLINE_S
+from tests.etcd.gateway_cluster import Etcd, Site, create, refused
+from tests.safety.local_cluster import DEADLINE_S
 
 
 def method(etcd: Etcd, name: str) -> Any:

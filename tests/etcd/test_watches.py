@@ -12,8 +12,8 @@ from aetcd.rpc import rpc_pb2 as pb
 
 from raycons.etcd import hub
 from raycons.machines.kv.commands import Put, Txn
-from tests.etcd.site import PROGRESS, Etcd, Site, Stream, create, refused
-from tests.safety.town import eventually
+from tests.etcd.gateway_cluster import PROGRESS, Etcd, Site, Stream, create, refused
+from tests.safety.local_cluster import eventually
 
 SMALL_WINDOW = ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 65535)
 

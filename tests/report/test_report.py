@@ -21,12 +21,12 @@ from raycons.errors import BadArgument
 from raycons.report import write
 from raycons.report.archive import pack
 from raycons.report.curves import panels
+from raycons.report.headlines import completeness, headlines
+from raycons.report.loading import read
 from raycons.report.peers import ratios
 from raycons.report.plot import Line, Point, plot
-from raycons.report.reading import read
 from raycons.report.sections import sections
 from raycons.report.text import method
-from raycons.report.verdict import completeness, headlines
 from tests.report.suites import Maker, fill
 
 SECTIONS = (

@@ -23,9 +23,9 @@ from raycons.simulation.atomic_commit.protocols import (
     PROTOCOLS,
     study,
 )
-from raycons.simulation.atomic_commit.scope import CommitScope, Faults
+from raycons.simulation.atomic_commit.state_space import CommitScope, Faults
 from raycons.simulation.atomic_commit.verdict import Verdict, judge
-from raycons.simulation.explorer import explore
+from raycons.simulation.model_checking.explorer import explore
 from raycons.simulation.mutants.patch import Patch
 from tests.consensus.runner import Run
 

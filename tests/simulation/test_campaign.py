@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from raycons.cli.main import run
-from raycons.cli.simulate import command
+from raycons.cli.tools.simulate import command
 from raycons.consensus.raft.core import Core
 from raycons.errors import BadArgument
 from raycons.simulation.campaign import Campaign, simulate

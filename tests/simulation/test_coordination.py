@@ -13,11 +13,11 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
 )
 from raycons.machines.kv.formats import Coordination
-from raycons.simulation.coordination.contenders import GRACE_S
+from raycons.simulation.coordination.lease_checker import Referee
+from raycons.simulation.coordination.lock_clients import GRACE_S
 from raycons.simulation.coordination.model import IDS_A_COMMAND, CoordinationOracle
-from raycons.simulation.coordination.referee import Referee
-from raycons.simulation.mutants.shared_worlds import shared
-from raycons.simulation.network import Network
+from raycons.simulation.environment.network import Network
+from raycons.simulation.mutants.lock_scenarios import shared
 from raycons.simulation.scenario import draw, draw_seed
 from raycons.simulation.world import Violation, World
 from tests.simulation.test_oracle import command, encode

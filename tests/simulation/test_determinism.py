@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from raycons.cli.simulate import command
+from raycons.cli.tools.simulate import command
 from raycons.errors import BadArgument
 from raycons.simulation.determinism import check_determinism
 
 CARELESS = """
-    from raycons.simulation.network import Network
+    from raycons.simulation.environment.network import Network
 
     def started(network, id):
         for peer in {str(peer) for peer in network._endpoints if peer != id}:

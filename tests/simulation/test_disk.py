@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
-from raycons.simulation.disk import Disk
+from raycons.simulation.environment.disk import Disk
+from raycons.simulation.environment.torn_writes import Written, read_back
 from raycons.simulation.mutants import find
-from raycons.simulation.torn import Written, read_back
 from raycons.simulation.world import Violation, World
 from raycons.store import wal
 from raycons.store.contract import Batch, Space

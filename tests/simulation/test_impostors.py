@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from raycons.simulation.mutants.worlds import copied
+from raycons.simulation.mutants.scenarios import copied
 from raycons.simulation.run import Run
 from raycons.simulation.scenario import FAULTS, JOINING, draw
 from raycons.simulation.world import World

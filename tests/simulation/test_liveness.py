@@ -11,8 +11,8 @@ from raycons.consensus import quorum
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.errors import StoreError
 from raycons.simulation.caspaxos.run import RegisterRun
-from raycons.simulation.core import choose_core
-from raycons.simulation.process import Process
+from raycons.simulation.nemesis.healed_quorum import choose_core
+from raycons.simulation.processes.member_process import Process
 from raycons.simulation.run import Run
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import Violation, World

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raycons.simulation.network import (
+from raycons.simulation.environment.network import (
     Block,
     Network,
     Weather,

@@ -24,9 +24,9 @@ from raycons.machines.kv.commands import (
     TxnDone,
 )
 from raycons.machines.kv.settings import too_large_failure
-from raycons.simulation.history import KEY_VALUE, History
-from raycons.simulation.invariants import Invariants
-from raycons.simulation.oracle import Oracle
+from raycons.simulation.checks.history import KEY_VALUE, History
+from raycons.simulation.checks.oracle import Oracle
+from raycons.simulation.checks.raft_invariants import Invariants
 from raycons.simulation.world import Violation
 
 encode = msgspec.msgpack.Encoder().encode

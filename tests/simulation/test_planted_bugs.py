@@ -15,7 +15,13 @@ from raycons.consensus.contract import Entry, EntryId
 from raycons.consensus.raft.log import Log
 from raycons.errors import BadArgument
 from raycons.simulation.mutants import Mutant, all_mutants, choose, find
-from raycons.simulation.mutants.hunt import CAMPAIGN_STRIDE, Detection, campaign, live, summarize
+from raycons.simulation.mutants.detection import (
+    CAMPAIGN_STRIDE,
+    Detection,
+    campaign,
+    live,
+    summarize,
+)
 from raycons.simulation.mutants.patch import Patch, StaleEdit
 
 SHIPPED = tuple(

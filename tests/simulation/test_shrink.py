@@ -10,8 +10,8 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from raycons.cli.simulate import command
-from raycons.simulation.faults import Nemesis
+from raycons.cli.tools.simulate import command
+from raycons.simulation.nemesis.faults import Nemesis
 from raycons.simulation.run import Run
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.shrink import shrink

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raycons.machines.contract import Command, Notify, State, Table
-from raycons.simulation.states import States, WatchedState
+from raycons.simulation.checks.replica_states import States, WatchedState
 from raycons.simulation.world import Violation
 from tests.machines.dict_state import DictState
 

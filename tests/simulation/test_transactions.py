@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from click import UsageError
 
-from raycons.cli.simulate import command
+from raycons.cli.tools.simulate import command
 from raycons.simulation.campaign import simulate
 from raycons.simulation.transactions.tasks import Pause, Process
 from raycons.simulation.world import World

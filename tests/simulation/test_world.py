@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raycons.simulation import world as world_module
-from raycons.simulation.clock import Clock
+from raycons.simulation.environment.clock import Clock
 from raycons.simulation.world import Violation, World
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from raycons.api.arguments import absolute_root
-from raycons.cli import localray
+from raycons.cli import local_ray
 from raycons.errors import BadArgument, ClusterError
 from raycons.store.host import default_root, host_id
 
@@ -52,4 +52,4 @@ def test_a_relative_home_is_refused_but_where_it_holds_data(
 def test_a_home_that_cannot_be_written_is_named(home: Path) -> None:
     (home / "file").touch()
     with pytest.raises(ClusterError, match=f"{home}/file/data, .* set RAYCONS_HOME to"):
-        localray.writable(home / "file" / "data")
+        local_ray.writable(home / "file" / "data")

@@ -14,7 +14,7 @@ import pytest
 
 import raycons
 from raycons.system import disks, processes
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.system.mac import like_macos
 
 Start = Callable[..., subprocess.Popen[str]]

@@ -15,7 +15,7 @@ import pytest
 
 from raycons.system import processes
 from tests.cli.sandbox import TIMEOUT_S
-from tests.cluster.yard import eventually
+from tests.cluster.cluster_factory import eventually
 from tests.system.mac import Mac
 from tests.test_readme import blocks
 

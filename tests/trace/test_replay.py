@@ -8,9 +8,9 @@ import pytest
 
 from raycons.charts.events import Kind
 from raycons.simulation.campaign import DEFAULT_SECONDS
+from raycons.simulation.environment.network import IMPOSTORS
 from raycons.simulation.mutants import find
-from raycons.simulation.mutants.hunt import campaign, live, scenario_of
-from raycons.simulation.network import IMPOSTORS
+from raycons.simulation.mutants.detection import campaign, live, scenario_of
 from raycons.trace.replay import SHOWN_S, last_moments
 
 

@@ -17,10 +17,10 @@ from raycons.charts import Chart
 from raycons.config import RaftSettings
 from raycons.errors import BadArgument
 from raycons.trace import Event, Kind, Trace, simulate
-from raycons.trace.pace import pace
 from raycons.trace.pairing import told_by
 from raycons.trace.recording import Process, assemble
 from raycons.trace.shiviz import clocks
+from raycons.trace.time_scale import pace
 
 SVG = "{http://www.w3.org/2000/svg}"
 

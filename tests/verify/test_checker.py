@@ -21,7 +21,7 @@ from raycons.verify.models import (
     ReadWriteLock,
     Semaphore,
 )
-from tests.verify.brute import is_legal, is_linearizable, respects_time
+from tests.verify.brute_force import is_legal, is_linearizable, respects_time
 from tests.verify.histories import (
     busy,
     intervals,

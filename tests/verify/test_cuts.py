@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from raycons.verify import Operation, check, checker, window
 from raycons.verify.models import KeyValue
 from raycons.verify.models.kv import UNSEEN
-from tests.verify.brute import is_linearizable
+from tests.verify.brute_force import is_linearizable
 from tests.verify.histories import op, random_histories
 from tests.verify.steps import Steps
 

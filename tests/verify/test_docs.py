@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raycons.verify import check, read_history
-from raycons.verify.story import story
+from raycons.verify.explanation import story
 from tests.verify.histories import op
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "histories.md").read_text()

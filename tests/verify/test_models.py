@@ -6,7 +6,7 @@ import pytest
 
 from raycons.verify import Model, Operation, check
 from raycons.verify.models import Queue
-from tests.verify.brute import is_linearizable
+from tests.verify.brute_force import is_linearizable
 from tests.verify.histories import op
 
 YES, NO = "linearizable", "not linearizable"

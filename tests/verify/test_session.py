@@ -9,7 +9,7 @@ from hypothesis import given
 
 from raycons.verify import Operation, check
 from raycons.verify.models import Sessions
-from tests.verify.brute import is_linearizable
+from tests.verify.brute_force import is_linearizable
 from tests.verify.histories import busy, op, random_histories
 
 YES, NO = "linearizable", "not linearizable"

@@ -16,9 +16,9 @@ import msgspec
 from raycons.chaos.proofs import Proof
 from raycons.chaos.run import Plan, Progress
 from raycons.chaos.schedule import Planned, Round, rounds
-from raycons.chaos.transactions import books, keeper, teller
+from raycons.chaos.transactions import accounts, bank_client, cluster_process
+from raycons.chaos.transactions.bank_client import Order, Reply, read_journal
 from raycons.chaos.transactions.children import Child
-from raycons.chaos.transactions.teller import Order, Reply, read_journal
 from raycons.errors import BadArgument, ClusterError
 
 KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
@@ -103,7 +103,7 @@ def unleash(
             stuck, done = bank.wait_for_commits(), done + 1
         seconds = time.monotonic() - begin
         progress(plan.seconds, "killing all programs, and comparing the databases")
-        proofs = [books.proof("each program commits after each round", stuck, f"{done} rounds")]
+        proofs = [accounts.proof("each program commits after each round", stuck, f"{done} rounds")]
         proofs += bank.audit()
         counts = Counter(bank.replies().values())
     return TransactionsReport(
@@ -112,7 +112,7 @@ def unleash(
         seed=plan.seed,
         rounds=done,
         faults=dict(sorted(faults.items())),
-        clients=TELLERS * teller.THREADS,
+        clients=TELLERS * bank_client.THREADS,
         acknowledged=counts[Reply.COMMITTED],
         unknown=counts[Reply.UNKNOWN],
         refused=counts[Reply.UNDONE],
@@ -133,11 +133,11 @@ class _Bank:
         environment |= {"RAY_TMPDIR": str(scratch), "RAYCONS_HOME": str(scratch / "data")}
         logs = scratch / "logs"
         logs.mkdir()
-        self._keeper = Child(keeper.__name__, settings, logs / "keeper.log", environment)
+        self._keeper = Child(cluster_process.__name__, settings, logs / "keeper.log", environment)
         self._journals = [logs / f"program-{number}.journal" for number in range(TELLERS)]
         self._tellers = [
             Child(
-                teller.__name__,
+                bank_client.__name__,
                 Order(self._dsns, journal, f"{seed}/{journal.stem}"),
                 journal.with_suffix(".log"),
                 environment,
@@ -148,7 +148,7 @@ class _Bank:
     def open(self) -> None:
         """Create the tables, and start Ray, the cluster and the programs."""
         for dsn in self._dsns:
-            books.create(dsn)
+            accounts.create(dsn)
         self._start_ray()
         for journal, each in zip(self._journals, self._tellers, strict=True):
             journal.touch()
@@ -219,14 +219,14 @@ class _Bank:
         began = time.monotonic()
         left_behind = _until_none(self._left_behind, CLEAN_S)
         after = f"{time.monotonic() - began:.1f} s after the last program was killed"
-        left, right = map(books.read, self._dsns)
+        left, right = map(accounts.read, self._dsns)
         return [
-            books.proof("no lock and no open transaction is left", left_behind, after),
-            *books.proofs(left, right, self._keeper.ask("facts") or (), self.replies()),
+            accounts.proof("no lock and no open transaction is left", left_behind, after),
+            *accounts.proofs(left, right, self._keeper.ask("facts") or (), self.replies()),
         ]
 
     def _left_behind(self) -> list[str]:
-        locks = [each for dsn in self._dsns for each in books.locks(dsn)]
+        locks = [each for dsn in self._dsns for each in accounts.locks(dsn)]
         if locks:
             return locks
         unfinished: list[str] | None = self._keeper.ask("unfinished")

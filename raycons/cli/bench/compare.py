@@ -128,7 +128,7 @@ def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
     """Measure as a suite does, and show the results so far even after an interruption."""
     from raycons.bench.scratch import scratch_directory
     from raycons.bench.suite.records import Records
-    from raycons.cli.bench.beside import BesideReport, beside, rows
+    from raycons.cli.bench.peers import BesideReport, beside, rows
 
     place: contextlib.AbstractContextManager[Path]
     place = scratch_directory("compare") if out is None else contextlib.nullcontext(out)

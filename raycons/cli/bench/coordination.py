@@ -13,7 +13,7 @@ from raycons.cli.output import Format, emit, fields, format_option
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.bystanders import BystanderReport
+    from raycons.bench.interference import BystanderReport
     from raycons.bench.locks import LockReport
     from raycons.bench.watchers import WatchReport
 
@@ -134,7 +134,7 @@ def crowd(
 
     Rounds with and without these clients alternate.
     """
-    from raycons.bench.bystanders import bystander_report
+    from raycons.bench.interference import bystander_report
 
     async def measure(cluster: AsyncCluster) -> BystanderReport:
         with progress(f"puts with and without {kind}, in turns", rounds) as done:

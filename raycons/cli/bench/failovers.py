@@ -52,7 +52,7 @@ def failover(
     and first commit.
     """
     from raycons.bench.arena import timing
-    from raycons.bench.losses import lose_nodes
+    from raycons.bench.node_failures import lose_nodes
     from raycons.bench.runs import failover_report
 
     shape = replace(

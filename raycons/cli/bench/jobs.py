@@ -42,7 +42,7 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
     leaves the job running. Exit code 1 if the job, or one of its cases, failed.
     """
     from raycons.bench.jobs import begin, bring_home, follow, reach
-    from raycons.cli.bench.showing import followed
+    from raycons.cli.bench.suite_output import followed
 
     logging.disable(logging.INFO)  # Ray's client logs each package that it uploads
     if job is None:
@@ -81,7 +81,7 @@ def _report(directory: Path, form: Format) -> bool:
     """Show and report the results; returns whether a case failed."""
     from raycons.bench.suite.records import Records
     from raycons.bench.suite.summary import sum_up
-    from raycons.cli.bench.showing import summed_up
+    from raycons.cli.bench.suite_output import summed_up
     from raycons.report import write
 
     summary = sum_up(Records(directory))

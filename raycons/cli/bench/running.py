@@ -57,10 +57,10 @@ def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
 def take_missing(plan: Plan, records: Records) -> None:
     """Measure the rounds of a plan that the directory does not contain yet."""
     from raycons.bench.placement import machines
+    from raycons.bench.suite.dispatch import instruments
     from raycons.bench.suite.environment import observe
-    from raycons.bench.suite.instruments import instruments
     from raycons.bench.suite.runner import begin, missing, take
-    from raycons.cli.bench.showing import time_left
+    from raycons.cli.bench.suite_output import time_left
     from raycons.cluster.runtime.connecting import join_or_start_ray
 
     count = 1

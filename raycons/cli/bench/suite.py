@@ -40,7 +40,7 @@ def suite(profile: str, out: Path | None, only: tuple[Any, ...], form: Format) -
     from raycons.bench.suite.profiles import plan_of
     from raycons.bench.suite.records import Records
     from raycons.bench.suite.summary import sum_up
-    from raycons.cli.bench.showing import summed_up
+    from raycons.cli.bench.suite_output import summed_up
 
     if out is None:
         out = results_directory()

@@ -11,7 +11,7 @@ from raycons.errors import BadArgument
 from raycons.simulation.atomic_commit import paxos_commit, three_phase, two_phase
 from raycons.simulation.atomic_commit.contract import Role
 from raycons.simulation.atomic_commit.costs import Costs, costs_of
-from raycons.simulation.atomic_commit.scope import CommitScope, Faults
+from raycons.simulation.atomic_commit.state_space import CommitScope, Faults
 from raycons.simulation.atomic_commit.verdict import MAX_STATES, Verdict, chart_of, judge
 
 PARTICIPANTS = ("p1", "p2")

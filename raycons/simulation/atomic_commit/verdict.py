@@ -9,9 +9,9 @@ import msgspec
 from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
 from raycons.simulation.atomic_commit.contract import COORDINATOR, Name, Stage
-from raycons.simulation.atomic_commit.scope import CommitScope, CommitState, Network
-from raycons.simulation.story_chart import events_of
-from raycons.simulation.survey import Way, survey, way
+from raycons.simulation.atomic_commit.state_space import CommitScope, CommitState, Network
+from raycons.simulation.model_checking.charts import events_of
+from raycons.simulation.model_checking.state_graph import Way, survey, way
 
 MAX_STATES = 5_000_000
 

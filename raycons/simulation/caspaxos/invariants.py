@@ -33,7 +33,7 @@ from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.caspaxos.reconfiguring import CONFIGURATION_KEY
 from raycons.simulation.caspaxos.chains import Chain, Proposal
-from raycons.simulation.quorums import check_that_quorums_meet, chooses, decides
+from raycons.simulation.checks.quorums import check_that_quorums_meet, chooses, decides
 from raycons.simulation.world import Violation
 
 UNKNOWN = Register()

@@ -18,8 +18,8 @@ from raycons.member.caspaxos.engine import RegisterEngine, bootstrap
 from raycons.member.caspaxos.ledger import KnownConfiguration
 from raycons.simulation.caspaxos.chains import Proposal
 from raycons.simulation.caspaxos.invariants import Invariants
-from raycons.simulation.network import EndpointId, Network
-from raycons.simulation.process import GROUP, Counted, Process
+from raycons.simulation.environment.network import EndpointId, Network
+from raycons.simulation.processes.member_process import GROUP, Counted, Process
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.store.contract import Batch

@@ -18,14 +18,14 @@ from raycons.member.caspaxos.tombstones import MAX_BACKOFF
 from raycons.simulation.caspaxos.history import History
 from raycons.simulation.caspaxos.invariants import Invariants
 from raycons.simulation.caspaxos.members import RegisterMember, RegisterProcess
-from raycons.simulation.caspaxos.operator import Operator
+from raycons.simulation.caspaxos.reconfiguration import Operator
 from raycons.simulation.caspaxos.scenario import draw_registers
-from raycons.simulation.clients import Caller
-from raycons.simulation.faults import Nemesis
-from raycons.simulation.impostors import Impostors
-from raycons.simulation.life import RECOVERY_S, Life, Outcome
-from raycons.simulation.network import EndpointId, Network
-from raycons.simulation.quorums import draw_shape
+from raycons.simulation.checks.quorums import draw_shape
+from raycons.simulation.environment.network import EndpointId, Network
+from raycons.simulation.nemesis.faults import Nemesis
+from raycons.simulation.nemesis.impostors import Impostors
+from raycons.simulation.phases import RECOVERY_S, Life, Outcome
+from raycons.simulation.processes.clients import Caller
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import Violation, World
 

@@ -7,8 +7,8 @@ from random import Random
 from msgspec.structs import replace
 
 from raycons.config import RegisterSettings
-from raycons.simulation.levels import draw_levels
-from raycons.simulation.quorums import KINDS
+from raycons.simulation.checks.quorums import KINDS
+from raycons.simulation.processes.read_levels import draw_levels
 from raycons.simulation.scenario import Scenario, draw
 from raycons.simulation.world import World
 

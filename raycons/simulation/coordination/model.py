@@ -57,8 +57,8 @@ from raycons.machines.kv.coordination import (
 from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
 from raycons.machines.kv.mvcc.recent import in_watch_range
 from raycons.machines.kv.queues.messages import ItemState
+from raycons.simulation.checks.oracle import Oracle
 from raycons.simulation.coordination.records import Claiming, Coordination, Leased
-from raycons.simulation.oracle import Oracle
 from raycons.simulation.world import Violation
 
 IDS_A_COMMAND = 4096  # see `kv.machine`

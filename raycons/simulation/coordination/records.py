@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.coordination import Claim, Item, Take
-from raycons.simulation.coordination.items import Line
+from raycons.simulation.coordination.queue_state import Line
 
 
 @dataclass

@@ -15,7 +15,7 @@ from raycons.simulation.coordination.model import CoordinationOracle
 from raycons.simulation.world import Violation
 
 if TYPE_CHECKING:
-    from raycons.simulation.coordination.contenders import Contender
+    from raycons.simulation.coordination.lock_clients import Contender
 
 RETRY_S = 0.1  # as in `client.watch`
 ALL: tuple[bytes, bytes | None] = (b"", b"")

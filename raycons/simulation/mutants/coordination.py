@@ -16,7 +16,7 @@ from raycons.machines.kv.queues.schedules import ScheduleTable
 from raycons.machines.kv.queues.table import QueueTable
 from raycons.member.serving.service import ClientService
 from raycons.member.serving.watches import PendingPolls
-from raycons.simulation.mutants import shared_worlds as worlds
+from raycons.simulation.mutants import lock_scenarios as worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 

@@ -6,18 +6,18 @@ from raycons.consensus.raft.change import Changes
 from raycons.consensus.raft.core import Core
 from raycons.consensus.raft.reads import Reads
 from raycons.consensus.replica_state import ReplicaState
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("dissertation, section 6.4.1", worlds.leased)
+@mutant("dissertation, section 6.4.1", scenarios.leased)
 def promises_broken(patch: Patch) -> None:
     """A replica votes or campaigns though it has promised a leader not to."""
     patch.attribute(ReplicaState, "promised_not_to_vote", lambda replica, now: False)
 
 
-@mutant("a dropped connection does not prove that the leader is dead", worlds.leased)
+@mutant("a dropped connection does not prove that the leader is dead", scenarios.leased)
 def promise_ends_with_the_connection(patch: Patch) -> None:
     """A follower breaks its promise once the connection to its leader has ended."""
     patch.edit(
@@ -27,25 +27,25 @@ def promise_ends_with_the_connection(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation, section 6.4.1: from the start of the round", worlds.leased_with_delays)
+@mutant("dissertation, section 6.4.1: from the start of the round", scenarios.leased_with_delays)
 def lease_counted_from_receipt(patch: Patch) -> None:
     """The leader's lease starts when the answer arrives, not when the request was sent."""
     patch.edit(Reads.round_confirmed, "until = sent_at", "until = now")
 
 
-@mutant("dissertation, section 6.4.1: bounded clock drift", worlds.leased_with_drift)
+@mutant("dissertation, section 6.4.1: bounded clock drift", scenarios.leased_with_drift)
 def lease_without_a_drift_margin(patch: Patch) -> None:
     """The leader's lease is as long as the promise, though a follower's clock may be faster."""
     patch.edit(Reads.round_confirmed, " * (1 - self.settings.lease_margin)", "")
 
 
-@mutant("dissertation, section 6.4.1: transfers end a lease", worlds.leased_with_transfers)
+@mutant("dissertation, section 6.4.1: transfers end a lease", scenarios.leased_with_transfers)
 def lease_kept_during_transfer(patch: Patch) -> None:
     """A leader still reads by its lease after it has told another replica to campaign."""
     patch.edit(Reads.lease_holds, " or self.leases_ended", "")
 
 
-@mutant("a TimeoutNow may arrive late", worlds.leased_with_transfers)
+@mutant("a TimeoutNow may arrive late", scenarios.leased_with_transfers)
 def lease_resumed_after_a_transfer(patch: Patch) -> None:
     """A leader that cancels a transfer trusts its lease again, though its TimeoutNow may arrive."""
     patch.edit(
@@ -55,7 +55,7 @@ def lease_resumed_after_a_transfer(patch: Patch) -> None:
     )
 
 
-@mutant("promises are not on disk", worlds.leased_with_crashes)
+@mutant("promises are not on disk", scenarios.leased_with_crashes)
 def promise_forgotten_in_a_restart(patch: Patch) -> None:
     """A replica votes right after a restart, against an earlier promise."""
     patch.edit(
@@ -65,7 +65,7 @@ def promise_forgotten_in_a_restart(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation, section 6.4", worlds.leased_on_slow_disks)
+@mutant("dissertation, section 6.4", scenarios.leased_on_slow_disks)
 def lease_before_the_no_op(patch: Patch) -> None:
     """A new leader reads by its lease before it knows all committed entries."""
     patch.edit(Reads.lease_holds, " or self.commit < self.term_start", "")

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from raycons.client.requests.core import ClientCore
 from raycons.member.serving.bounded_reads import BoundedStalenessReads
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("Terry and others 1994: the guarantees outlive a change of server", worlds.session_readers)
+@mutant(
+    "Terry and others 1994: the guarantees outlive a change of server", scenarios.session_readers
+)
 def session_lost_on_a_reconnect(patch: Patch) -> None:
     """A client that loses a connection forgets which revision it has seen."""
     patch.edit(
@@ -21,7 +23,7 @@ def session_lost_on_a_reconnect(patch: Patch) -> None:
 
 @mutant(
     "Raft paper, section 7: a snapshot is whole or it is nothing",
-    worlds.new_readers_during_snapshots,
+    scenarios.new_readers_during_snapshots,
 )
 def snapshot_served_half_installed(patch: Patch) -> None:
     """A member counts a snapshot as its state while the pieces still arrive."""
@@ -35,7 +37,8 @@ def snapshot_served_half_installed(patch: Patch) -> None:
 
 
 @mutant(
-    "a lease counts from the sending, too: dissertation, section 6.4.1", worlds.new_readers_far_away
+    "a lease counts from the sending, too: dissertation, section 6.4.1",
+    scenarios.new_readers_far_away,
 )
 def lag_counted_from_the_receipt(patch: Patch) -> None:
     """The age of a state counts from the leader's answer, not from the question before it."""

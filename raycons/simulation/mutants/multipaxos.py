@@ -15,7 +15,7 @@ from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.paxos.multipaxos.slots import Slots
 from raycons.consensus.shapes import Sizes
 from raycons.member.storage.slot_ledger import MultiPaxosStorage
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
@@ -23,13 +23,13 @@ SIMPLE = "Paxos Made Simple"
 COMPARTMENTS = "Scaling Replicated State Machines with Compartmentalization"
 
 
-@mutant(f"{SIMPLE}, section 2.5: stable storage", worlds.dueling)
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling)
 def promise_forgotten(patch: Patch) -> None:
     """Promises are not written to disk, so a restart forgets them."""
     patch.edit(Core.promise, "self.hard_state_dirty = True", "pass")
 
 
-@mutant(f"{SIMPLE}, P1a", worlds.dueling)
+@mutant(f"{SIMPLE}, P1a", scenarios.dueling)
 def accepted_below_the_promise(patch: Patch) -> None:
     """An acceptor accepts a proposal though it has promised a higher ballot."""
     patch.edit(
@@ -39,7 +39,7 @@ def accepted_below_the_promise(patch: Patch) -> None:
     )
 
 
-@mutant(f"{SIMPLE}, P2c", worlds.torn)
+@mutant(f"{SIMPLE}, P2c", scenarios.torn)
 def own_value_though_one_was_accepted(patch: Patch) -> None:
     """A new leader proposes its own commands in slots where others may be chosen."""
     patch.edit(
@@ -49,7 +49,7 @@ def own_value_though_one_was_accepted(patch: Patch) -> None:
     )
 
 
-@mutant(f"{SIMPLE}, P2c: the highest-numbered proposal", worlds.dueling)
+@mutant(f"{SIMPLE}, P2c: the highest-numbered proposal", scenarios.dueling)
 def value_of_the_lowest_proposal(patch: Patch) -> None:
     """Of the values accepted in a slot, a new leader proposes the one with the lowest ballot."""
     patch.edit(
@@ -70,13 +70,15 @@ def quorums_that_do_not_meet(patch: Patch) -> None:
     )
 
 
-@mutant("Flexible Paxos, 2016: quorums of the two phases must meet", worlds.churning_between_phases)
+@mutant(
+    "Flexible Paxos, 2016: quorums of the two phases must meet", scenarios.churning_between_phases
+)
 def sizes_kept_when_a_voter_joins(patch: Patch) -> None:
     """The quorums of both phases do not grow when a voter joins."""
     patch.edit(Sizes.adding, "Sizes(self.prepare + 1, self.accept)", "self")
 
 
-@mutant("a lease must bind a member of every electing quorum", worlds.leased_between_phases)
+@mutant("a lease must bind a member of every electing quorum", scenarios.leased_between_phases)
 def slot_lease_of_who_can_prepare(patch: Patch) -> None:
     """A quorum of phase 1 is enough for a lease, though another such quorum can elect a leader."""
     patch.edit(Reads.lease_holds, "self.chosen_by", "self.prepared_by")
@@ -85,13 +87,13 @@ def slot_lease_of_who_can_prepare(patch: Patch) -> None:
     patch.edit(Core.could_serve, " and self.chosen_by(granted)", "")
 
 
-@mutant("a promise reports how far its sender's log is compacted", worlds.small_logs)
+@mutant("a promise reports how far its sender's log is compacted", scenarios.small_logs)
 def slot_reused_after_compaction(patch: Patch) -> None:
     """A candidate leads though it lacks slots that others have already compacted."""
     patch.edit(Leadership.conclude, "if through > self.proposed():", "if through < 0:")
 
 
-@mutant("Paxos Made Moderately Complex, section 2: slots are executed in order", worlds.torn)
+@mutant("Paxos Made Moderately Complex, section 2: slots are executed in order", scenarios.torn)
 def hole_skipped_in_execution(patch: Patch) -> None:
     """A replica skips a slot that is not known to be chosen if a later one is."""
     patch.edit(
@@ -106,19 +108,19 @@ def hole_skipped_in_execution(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation on Raft, section 6.4.1: bounded clock drift", worlds.leased_with_drift)
+@mutant("dissertation on Raft, section 6.4.1: bounded clock drift", scenarios.leased_with_drift)
 def slot_lease_without_a_margin(patch: Patch) -> None:
     """The leader's lease is as long as the promise, though an acceptor's clock may be faster."""
     patch.edit(Reads.round_confirmed, "* (1 - self.settings.lease_margin)", "* 1.0")
 
 
-@mutant("a lease ends when its leader hands over", worlds.leased_with_transfers)
+@mutant("a lease ends when its leader hands over", scenarios.leased_with_transfers)
 def slot_lease_kept_during_transfer(patch: Patch) -> None:
     """A leader still reads by its lease after it has told another replica to campaign."""
     patch.edit(Reads.lease_holds, "self.leases_ended or", "")
 
 
-@mutant("another ballot may have another value", worlds.torn)
+@mutant("another ballot may have another value", scenarios.torn)
 def watermark_trusted_in_another_ballot(patch: Patch) -> None:
     """A follower considers its accepted values chosen, even those of another ballot."""
     patch.edit(
@@ -132,13 +134,13 @@ def slot_acknowledged_before_fsync(patch: Patch) -> None:
     patch.edit(Deciding.send_acknowledgement, "self.after_everything()", "0")
 
 
-@mutant(f"{SIMPLE}, section 2.5: stable storage", worlds.dueling)
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling)
 def promised_before_fsync(patch: Patch) -> None:
     """An acceptor sends a promise before it is on disk."""
     patch.edit(Leadership.receive_prepare, "self.after_everything()", "0")
 
 
-@mutant(f"{SIMPLE}, section 2.5: a proposal number is never used twice", worlds.dueling)
+@mutant(f"{SIMPLE}, section 2.5: a proposal number is never used twice", scenarios.dueling)
 def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
     """A candidate may use the same ballot again after a restart."""
     patch.edit(
@@ -148,45 +150,45 @@ def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
     )
 
 
-@mutant("Paxos Made Live, 2007: all that was accepted", worlds.repeating_small_pieces)
+@mutant("Paxos Made Live, 2007: all that was accepted", scenarios.repeating_small_pieces)
 def promise_cut_short(patch: Patch) -> None:
     """A promise that is too large for one message is sent as complete."""
     patch.edit(Leadership._accepted_from, "return held, slot", "return held, 0")
 
 
-@mutant("Reconfiguring a State Machine, 2010, section 3", worlds.churning)
+@mutant("Reconfiguring a State Machine, 2010, section 3", scenarios.churning)
 def reconfiguration_at_once(patch: Patch) -> None:
     """A new configuration applies from the next slot on, which the old one may be deciding."""
     patch.edit(eras.era_of, "slot + configuration.window if slot", "slot + 1 if slot")
 
 
-@mutant("old acceptors may be removed once the new ones serve", worlds.churning)
+@mutant("old acceptors may be removed once the new ones serve", scenarios.churning)
 def era_opened_without_its_past(patch: Patch) -> None:
     """New acceptors take over before a quorum of them holds all earlier slots."""
     patch.edit(Deciding.may_propose, "slot != era.first or", "True or")
 
 
-@mutant("values accepted after a snapshot may already be chosen", worlds.small_logs)
+@mutant("values accepted after a snapshot may already be chosen", scenarios.small_logs)
 def snapshot_empties_the_slots_above(patch: Patch) -> None:
     """Installing a snapshot also drops the slots after it."""
     patch.edit(Slots.reset, "if slot > base.index", "if False")
     patch.edit(MultiPaxosStorage._replace_log, "self._keys.entry(last + 1)", "self._keys.log_end")
 
 
-@mutant("a deposed leader may not know it yet", worlds.torn)
+@mutant("a deposed leader may not know it yet", scenarios.torn)
 def slot_read_without_asking_anybody(patch: Patch) -> None:
     """A leader reads without confirming that it still leads."""
     patch.edit(Reads.lease_holds, "return self.chosen_by(bound | {self.id})", "return True")
     patch.edit(Reads.lease_holds, "if not self.lease_s or", "if")
 
 
-@mutant("a read must see what earlier leaders committed", worlds.torn)
+@mutant("a read must see what earlier leaders committed", scenarios.torn)
 def slot_read_before_the_past_is_known(patch: Patch) -> None:
     """A new leader reads before the values that it proposes again are chosen."""
     patch.edit(Reads.knows_past, "self.commit >= self.term_start and", "")
 
 
-@mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", worlds.separate_roles)
+@mutant(f"{COMPARTMENTS}, section 3.1: proxy leaders", scenarios.separate_roles)
 def proxy_settles_one_short(patch: Patch) -> None:
     """A proxy leader reports a value as chosen one acceptance too early."""
     patch.edit(
@@ -197,21 +199,23 @@ def proxy_settles_one_short(patch: Patch) -> None:
     )
 
 
-@mutant("replicas learn of chosen values before the leader does", worlds.separate_roles)
+@mutant("replicas learn of chosen values before the leader does", scenarios.separate_roles)
 def read_at_what_the_leader_knows(patch: Patch) -> None:
     """A read waits only for what the leader knows to be chosen, though clients may know more."""
     patch.edit(Delegating.may_be_answered, "if self.configuration.has_separate_roles", "if False")
 
 
 @mutant(
-    "acceptors have no state that could replace their log", worlds.separate_roles_with_small_logs
+    "acceptors have no state that could replace their log", scenarios.separate_roles_with_small_logs
 )
 def log_cut_before_replicas_have_it(patch: Patch) -> None:
     """Acceptors drop chosen values before most replicas hold them."""
     patch.edit(Learning.apply_kept, "self.kept if self.duty.logs", "self.commit if self.duty.logs")
 
 
-@mutant("others may have dropped a slot that was reported", worlds.separate_roles_with_small_logs)
+@mutant(
+    "others may have dropped a slot that was reported", scenarios.separate_roles_with_small_logs
+)
 def knowledge_in_memory_only(patch: Patch) -> None:
     """Acceptors and replicas report chosen slots that they no longer know after a restart."""
     patch.edit(

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from raycons.errors import BadArgument
-from raycons.simulation.mutants.hunt import Found, Hunt
+from raycons.simulation.mutants.detection import Found, Hunt
 from raycons.simulation.mutants.registry import DUTIES, choose
 
 

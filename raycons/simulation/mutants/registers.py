@@ -13,7 +13,7 @@ from raycons.member.caspaxos.engine import RegisterEngine
 from raycons.member.caspaxos.ledger import RegisterStorage
 from raycons.member.caspaxos.service import RegisterService
 from raycons.member.caspaxos.tombstones import Tombstones
-from raycons.simulation.mutants import register_worlds as worlds
+from raycons.simulation.mutants import register_scenarios as worlds
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 

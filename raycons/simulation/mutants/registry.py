@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raycons.errors import BadArgument
 from raycons.simulation.mutants.patch import Patch
-from raycons.simulation.mutants.worlds import World, as_drawn
+from raycons.simulation.mutants.scenarios import World, as_drawn
 
 DUTIES = (
     "elections",

@@ -6,7 +6,7 @@ from raycons.consensus.raft.core import Core
 from raycons.consensus.raft.progress import Progress
 from raycons.consensus.raft.replica import RaftReplica
 from raycons.consensus.raft.replication import Replication
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
@@ -17,7 +17,7 @@ def acknowledged_before_fsync(patch: Patch) -> None:
     patch.attribute(Core, "after_everything", lambda replica: 0)
 
 
-@mutant("Raft paper, figure 2, AppendEntries step 3", worlds.duplicating)
+@mutant("Raft paper, figure 2, AppendEntries step 3", scenarios.duplicating)
 def truncated_without_a_conflict(patch: Patch) -> None:
     """A delayed Append truncates later entries."""
     patch.edit(
@@ -27,7 +27,7 @@ def truncated_without_a_conflict(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.3", worlds.long_tails)
+@mutant("Raft paper, section 5.3", scenarios.long_tails)
 def logs_never_compared(patch: Patch) -> None:
     """A follower appends entries without checking the entry before them."""
     patch.edit(
@@ -37,7 +37,7 @@ def logs_never_compared(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.1", worlds.reelected)
+@mutant("Raft paper, section 5.1", scenarios.reelected)
 def acknowledgements_of_another_term_counted(patch: Patch) -> None:
     """Acknowledgements to a leader of an earlier term count for the current one."""
     patch.edit(
@@ -47,13 +47,13 @@ def acknowledgements_of_another_term_counted(patch: Patch) -> None:
     )
 
 
-@mutant("Raft TLA+: matchIndex never falls while a leader leads", worlds.duplicating)
+@mutant("Raft TLA+: matchIndex never falls while a leader leads", scenarios.duplicating)
 def match_lowered_by_an_old_acknowledgement(patch: Patch) -> None:
     """A delayed acknowledgement lowers the match index."""
     patch.edit(Progress.acknowledged, "if news:", "if news or matched < self.match:")
 
 
-@mutant("Raft paper, figure 2: matchIndex is reinitialized after election", worlds.long_tails)
+@mutant("Raft paper, figure 2: matchIndex is reinitialized after election", scenarios.long_tails)
 def match_kept_across_elections(patch: Patch) -> None:
     """A leader starts with the match indexes of its last term as leader."""
     patch.edit(
@@ -78,7 +78,7 @@ def bytes_in_flight_leaked(patch: Patch) -> None:
     patch.edit(Progress._forget_inflight, "self.inflight_bytes = 0", "pass")
 
 
-@mutant("off by one where a size limit ends a batch", worlds.repeating_small_pieces)
+@mutant("off by one where a size limit ends a batch", scenarios.repeating_small_pieces)
 def entry_skipped_at_an_append_limit(patch: Patch) -> None:
     """An Append that cannot hold all remaining entries skips one."""
     patch.edit(
@@ -91,7 +91,7 @@ def entry_skipped_at_an_append_limit(patch: Patch) -> None:
     )
 
 
-@mutant("ABA problem: an index alone does not identify an entry", worlds.slow_disks)
+@mutant("ABA problem: an index alone does not identify an entry", scenarios.slow_disks)
 def durable_index_without_the_term(patch: Patch) -> None:
     """A finished write counts for a newer entry that has since replaced the written one."""
     patch.edit(Core.note_durable, "self.log.holds(end)", "end.index <= self.log.last_index")

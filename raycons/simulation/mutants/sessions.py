@@ -8,7 +8,7 @@ from raycons.consensus.raft.replication import Replication
 from raycons.machines.sessions.records import Session
 from raycons.machines.sessions.table import SessionTable
 from raycons.member.serving.applier import Applier
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
@@ -29,7 +29,7 @@ def only_the_highest_number_remembered(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation, section 6.3: unknown sessions are refused", worlds.short_sessions)
+@mutant("dissertation, section 6.3: unknown sessions are refused", scenarios.short_sessions)
 def unknown_session_registered_by_a_retry(patch: Patch) -> None:
     """A command of an expired session creates the session again."""
     patch.edit(
@@ -51,7 +51,7 @@ def time_of_the_local_clock(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation, section 6.3: expire by agreed time", worlds.short_sessions)
+@mutant("dissertation, section 6.3: expire by agreed time", scenarios.short_sessions)
 def session_expired_by_the_local_clock(patch: Patch) -> None:
     """Each replica expires sessions by its own clock."""
     patch.edit(
@@ -74,7 +74,7 @@ def unknown_outcome_called_certain(patch: Patch) -> None:
     patch.attribute(outcome, "has_no_effect", lambda call: True)
 
 
-@mutant("a search lists the members that answer, not those that exist", worlds.searching)
+@mutant("a search lists the members that answer, not those that exist", scenarios.searching)
 def members_missed_by_a_search_forgotten(patch: Patch) -> None:
     """A client forgets a member that was down during a search, and never connects to it again."""
     patch.edit(

@@ -7,18 +7,18 @@ from raycons.member.serving.applier import Applier
 from raycons.member.storage.ledger import ReplicaStorage
 from raycons.member.storage.raft_ledger import RaftStorage
 from raycons.member.storage.state_view import SnapshotEncoder, SnapshotInstaller
-from raycons.simulation.mutants import worlds
+from raycons.simulation.mutants import scenarios
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("redisraft 43, 53: gap between snapshot and log", worlds.small_logs)
+@mutant("redisraft 43, 53: gap between snapshot and log", scenarios.small_logs)
 def piece_lost(patch: Patch) -> None:
     """The last record of each piece is not written."""
     patch.edit(SnapshotInstaller.add, "in decode_chunk(data)", "in decode_chunk(data)[:-1]")
 
 
-@mutant("Raft paper, section 7, figure 13", worlds.small_logs)
+@mutant("Raft paper, section 7, figure 13", scenarios.small_logs)
 def snapshot_leaves_the_old_log(patch: Patch) -> None:
     """The log entries that a snapshot replaces stay on disk."""
     patch.edit(
@@ -26,7 +26,7 @@ def snapshot_leaves_the_old_log(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 7, figure 13", worlds.long_tails_and_small_logs)
+@mutant("Raft paper, section 7, figure 13", scenarios.long_tails_and_small_logs)
 def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
     """Entries after the snapshot's last one stay in memory, though they conflict with it."""
     patch.edit(
@@ -40,7 +40,7 @@ def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 7: the snapshot carries the configuration", worlds.churning)
+@mutant("Raft paper, section 7: the snapshot carries the configuration", scenarios.churning)
 def configuration_left_out_of_the_snapshot(patch: Patch) -> None:
     """A replica that installs a snapshot keeps its old configuration."""
     patch.edit(
@@ -50,13 +50,13 @@ def configuration_left_out_of_the_snapshot(patch: Patch) -> None:
     )
 
 
-@mutant("a snapshot already includes the older entries", worlds.snapshots_without_end)
+@mutant("a snapshot already includes the older entries", scenarios.snapshots_without_end)
 def snapshot_installed_over_queued_entries(patch: Patch) -> None:
     """Entries that were waiting are applied to the newer state of a snapshot."""
     patch.edit(Applier.snapshot_installed, "self.waiting.clear()", "pass")
 
 
-@mutant("Raft paper, figure 13: the offset of a chunk", worlds.small_logs_in_a_storm)
+@mutant("Raft paper, figure 13: the offset of a chunk", scenarios.small_logs_in_a_storm)
 def piece_out_of_turn_accepted(patch: Patch) -> None:
     """A repeated piece counts as the next one."""
     patch.edit(
@@ -66,7 +66,7 @@ def piece_out_of_turn_accepted(patch: Patch) -> None:
     )
 
 
-@mutant("pieces of different snapshots never mix", worlds.snapshots_without_end)
+@mutant("pieces of different snapshots never mix", scenarios.snapshots_without_end)
 def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
     """A piece of a newer snapshot is added to those of an older one."""
     patch.edit(
@@ -83,7 +83,7 @@ def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
     )
 
 
-@mutant("without sessions, retries are executed twice", worlds.small_logs)
+@mutant("without sessions, retries are executed twice", scenarios.small_logs)
 def sessions_left_out_of_the_snapshot(patch: Patch) -> None:
     """A snapshot does not contain the sessions."""
     patch.edit(
@@ -93,7 +93,7 @@ def sessions_left_out_of_the_snapshot(patch: Patch) -> None:
     )
 
 
-@mutant("a snapshot is installed all at once or not at all", worlds.small_logs_on_slow_disks)
+@mutant("a snapshot is installed all at once or not at all", scenarios.small_logs_on_slow_disks)
 def snapshot_installed_in_two_batches(patch: Patch) -> None:
     """A crash may leave the new log base without the new state."""
     patch.edit(
@@ -104,13 +104,13 @@ def snapshot_installed_in_two_batches(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, figure 13: reply when it is saved", worlds.small_logs_on_slow_disks)
+@mutant("Raft paper, figure 13: reply when it is saved", scenarios.small_logs_on_slow_disks)
 def snapshot_acknowledged_before_fsync(patch: Patch) -> None:
     """A follower acknowledges a snapshot before it is on disk."""
     patch.edit(Snapshots.answer_installed, "self.after_everything()", "0")
 
 
-@mutant("a snapshot's index must be that of its state", worlds.small_logs)
+@mutant("a snapshot's index must be that of its state", scenarios.small_logs)
 def snapshot_named_by_what_is_committed(patch: Patch) -> None:
     """A snapshot's index includes entries that are committed but not applied yet."""
     patch.edit(

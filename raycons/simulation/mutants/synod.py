@@ -13,8 +13,8 @@ from typing import NamedTuple
 from raycons.consensus.paxos.synod import Acceptor, Proposer
 from raycons.consensus.quorum import Flexible
 from raycons.errors import BadArgument
+from raycons.simulation.model_checking.synod import SynodScope
 from raycons.simulation.mutants.patch import Patch
-from raycons.simulation.synod_scope import SynodScope
 
 PAPER = "Paxos Made Simple, section 2.2"
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Protocol, TypeVar
 
-from raycons.simulation.network import Weather
+from raycons.simulation.environment.network import Weather
 from raycons.simulation.transactions.tasks import Pause
 from raycons.simulation.world import World
 

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from raycons.consensus.commitment.coordinator import Outcome
-from raycons.simulation.life import Life
+from raycons.simulation.phases import Life
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.transactions.calls import LATE_S, Calls
 from raycons.simulation.transactions.coordinators import CoordinatorProcess

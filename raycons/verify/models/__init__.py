@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from raycons.verify.models.contract import IMPOSSIBLE, Model
-from raycons.verify.models.holding import FencedLock, ReadWriteLock, Semaphore
 from raycons.verify.models.kv import KeyValue
+from raycons.verify.models.locks import FencedLock, ReadWriteLock, Semaphore
 from raycons.verify.models.objects import Counter, Lock, Queue
 from raycons.verify.models.session import Sessions
 

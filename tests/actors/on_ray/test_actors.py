@@ -25,7 +25,7 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cli.main import run
 from raycons.serialization.pickles import loads
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ import ray
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.cli.main import run
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 SOON_S = 60.0
 

@@ -22,7 +22,7 @@ import raycons
 from raycons.actors import listing
 from raycons.api.blocking import Cluster
 from raycons.verify import Recorder, check, read_history
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 CALLS_BETWEEN_KILLS = 200
 

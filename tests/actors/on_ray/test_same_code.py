@@ -12,7 +12,7 @@ import pytest
 import ray
 
 from raycons.api.blocking import Cluster
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 JOBS = """
 import enum, os, signal, sys, ray, raycons

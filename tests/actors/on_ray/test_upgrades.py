@@ -21,7 +21,7 @@ from raycons.actors.host import Host
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, kill_program, ray_name, running_programs
 from raycons.serialization.pickles import dumps, loads
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ import pytest
 
 from raycons.config import MIB, MemberSettings
 from raycons.store.garbage import LARGE_BYTES
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 from tests.recording import Recordings
 
 RESULT_BYTES = MIB // 4

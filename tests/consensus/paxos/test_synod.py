@@ -28,10 +28,10 @@ from raycons.consensus.paxos.synod import (
 )
 from raycons.consensus.quorum import Majority, Weighted
 from raycons.errors import BadArgument
-from raycons.simulation.explorer import explore
+from raycons.simulation.model_checking.explorer import explore
+from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod_chart import chart_of
 from raycons.simulation.mutants.synod import Mistake, all_mistakes, mistake_named
-from raycons.simulation.synod_chart import chart_of
-from raycons.simulation.synod_scope import SynodScope
 
 THREE = Majority({1, 2, 3})
 LOW, HIGH = Ballot(1, 11, 7), Ballot(2, 12, 7)

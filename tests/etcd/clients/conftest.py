@@ -8,7 +8,7 @@ import pytest
 
 from raycons.etcd.gateway import Gateway
 from tests.etcd.clients.programs import Etcdctl
-from tests.etcd.site import Site, site
+from tests.etcd.gateway_cluster import Site, site
 
 
 @pytest.fixture(scope="package")

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from tests.safety.town import DEADLINE_S
+from tests.safety.local_cluster import DEADLINE_S
 
 T = TypeVar("T")
 

@@ -12,8 +12,8 @@ import aetcd
 import pytest
 
 from raycons.etcd.gateway import Gateway
-from tests.etcd.site import Site
-from tests.safety.town import DEADLINE_S
+from tests.etcd.gateway_cluster import Site
+from tests.safety.local_cluster import DEADLINE_S
 
 
 def run(gateway: Gateway, use: Callable[[aetcd.Client], Awaitable[None]], **login: Any) -> None:

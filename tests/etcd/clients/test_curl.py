@@ -13,8 +13,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from raycons.etcd.gateway import Gateway
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import find, running
-from tests.etcd.site import Site
-from tests.safety.town import DEADLINE_S
+from tests.etcd.gateway_cluster import Site
+from tests.safety.local_cluster import DEADLINE_S
 
 
 def command(url: str, *options: str) -> list[str]:

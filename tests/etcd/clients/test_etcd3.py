@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import bare_environment
-from tests.etcd.site import Site
+from tests.etcd.gateway_cluster import Site
 
 
 def use(port: str, leader: str, authority: str, certificate: str, key: str) -> None:

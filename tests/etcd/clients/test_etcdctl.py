@@ -9,8 +9,8 @@ import pytest
 
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import Etcdctl, until
-from tests.etcd.site import Site
-from tests.safety.town import DEADLINE_S
+from tests.etcd.gateway_cluster import Site
+from tests.safety.local_cluster import DEADLINE_S
 
 # --- keys -----------------------------------------------------------------------------------------
 

@@ -127,7 +127,7 @@ def test_a_flood_of_strangers_displaces_only_strangers(dial: Dial) -> None:
 SERVER = """
 import resource, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
-from tests.etcd.server.toys import running
+from tests.etcd.server.fake_routes import running
 with running(sys.argv[1]) as toys:
     print(toys.server.port, flush=True)
     sys.stdin.read()

@@ -19,7 +19,7 @@ from raycons.bench.limiters import most_in_a_window
 from raycons.cluster.settings import Protocol
 from raycons.limiters.handles import AsyncLimiter, Limiter
 from raycons.member.clock import boottime
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 HOUR = 3600.0
 SOON_S = 30.0

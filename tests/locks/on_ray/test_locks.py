@@ -19,7 +19,7 @@ import ray
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.yard import Yard, eventually
+from tests.cluster.cluster_factory import Yard, eventually
 
 SOON_S = 8.0  # less than the time to live of what a process holds
 

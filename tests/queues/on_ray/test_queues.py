@@ -22,7 +22,7 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from raycons.queues import Length
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 SOON_S = 8.0  # less than the time to live of what a process holds
 

@@ -15,10 +15,10 @@ from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
 from raycons.machines.kv.commands import Put, Range, RangeDone
 from raycons.member.protocol import Action, AddLearner, MembershipChanged, ReadLevel, ReserveId
-from raycons.simulation import network as shapes
-from raycons.simulation.clients import ClientProcess
-from raycons.simulation.members import VirtualMember
-from raycons.simulation.network import Block, Weather
+from raycons.simulation.environment import network as shapes
+from raycons.simulation.environment.network import Block, Weather
+from raycons.simulation.processes.clients import ClientProcess
+from raycons.simulation.processes.members import VirtualMember
 from raycons.simulation.run import Run
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import World

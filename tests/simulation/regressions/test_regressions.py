@@ -17,7 +17,7 @@ import pytest
 from raycons import errors
 from raycons.machines.kv.commands import PutDone
 from raycons.member.serving.applier import Applier
-from raycons.simulation.disk import Disk, Pairs
+from raycons.simulation.environment.disk import Disk, Pairs
 from raycons.simulation.mutants import find
 from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.world import Violation

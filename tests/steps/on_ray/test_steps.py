@@ -20,7 +20,7 @@ from ray.experimental.internal_kv import _internal_kv_list
 import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
-from tests.cluster.yard import Yard
+from tests.cluster.cluster_factory import Yard
 
 
 @pytest.fixture(scope="module")

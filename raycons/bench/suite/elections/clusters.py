@@ -20,7 +20,7 @@ import numpy as np
 from raycons.aio import AsyncCluster
 from raycons.bench.arena import Shape, throwaway_cluster
 from raycons.bench.faults import FaultsOnServer
-from raycons.bench.losses import lose_nodes
+from raycons.bench.node_failures import lose_nodes
 from raycons.bench.runs import FailoverReport, failover_report, writes
 from raycons.bench.suite.elections.cases import USUAL, ElectionCase, FailoverCase
 from raycons.bench.suite.elections.timeline import acknowledgements

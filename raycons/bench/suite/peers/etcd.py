@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
 from raycons.bench.suite.peers.contract import Change, Client, Peer
+from raycons.bench.suite.peers.grpc_client import UnaryCalls, dial
 from raycons.bench.suite.peers.installed import program, version
 from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
-from raycons.bench.suite.peers.unary import UnaryCalls, dial
 from raycons.bench.suite.peers.watching import watching
 
 MEMBERS = ("one", "two", "three")

@@ -13,8 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import cast
 
 from raycons.bench.suite.peers.contract import Change
-from raycons.bench.suite.peers.processes import LOOPBACK
-from raycons.bench.suite.peers.unary import (
+from raycons.bench.suite.peers.grpc_client import (
     ACKNOWLEDGED,
     DATA,
     END_HEADERS,
@@ -34,6 +33,7 @@ from raycons.bench.suite.peers.unary import (
     headers,
     window_update,
 )
+from raycons.bench.suite.peers.processes import LOOPBACK
 from raycons.errors import ClusterError
 
 WATCHES, CONNECTIONS = 1000, 10

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from raycons.bench.suite.peers.contract import Client, Peer
 from raycons.bench.suite.peers.installed import program
-from raycons.bench.suite.peers.jute import Session
 from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
+from raycons.bench.suite.peers.zookeeper_client import Session
 from raycons.bench.suite.plan import NotInstalled
 
 SERVERS = ("1", "2", "3")

@@ -1,0 +1,250 @@
+"""The steps of the demonstration: start, load, kills, a partition, a full restart and proofs.
+
+The first kill is for a chart of the clients' writes around it. During the other kills and the
+partition, clients record each write, and the proofs check all of them afterwards.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+import uuid
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import msgspec
+
+from raycons import aio
+from raycons.aio import AsyncCluster
+from raycons.bench.demo.killed_job import job_goes_on
+from raycons.bench.demo.results import keep
+from raycons.bench.failover import Milliseconds, Recovery, milliseconds
+from raycons.bench.faults import FaultsOnServer
+from raycons.bench.handover import KEY, handovers, never_two_holders
+from raycons.bench.phases import Interruption
+from raycons.bench.runs import write_load, writes
+from raycons.bench.scratch import scratch_directory, scratch_root
+from raycons.bench.suite.elections.timeline import acknowledgements
+from raycons.bench.suite.environment import observe
+from raycons.bench.suite.records import Records
+from raycons.bench.workload import LoadReport, summarize
+from raycons.chaos.faults import FaultKind, fault_on_server, until_whole
+from raycons.chaos.ledger import Ledger, audit, entries, tallies
+from raycons.chaos.proofs import Proof, equal_replicas
+from raycons.chaos.recorded_clients import WITNESSES, Evidence, Witnesses
+from raycons.errors import ClusterError
+from raycons.member.clock import boottime
+
+CLIENTS = 64
+REPLICAS = 3
+KILLS = 5
+LOAD_S = 5.0
+VALUE_BYTES = 64
+SETTLE_S = 0.5  # how long the load runs before each fault
+HANDOVERS = 3
+PAUSE_S = 0.2
+WATCHED_S = 1.0  # measured before the first kill, after it, and after the member's return
+
+# The start, the load, the first kill, the others, the partition, the lock, the job, the restart,
+# the proofs.
+STEPS = 1 + 1 + 1 + KILLS + 1 + 1 + 1 + 1 + 3
+
+Progress = Callable[[str], None]
+
+
+class DemoReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The results of all steps, and whether all proofs succeeded."""
+
+    verdict: bool
+    proofs: list[Proof]
+    operations_per_second: int
+    p50_ms: float
+    p99_ms: float
+    failover_ms: Milliseconds  # after kill -9 of the leader
+    partition_ms: float
+    handover_ms: Milliseconds  # from kill -9 of a lock's holder until the next process has the lock
+    restart_s: float  # from the start of all members until the cluster serves
+    acknowledged: int  # writes during faults
+    unknown: int
+    refused: int
+    recorded: int  # operations in the clients' history
+    history: str | None  # the file with it, if it was not proven to be linearizable
+    clients: int
+    replicas: int
+    storage: str
+    transport: str
+    elapsed_s: float
+
+
+async def tell(progress: Progress, records: Records) -> DemoReport:
+    """Run all steps with a new cluster, in the Ray that this process has joined.
+
+    Args:
+        progress: called STEPS times, with the next step.
+        records: an empty directory for the results, from which a report can be written.
+
+    Raises ClusterError if the cluster does not serve again. Failed proofs are part of the report.
+    """
+    began = time.perf_counter()
+    environment = observe()
+    name = f"demo-{uuid.uuid4().hex[:8]}"
+    with (
+        scratch_directory("demo") as root,
+        Witnesses(root / "history.jsonl", keep_in=scratch_root()) as witnesses,
+    ):
+        try:
+            progress("starting three members on disk")
+            cluster = await _start(name, root)
+            progress(f"measuring {CLIENTS} clients for {LOAD_S:g} s")
+            load = await write_load(
+                cluster, clients=CLIENTS, seconds=LOAD_S, value_bytes=VALUE_BYTES
+            )
+            progress("kill -9 of the leader, as clients see it")
+            around = await acknowledgements(
+                writes(cluster, VALUE_BYTES),
+                FaultsOnServer(cluster, "kill", REPLICAS),
+                before_s=WATCHED_S,
+                after_s=WATCHED_S,
+                clients=CLIENTS,
+            )
+            ledger = Ledger(CLIENTS)
+            kills, partition_s = await _faults(cluster, ledger, witnesses, progress)
+            progress(f"kill -9 of the lock's holder, {HANDOVERS} times")
+            begun = await cluster.kv().put(KEY, b"0")
+            handovers_s = await handovers(cluster, HANDOVERS)
+            alone = await never_two_holders(cluster, after=begun)
+            progress("kill -9 of a program in the middle of its parallel map")
+            went_on = await job_goes_on(cluster)
+            progress("stopping all members, and starting them from their disks")
+            await cluster.close()
+            await aio.stop(name)
+            restarted = time.perf_counter()
+            cluster = await _start(name, root)
+            restart_s = time.perf_counter() - restarted
+            proofs = [*await _proofs(cluster, ledger, progress), alone, went_on]
+            await witnesses.look(cluster.kv())
+            await cluster.close()
+        finally:
+            with contextlib.suppress(ClusterError):
+                await aio.stop(name, destroy=True, path=root)
+        progress("checking the history of the recorded clients")
+        evidence = await witnesses.testify()
+    report = _report(
+        ledger, proofs, evidence, summarize(load), kills, partition_s, handovers_s, restart_s, began
+    )
+    keep(
+        records,
+        environment,
+        load=load,
+        kills_s=kills,
+        partition_s=partition_s,
+        around_a_kill=around,
+        proofs=report.proofs,
+    )
+    return report
+
+
+async def _start(name: str, root: Path) -> AsyncCluster:
+    cluster = await aio.start(name, replicas=REPLICAS, path=root, fault_injection=True)
+    await until_whole(cluster.status, REPLICAS)
+    return cluster
+
+
+async def _faults(
+    cluster: AsyncCluster, ledger: Ledger, witnesses: Witnesses, progress: Progress
+) -> tuple[list[float], float]:
+    """Inject the faults into the leader under load.
+
+    Returns how many seconds each kill, and the partition, interrupted the clients.
+    """
+    recovery = Recovery()
+    async with _clients(cluster, ledger, witnesses, recovery):
+        kills = []
+        for number in range(1, KILLS + 1):
+            progress(f"kill -9 of the leader under load, {number} of {KILLS}")
+            kills.append(await _trial(cluster, "kill", recovery))
+        progress("disconnecting the leader under load")
+        partition = await _trial(cluster, "partition", recovery)
+    return [kill.seconds for kill in kills], partition.seconds
+
+
+@contextlib.asynccontextmanager
+async def _clients(
+    cluster: AsyncCluster, ledger: Ledger, witnesses: Witnesses, recovery: Recovery
+) -> AsyncIterator[None]:
+    """Run all clients until the context ends; each then completes its current operation."""
+    stopping = False
+
+    async def run(client: int) -> None:
+        while not stopping:
+            issued = boottime()
+            if await ledger.write(cluster, client):
+                recovery.acknowledged(issued)
+            else:
+                await asyncio.sleep(PAUSE_S)
+
+    async with asyncio.TaskGroup() as group:
+        for client in range(CLIENTS):
+            group.create_task(run(client))
+        for client in range(WITNESSES):
+            group.create_task(witnesses.run(cluster.kv, client, lambda: stopping))
+        try:
+            yield
+        finally:
+            stopping = True
+
+
+async def _trial(cluster: AsyncCluster, kind: FaultKind, recovery: Recovery) -> Interruption:
+    await asyncio.sleep(SETTLE_S)
+    fault = fault_on_server(kind, await until_whole(cluster.status, REPLICAS))
+    try:
+        return await recovery.after(fault)
+    finally:
+        await fault.lift()
+        await until_whole(cluster.status, REPLICAS)
+
+
+async def _proofs(cluster: AsyncCluster, ledger: Ledger, progress: Progress) -> list[Proof]:
+    progress("checking every write")
+    found = [entry async for entry in entries(cluster)]
+    proofs = audit(ledger.outcomes, found, await tallies(cluster))
+    progress("comparing the replicas")
+    proofs.append(await equal_replicas(cluster))
+    return proofs
+
+
+def _report(
+    ledger: Ledger,
+    proofs: list[Proof],
+    evidence: Evidence,
+    load: LoadReport,
+    kills: list[float],
+    partition_s: float,
+    handovers_s: list[float],
+    restart_s: float,
+    began: float,
+) -> DemoReport:
+    proofs = [*proofs, evidence.proof]
+    acknowledged, unknown, refused = ledger.count()
+    return DemoReport(
+        verdict=all(proof.holds for proof in proofs),
+        proofs=proofs,
+        operations_per_second=load.operations_per_second,
+        p50_ms=load.p50_ms,
+        p99_ms=load.p99_ms,
+        failover_ms=milliseconds(kills),
+        partition_ms=round(partition_s * 1e3, 1),
+        handover_ms=milliseconds(handovers_s),
+        restart_s=round(restart_s, 2),
+        acknowledged=acknowledged,
+        unknown=unknown,
+        refused=refused,
+        recorded=evidence.operations,
+        history=evidence.history,
+        clients=load.clients,
+        replicas=REPLICAS,
+        storage="disk",
+        transport="tcp",
+        elapsed_s=round(time.perf_counter() - began, 1),
+    )

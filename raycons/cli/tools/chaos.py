@@ -1,0 +1,305 @@
+"""`raycons chaos`: faults on a real cluster under load, and the proofs afterwards."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+from rich.console import Group, RenderableType
+from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Table
+
+from raycons.bench.options import STORAGES, TRANSPORTS
+from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
+from raycons.cli.session import prepare, roles_option
+from raycons.cli.tools.proofs import proof_table
+from raycons.config import PROTOCOLS, WITH_A_LOG
+from raycons.errors import BadArgument
+
+if TYPE_CHECKING:
+    from raycons.aio import AsyncCluster
+    from raycons.bench.arena import Shape
+    from raycons.chaos.hosts import LocalHosts
+    from raycons.chaos.nodes import LocalNodes
+    from raycons.chaos.report import ChaosReport
+    from raycons.chaos.run import Plan
+
+SVG = ".svg"
+
+
+@click.command()
+@click.option(
+    "--minutes",
+    type=click.FloatRange(min=0, min_open=True),
+    default=1.0,
+    show_default=True,
+    help="How long to inject faults; the last round is completed.",
+)
+@click.option(
+    "--faults",
+    "kinds",
+    metavar="KIND,...",
+    help="Only these kinds (docs/internals/verification.md); by default all possible ones.",
+)
+@click.option("--seed", default=0, show_default=True, help="Selects the schedule of faults.")
+@click.option(
+    "--transactions",
+    is_flag=True,
+    help="Transfer money between two temporary PostgreSQL servers, and kill programs, databases, "
+    "the leader, the resolver and Ray.",
+)
+@click.option(
+    "--etcd",
+    is_flag=True,
+    help="Send the load through etcd's protocol, and kill its gateways, too.",
+)
+@click.option("--name", help="Use this running cluster instead of a temporary one.")
+@click.option("--replicas", default=3, show_default=True)
+@click.option(
+    "--nodes",
+    type=click.IntRange(2, 9),
+    help="Start this many Ray nodes, each with its own disk, and kill them, too; not with --name.",
+)
+@click.option(
+    "--hosts",
+    type=click.IntRange(2, 9),
+    help="Simulate this many hosts by network namespaces, with a Ray node on each, and cut them "
+    "off, too (Linux, root, iptables); not with --name or --nodes.",
+)
+@click.option("--storage", type=click.Choice(STORAGES), default="disk", show_default=True)
+@click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True)
+@roles_option
+@click.option("--transport", type=click.Choice(TRANSPORTS), default="tcp", show_default=True)
+@click.option(
+    "--ray-failures",
+    "failing",
+    type=click.IntRange(0, 30),
+    default=0,
+    show_default=True,
+    help="Percentage of Ray's actor calls that fail in each of three ways; not with --name.",
+)
+@click.option(
+    "--picture",
+    type=click.Path(path_type=Path),
+    help="Write a picture of the run to this file, .svg.",
+)
+@format_option
+def chaos(
+    minutes: float,
+    kinds: str | None,
+    seed: int,
+    transactions: bool,
+    etcd: bool,
+    name: str | None,
+    replicas: int,
+    nodes: int | None,
+    hosts: int | None,
+    storage: Any,
+    protocol: Any,
+    roles: Any,
+    transport: Any,
+    failing: int,
+    picture: Path | None,
+    form: Format,
+) -> int:
+    """Inject faults into a cluster under load.
+
+    Afterwards prove that it lost nothing, and that all answers were linearizable.
+
+    Without --name it starts a Ray and a cluster of its own and removes them. With RAY_ADDRESS set,
+    as in a Ray job, it only creates the cluster. In a cluster given by --name, all faults end with
+    the run. Its members are killed and paused only if they run on this host, and disconnected
+    only if it was started with --fault-injection. Exit code 1 if a proof fails.
+    """
+    if transactions:
+        from raycons.cli.tools import chaos_transactions
+
+        others = {"name": name, "nodes": nodes, "hosts": hosts, "picture": picture, "etcd": etcd}
+        chaos_transactions.check_options(storage, protocol, others | {"ray-failures": failing})
+        settings = {"replicas": replicas, "protocol": protocol, "transport": transport}
+        plan = _plan(minutes, kinds, seed, failing)
+        with _progress(plan) as progress:
+            result = chaos_transactions.run(plan, settings | {"roles": roles}, progress)
+        emit(result, form, lambda: chaos_transactions.table(result))
+        return 0 if result.verdict else 1
+    if picture is not None and picture.suffix.lower() != SVG:
+        raise BadArgument(f"{picture.name}: the name of the picture ends in {SVG}")
+    if picture is not None:
+        check_directory(picture)
+    chosen_ray = name is not None or "RAY_ADDRESS" in os.environ
+    if chosen_ray and failing:
+        raise BadArgument("--ray-failures works only in a Ray that is started for the run")
+    if chosen_ray and nodes is not None:
+        raise BadArgument("--nodes: only a Ray that is started for the run can lose its nodes")
+    _check_hosts(hosts, chosen_ray=chosen_ray, with_nodes=nodes is not None)
+    if etcd:
+        _check_etcd(protocol)
+    prepare()
+    import uvloop
+
+    from raycons.bench.arena import Shape
+    from raycons.chaos.kinds import check_names
+    from raycons.chaos.rpc_failures import failing_calls
+
+    plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
+    check_names(plan.kinds)
+    os.environ.update(failing_calls(failing))
+    shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
+    with _ray(chosen_ray, nodes, hosts) as ground, _progress(plan) as progress:
+        report = uvloop.run(_run(name, shape, plan, ground, progress))
+    if picture is not None:
+        from raycons.chaos.picture import svg
+
+        picture.write_text(svg(report))
+    emit(report, form, lambda: _table(report))
+    return 0 if report.verdict else 1
+
+
+def _plan(
+    minutes: float, kinds: str | None, seed: int, failing: int, *, etcd: bool = False
+) -> Plan:
+    from raycons.chaos.run import Plan
+
+    return Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
+
+
+def _check_etcd(protocol: str) -> None:
+    from raycons.chaos.etcd_client import check_grpc
+    from raycons.etcd.hosting.service import needs_log_error
+
+    if protocol not in WITH_A_LOG:
+        raise BadArgument(needs_log_error(protocol))
+    check_grpc()
+
+
+def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:
+    from raycons.chaos.namespaces import missing
+
+    if hosts is None:
+        return
+    if chosen_ray or with_nodes:
+        raise BadArgument("--hosts: their Ray is started for the run; not with --name or --nodes")
+    reason = missing()
+    if reason:
+        raise BadArgument(f"--hosts: {reason}")
+
+
+class _Ground(NamedTuple):
+    """The Ray nodes that the run may kill, or the hosts that it may cut off."""
+
+    nodes: LocalNodes | None = None
+    hosts: LocalHosts | None = None
+
+
+@contextlib.contextmanager
+def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_Ground]:
+    """The Ray of the run; yields the parts of it that may fail."""
+    from raycons.bench.arena import private_ray
+    from raycons.bench.scratch import scratch_directory
+    from raycons.chaos.hosts import LocalHosts
+    from raycons.chaos.nodes import LocalNodes
+
+    if hosts is not None:
+        with scratch_directory("hosts") as root, LocalHosts(root, hosts) as cut_off:
+            yield _Ground(hosts=cut_off)
+    elif nodes is not None:
+        with scratch_directory("nodes") as root, LocalNodes(root, nodes) as killed:
+            yield _Ground(nodes=killed)
+    else:
+        with contextlib.nullcontext() if chosen else private_ray():
+            yield _Ground()
+
+
+async def _run(
+    name: str | None,
+    shape: Shape,
+    plan: Plan,
+    ground: _Ground,
+    progress: Callable[[float, str], None],
+) -> ChaosReport:
+    import msgspec
+
+    from raycons.bench.arena import running_cluster, throwaway_cluster
+    from raycons.bench.scratch import scratch_directory, scratch_root
+    from raycons.chaos.gateways import open_gateways
+    from raycons.chaos.nodes import spread_cluster
+    from raycons.chaos.run import unleash
+
+    def arena() -> contextlib.AbstractAsyncContextManager[AsyncCluster]:
+        if ground != _Ground():
+            return spread_cluster(**msgspec.structs.asdict(shape))
+        return throwaway_cluster(shape, "chaos") if name is None else running_cluster(name)
+
+    with scratch_directory("history") as scratch:
+        async with arena() as cluster:
+            if plan.etcd and name is None:
+                await open_gateways(cluster.name, on_own_hosts=ground.hosts is not None)
+            return await unleash(
+                cluster,
+                plan,
+                scratch=scratch,
+                keep_in=scratch_root(),
+                progress=progress,
+                nodes=ground.nodes,
+                hosts=ground.hosts,
+            )
+
+
+@contextlib.contextmanager
+def _progress(plan: Plan) -> Iterator[Callable[[float, str], None]]:
+    columns = (BarColumn(), TimeElapsedColumn(), TextColumn("{task.description}"))
+    with Progress(*columns, console=stderr, transient=True) as bar:
+        task = bar.add_task("starting", total=plan.seconds)
+
+        def show(past: float, what: str) -> None:
+            bar.update(task, description=what, completed=past)
+            if not stderr.is_terminal:
+                stderr.print(f"{past:6.1f} s  {what}")
+
+        yield show
+
+
+def _table(report: ChaosReport) -> RenderableType:
+    measured = Table(
+        title=f"{report.protocol}: {report.replicas} members on {report.storage} over "
+        f"{report.transport}, {report.rounds} rounds of faults in {report.seconds:.0f} s, "
+        f"seed {report.seed}" + (", through etcd's protocol" if report.etcd else ""),
+        title_justify="left",
+        show_header=False,
+    )
+    measured.add_column(style="cyan")
+    measured.add_column(justify="right")
+    measured.add_row("seconds with an acknowledged write", f"{report.available:.1%}")
+    measured.add_row("longest time without one", f"{report.longest_silence_ms:,.0f} ms")
+    measured.add_row(
+        "writes",
+        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
+        f"{report.refused:,} refused",
+    )
+    verdict = (
+        Text("Verdict: nothing lost or repeated, all replicas equal, linearizable", "bold green")
+        if report.verdict
+        else Text("Verdict: a proof fails", "bold red")
+    )
+    return Group(measured, _faults(report), proof_table(report.proofs), verdict)
+
+
+def _faults(report: ChaosReport) -> Table:
+    table = Table(title="Faults", title_justify="left")
+    for column in ("kind", "times", "failovers", "p50 ms", "max ms", "longest silence ms"):
+        table.add_column(column, justify="left" if column == "kind" else "right")
+    for one in report.faults:
+        table.add_row(
+            one.kind,
+            str(one.count),
+            str(one.failovers),
+            *(
+                "-" if figure is None else f"{figure:,.0f}"
+                for figure in (one.failover_p50_ms, one.failover_max_ms, one.silence_max_ms)
+            ),
+        )
+    return table

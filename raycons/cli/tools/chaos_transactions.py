@@ -1,0 +1,77 @@
+"""`raycons chaos --transactions`: its databases, and its report."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Group, RenderableType
+from rich.table import Table
+
+from raycons.cli.output import Text, note
+from raycons.cli.session import prepare
+from raycons.cli.tools.proofs import proof_table
+from raycons.config import WITH_A_LOG
+from raycons.errors import BadArgument
+
+if TYPE_CHECKING:
+    from raycons.chaos.run import Plan, Progress
+    from raycons.chaos.transactions.run import TransactionsReport
+
+
+def check_options(storage: str, protocol: str, others: Mapping[str, object]) -> None:
+    """Raise BadArgument for options that do not fit; none of the `others` does."""
+    for option, value in others.items():
+        if value:
+            raise BadArgument(f"--transactions starts a Ray of its own: not with --{option}")
+    if storage != "disk":
+        raise BadArgument("--transactions kills all of Ray, which only --storage disk survives")
+    if protocol not in WITH_A_LOG:
+        raise BadArgument(f"--transactions needs a protocol with a log, which {protocol} is not")
+
+
+def run(plan: Plan, settings: Mapping[str, Any], progress: Progress) -> TransactionsReport:
+    """Carry out a run with two temporary servers; `settings` are those of `raycons.start`."""
+    from raycons.databases.interface import check_psycopg
+
+    check_psycopg()
+    from raycons.bench.postgres import PostgresServer
+    from raycons.bench.scratch import scratch_directory, scratch_root
+    from raycons.chaos.transactions.run import check_kinds, unleash
+
+    check_kinds(plan.kinds)
+    prepare()
+    with PostgresServer() as left, PostgresServer() as right, scratch_directory("tx") as scratch:
+        report = unleash((left, right), settings, plan, scratch=scratch, progress=progress)
+        if not report.verdict:
+            kept = tempfile.mkdtemp(prefix="raycons-transactions-", dir=scratch_root())
+            shutil.copytree(scratch / "logs", kept, dirs_exist_ok=True)
+            note(f"the journals and the output of the programs are kept in {kept}")
+    return report
+
+
+def table(report: TransactionsReport) -> RenderableType:
+    """The report for a terminal."""
+    measured = Table(
+        title=f"transactions: {report.rounds} rounds of faults in {report.seconds:.0f} s, "
+        f"seed {report.seed}",
+        title_justify="left",
+        show_header=False,
+    )
+    measured.add_column(style="cyan")
+    measured.add_column()
+    measured.add_row("clients", str(report.clients))
+    measured.add_row(
+        "transfers",
+        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
+        f"{report.refused:,} refused",
+    )
+    measured.add_row("faults", ", ".join(f"{n} {kind}" for kind, n in report.faults.items()))
+    verdict = (
+        Text("Verdict: all or nothing of each transfer, and no lock left", "bold green")
+        if report.verdict
+        else Text("Verdict: a proof fails", "bold red")
+    )
+    return Group(measured, proof_table(report.proofs), verdict)

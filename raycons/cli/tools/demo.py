@@ -1,0 +1,104 @@
+"""`raycons demo`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+from rich.console import Group, RenderableType
+from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.table import Table
+from rich.text import Text
+
+from raycons.cli.output import Format, emit, format_option, note, stderr
+from raycons.cli.session import prepare
+from raycons.cli.tools.proofs import proof_table
+
+if TYPE_CHECKING:
+    from raycons.bench.demo.run import DemoReport
+
+
+@click.command()
+@click.option(
+    "--report",
+    "page",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default="raycons-demo.html",
+    show_default=True,
+    help="The file for the report; an existing one is overwritten.",
+)
+@format_option
+def demo(page: Path, form: Format) -> int:
+    """Kill leaders under load, and check the result.
+
+    It also kills the holders of a lock and the program of a parallel map, cuts the leader off, and
+    restarts everything.
+
+    It runs three members in a Ray of its own, on temporary data. Exit code 1 if a proof fails; a
+    history that is not linearizable is kept. The measurements and proofs are also written as a web
+    page.
+    """
+    import uvloop
+
+    prepare()
+    from raycons.bench.arena import private_ray
+    from raycons.bench.demo.run import STEPS, tell
+    from raycons.bench.scratch import scratch_directory
+    from raycons.bench.suite.records import Records
+    from raycons.report import write
+
+    columns = (BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    with Progress(*columns, TextColumn("{task.description}"), console=stderr) as bar:
+        task = bar.add_task("starting Ray", total=STEPS + 1)
+
+        def step(what: str) -> None:
+            bar.update(task, description=what, advance=1)
+            if not stderr.is_terminal:
+                stderr.print(what)
+
+        with scratch_directory("demo-results") as results:
+            with private_ray():
+                report = uvloop.run(tell(step, Records(results)))
+            bar.update(task, description="done", completed=STEPS + 1)
+            bar.stop()
+            emit(report, form, lambda: _table(report))
+            written = write(results, None, page)
+    note(f"the report: {written.page.resolve()}")
+    return 0 if report.verdict else 1
+
+
+def _table(report: DemoReport) -> RenderableType:
+    measured = Table(
+        title=f"{report.replicas} members on {report.storage}, {report.clients} clients",
+        title_justify="left",
+        show_header=False,
+    )
+    measured.add_column(style="cyan")
+    measured.add_column(justify="right")
+    measured.add_row("durable writes per second", f"{report.operations_per_second:,}")
+    measured.add_row("latency p50 / p99", f"{report.p50_ms:.1f} / {report.p99_ms:.1f} ms")
+    kills = report.failover_ms
+    measured.add_row(
+        f"failover after kill -9, {len(kills.samples)} times",
+        f"p50 {kills.p50:.0f}, max {kills.max:.0f} ms",
+    )
+    measured.add_row("failover after a partition", f"{report.partition_ms:.0f} ms")
+    turns = report.handover_ms
+    measured.add_row(
+        f"a lock's next holder after kill -9, {len(turns.samples)} times",
+        f"p50 {turns.p50:.0f}, max {turns.max:.0f} ms",
+    )
+    measured.add_row("restart of all members", f"{report.restart_s:.1f} s")
+    measured.add_row(
+        "writes under faults",
+        f"{report.acknowledged:,} acknowledged, {report.unknown:,} unknown, "
+        f"{report.refused:,} refused",
+    )
+    verdict = (
+        ("Verdict: nothing lost or repeated, all replicas equal, linearizable", "bold green")
+        if report.verdict
+        else ("Verdict: a proof fails", "bold red")
+    )
+    end = Text.assemble(verdict, f" ({report.elapsed_s:.0f} s)")
+    return Group(measured, proof_table(report.proofs), end)

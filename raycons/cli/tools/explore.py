@@ -1,0 +1,240 @@
+"""`raycons explore`: every order of events in a small scope."""
+
+from __future__ import annotations
+
+import time
+from contextlib import nullcontext
+from pathlib import Path
+
+import click
+import msgspec
+from rich.table import Table
+
+from raycons.charts import combined
+from raycons.cli.output import (
+    Format,
+    check_directory,
+    emit,
+    fields,
+    format_option,
+    note,
+    stdout,
+    text,
+)
+from raycons.errors import BadArgument
+from raycons.simulation.atomic_commit.costs import Costs
+from raycons.simulation.atomic_commit.protocols import PROTOCOLS, Study, study
+from raycons.simulation.atomic_commit.verdict import Verdict
+from raycons.simulation.model_checking.explorer import explore
+from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod_chart import chart_of
+from raycons.simulation.mutants.synod import all_mistakes, mistake_named
+
+MAX_STATES = 5_000_000
+
+
+class Explored(msgspec.Struct, frozen=True):
+    """The result of an exploration."""
+
+    states: int
+    transitions: int
+    depth: int
+    seconds: float
+    broken: str | None
+    story: list[str]
+
+
+class Studied(msgspec.Struct, frozen=True):
+    """What was found about an atomic commit protocol."""
+
+    protocol: str
+    seconds: float
+    costs: Costs
+    verdicts: list[Verdict]
+
+
+_most_states = click.option(
+    "--states",
+    "most",
+    type=click.IntRange(min=1),
+    default=MAX_STATES,
+    show_default=True,
+    help="Stop if there are more states.",
+)
+
+
+@click.group(name="explore")
+def command() -> None:
+    """Search every order of events, in a small scope.
+
+    Every message may arrive at any time, repeatedly, or never.
+    """
+
+
+@command.command()
+@click.option("--proposers", type=click.IntRange(min=1), default=None, help="Default: 2.")
+@click.option("--acceptors", type=click.IntRange(min=1), default=None, help="Default: 3.")
+@click.option(
+    "--rounds",
+    default=None,
+    metavar="N[,N...]",
+    help="How high the ballots go: for all proposers, or for each. Default: 1.",
+)
+@click.option(
+    "--without-refusals", is_flag=True, help="Omit refusals; a tenth of the states remains."
+)
+@click.option(
+    "--mistake",
+    type=click.Choice([each.name for each in all_mistakes()]),
+    default=None,
+    help="Plant a mistake, in a scope that shows it unless you name another.",
+)
+@click.option(
+    "--chart",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=None,
+    help="Write a chart of the way to a broken state to this file, .svg or .txt.",
+)
+@_most_states
+@format_option
+@click.pass_context
+def synod(
+    context: click.Context,
+    proposers: int | None,
+    acceptors: int | None,
+    rounds: str | None,
+    without_refusals: bool,
+    mistake: str | None,
+    chart: Path | None,
+    most: int,
+    form: Format,
+) -> None:
+    """Check single-decree Paxos: can two values be chosen?
+
+    States that differ only in the numbering of acceptors count once. 2 proposers, 3 acceptors and
+    one round have about 300,000 states and take half a minute. Larger scopes soon take hours.
+
+    Exit code 1 if something is broken, with the shortest story that leads to it.
+    """
+    if chart is not None and chart.suffix.lower() not in (".svg", ".txt"):
+        raise BadArgument(f"{chart.name}: the name of a chart ends in .svg or .txt")
+    if chart is not None:
+        check_directory(chart)
+    planted = None if mistake is None else mistake_named(mistake)
+    own = any(each is not None for each in (proposers, acceptors, rounds)) or without_refusals
+
+    def scope() -> SynodScope:
+        if planted is not None and not own:
+            return planted.scope()
+        numbers = _rounds(rounds or "1")
+        return SynodScope(proposers or 2, acceptors or 3, numbers, refusals=not without_refusals)
+
+    with nullcontext() if planted is None else planted.planted():
+        begin, explored = time.monotonic(), scope()
+        found = explore(explored, most)
+        seconds = round(time.monotonic() - begin, 3)
+        drawn = chart_of(found, explored) if chart is not None and found.broken else None
+    _show(
+        Explored(found.states, found.transitions, found.depth, seconds, found.broken, found.story),
+        form,
+    )
+    if chart is not None and drawn is None:
+        note(f"nothing is broken, so nothing is drawn into {chart}")
+    elif chart is not None and drawn is not None:
+        drawn.save(chart)
+        note(f"drawn into {chart}")
+    context.exit(0 if found.broken is None else 1)
+
+
+@command.command()
+@click.option(
+    "--protocol",
+    type=click.Choice(list(PROTOCOLS)),
+    required=True,
+    help="Two-phase commit, three-phase commit, or Paxos Commit.",
+)
+@click.option(
+    "--chart",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=None,
+    help="Write the charts to this file, .html, .svg or .txt.",
+)
+@_most_states
+@format_option
+@click.pass_context
+def commit(
+    context: click.Context, protocol: str, chart: Path | None, most: int, form: Format
+) -> None:
+    """Check an atomic commit protocol: does it block, does it break?
+
+    A coordinator and two participants end one transaction; first with a crash, then with a
+    partition, then with both. For each a chart shows the shortest way to a state in which a
+    participant can never decide, or in which two have decided differently. If there is none, it
+    shows how all decide.
+
+    Exit code 1 if the protocol blocks or breaks.
+    """
+    if chart is not None:
+        combined.check_ending(chart)
+        check_directory(chart)
+    begin = time.monotonic()
+    found, charts = study(protocol, most)
+    seconds = round(time.monotonic() - begin, 3)
+    emit(Studied(found.protocol, seconds, found.costs, found.verdicts), form, lambda: _table(found))
+    if form == "table":
+        stdout.print("\n" + combined.text(charts), end="")
+    if chart is not None:
+        combined.save(charts, chart)
+        note(f"drawn into {chart}")
+    context.exit(1 if any(each.blocked or each.broken for each in found.verdicts) else 0)
+
+
+def _table(found: Study) -> Table:
+    """A column for each kind of failure."""
+    costs, protocol = found.costs, PROTOCOLS[found.protocol]
+    caption = (
+        f"If nothing fails: {costs.message_delays} message delays, {costs.messages} messages, "
+        f"{costs.forced_writes} forced writes."
+    )
+    if protocol.fewer:
+        caption += "\nWith both failures: one acceptor, which does not crash, instead of three."
+    table = Table(
+        title=f"{protocol.title}, every order of events",
+        title_justify="left",
+        caption=caption,
+        caption_justify="left",
+    )
+    table.add_column("with", style="cyan")
+    for each in found.verdicts:
+        table.add_column(each.failure, justify="right")
+    rows = {
+        "states": [text(each.states) for each in found.verdicts],
+        "transitions": [text(each.transitions) for each in found.verdicts],
+        "depth": [text(each.depth) for each in found.verdicts],
+        "can block": [text(bool(each.blocked)) for each in found.verdicts],
+        "can end differently": [text(each.broken is not None) for each in found.verdicts],
+    }
+    for name, cells in rows.items():
+        table.add_row(name, *cells)
+    return table
+
+
+def _rounds(text: str) -> int | list[int]:
+    try:
+        numbers = [int(each) for each in text.split(",")]
+    except ValueError:
+        raise BadArgument(f"--rounds {text}: expected a number, or one for each proposer") from None
+    return numbers[0] if len(numbers) == 1 else numbers
+
+
+def _show(report: Explored, form: Format) -> None:
+    plain = {name: getattr(report, name) for name in ("states", "transitions", "depth", "seconds")}
+    emit(report, form, lambda: fields(plain, "single-decree Paxos, every order of events"))
+    if form == "json":
+        return
+    if report.broken is None:
+        stdout.print("No two values are chosen in any of them.")
+        return
+    for line in report.story:
+        stdout.print(line)
+    stdout.print(report.broken, style="bold red")

@@ -1,0 +1,238 @@
+"""`raycons simulate`: many seeds of the simulator, or one of them again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+import msgspec
+from rich.progress import Progress
+from rich.table import Table
+
+from raycons.cli.output import check_directory, note, stderr, stdout
+from raycons.errors import BadArgument
+from raycons.simulation.campaign import DEFAULT_SECONDS, PROTOCOLS, Campaign, Finding, simulate
+from raycons.simulation.determinism import check_determinism
+from raycons.simulation.phases import Outcome
+from raycons.simulation.protocols import GROUPS
+from raycons.simulation.scenario import Scenario
+from raycons.simulation.shrink import Shrunk, shrink
+
+STORY_LINES = 40
+
+
+@click.command(name="simulate")
+@click.option("--protocol", type=click.Choice(PROTOCOLS), default="raft", show_default=True)
+@click.option("--seeds", type=click.IntRange(min=1), default=100, show_default=True)
+@click.option("--first-seed", type=int, default=0, show_default=True, help="The first seed.")
+@click.option("--seed", type=int, default=None, help="Run only this seed.")
+@click.option(
+    "--seconds",
+    type=click.FloatRange(min=0, min_open=True),
+    default=DEFAULT_SECONDS,
+    show_default=True,
+    help="Simulated seconds of faults in each seed.",
+)
+@click.option("--jobs", type=click.IntRange(min=1), default=1, show_default=True)
+@click.option(
+    "--check-determinism",
+    "compared",
+    type=click.IntRange(min=1),
+    default=None,
+    metavar="N",
+    help="Run N seeds twice instead, in processes with different hash seeds, and compare.",
+)
+@click.option(
+    "--shrink",
+    "shrinks",
+    is_flag=True,
+    help="Leave out the faults that a failing seed does not need, and show the rest (in JSON: "
+    "`shrunk`, for each violation).",
+)
+@click.option(
+    "--trace",
+    "picture",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=None,
+    help="With --seed: draw its last two seconds into this file, .html, .svg, .json or .log; with "
+    "--shrink, what is left of them.",
+)
+@click.option(
+    "--require-coverage",
+    is_flag=True,
+    help="Exit with 3 if a listed rare event never happened.",
+)
+@click.option(
+    "--format", "output", type=click.Choice(["table", "json"]), default="table", show_default=True
+)
+@click.pass_context
+def command(
+    context: click.Context,
+    protocol: str,
+    seeds: int,
+    first_seed: int,
+    seed: int | None,
+    seconds: float,
+    jobs: int,
+    compared: int | None,
+    require_coverage: bool,
+    shrinks: bool,
+    picture: Path | None,
+    output: str,
+) -> None:
+    """Simulate clusters with faults, step by step.
+
+    Exit code 1 if an invariant broke; the output includes the command that replays it, and rare
+    events that never happened.
+    """
+    if compared is not None:
+        context.exit(compare(range(first_seed, first_seed + compared), seconds, output, protocol))
+    if picture is not None:
+        check_picture(picture, seed, protocol)
+    campaign = run(protocol, seeds, first_seed, seed, seconds, jobs)
+    if output == "table":
+        _print_table(campaign)
+    shrunk: list[Shrunk] = []
+    for finding in campaign.violations if shrinks else ():
+        shrunk.append(_shrunk(finding, seconds, protocol))
+        if output == "table":
+            print_shrunk(shrunk[-1])
+    if output == "json":
+        print_json(campaign, shrunk if shrinks else None)
+    if picture is not None:
+        draw(picture, campaign, shrunk[0].scenario if shrunk else None)
+    if campaign.violations:
+        context.exit(1)
+    context.exit(3 if require_coverage and campaign.never_reached else 0)
+
+
+def run(
+    protocol: str,
+    seeds: int,
+    first_seed: int,
+    seed: int | None,
+    seconds: float,
+    jobs: int,
+) -> Campaign:
+    """Run the campaign; raises click.UsageError for invalid arguments."""
+    if seed is not None:
+        first_seed, seeds = seed, 1
+    try:
+        return _with_progress(protocol, seeds, first_seed, seconds, jobs)
+    except BadArgument as error:
+        raise click.UsageError(str(error)) from error
+
+
+def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
+    """Raise UsageError or BadArgument if the picture could not be drawn later."""
+    from raycons.trace.trace import check_name
+
+    if seed is None:
+        raise click.UsageError("--trace draws one seed: name it, as in --seed 17")
+    if protocol not in GROUPS:
+        raise click.UsageError(f"--trace draws groups, and {protocol} has none: read the story")
+    check_name(picture)
+    check_directory(picture)
+
+
+def draw(picture: Path, campaign: Campaign, scenario: Scenario | None) -> None:
+    """Run the campaign's one seed again, in its own scenario or another, and draw its end."""
+    from raycons.trace.replay import last_moments
+
+    seed, seconds = campaign.first_seed, campaign.virtual_seconds
+    last_moments(campaign.protocol, seed, seconds, scenario).save(picture)
+    note(f"drawn into {picture}")
+
+
+def print_json(campaign: Campaign, shrunk: list[Shrunk] | None) -> None:
+    """Print the campaign as JSON, with the reduced scenarios of its violations if requested."""
+    told = msgspec.to_builtins(campaign)
+    if shrunk is not None:
+        told["shrunk"] = shrunk
+    click.echo(msgspec.json.encode(told).decode())
+
+
+def _shrunk(finding: Finding, seconds: float, protocol: str) -> Shrunk:
+    """Remove what the failure of a seed does not need."""
+    seed = finding.seed
+    with Progress(console=stderr, transient=True) as progress:
+        task = progress.add_task(f"shrinking seed {seed}", total=None)
+        shrunk = shrink(
+            seed, seconds, lambda name: progress.update(task, description=name), protocol
+        )
+    if shrunk is None:
+        raise click.ClickException(f"seed {seed} did not fail again; run --check-determinism")
+    return shrunk
+
+
+def print_shrunk(shrunk: Shrunk) -> None:
+    """Print the story of a failing seed's reduced scenario."""
+    broken = shrunk.outcome.violation
+    assert broken is not None
+    lines = [
+        *shrunk.outcome.story[-STORY_LINES:],
+        f"seed {shrunk.outcome.seed}, after {shrunk.runs} runs: "
+        f"{broken.invariant}: {broken.message}",
+        f"needs: {', '.join([*shrunk.faults, *shrunk.bends]) or 'no fault'}",
+        f"does not need: {', '.join(shrunk.left_out) or 'nothing that could be left out'}",
+    ]
+    for line in lines:
+        stdout.print(line)
+
+
+def compare(seeds: range, seconds: float, output: str, protocol: str = "raft") -> int:
+    """Run each seed in two processes and print which differ; returns the exit code."""
+    differences = check_determinism(seeds, seconds, protocol)
+    if output == "json":
+        told = {"seeds": len(seeds), "differences": differences}
+        click.echo(msgspec.json.encode(told).decode())
+    else:
+        for found in differences:
+            click.echo(f"seed {found.seed}: {found.traces[0]} in one process, {found.traces[1]}")
+        equal = len(seeds) - len(differences)
+        click.echo(f"{equal} of {len(seeds)} seeds were the same in two processes")
+    return 1 if differences else 0
+
+
+def _with_progress(
+    protocol: str, seeds: int, first_seed: int, seconds: float, jobs: int
+) -> Campaign:
+    with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
+        task = progress.add_task(f"{seeds} seeds of {seconds:g} virtual seconds", total=seeds)
+
+        def advance(outcome: Outcome) -> None:
+            progress.advance(task)
+
+        return simulate(protocol, seeds, first_seed, seconds, jobs, advance)
+
+
+def _print_table(campaign: Campaign) -> None:
+    last_seed = campaign.first_seed + campaign.seeds - 1
+    table = Table(title=f"{campaign.protocol}, seeds {campaign.first_seed} to {last_seed}")
+    table.add_column("measure")
+    table.add_column("value", justify="right")
+    table.add_row("violations", str(len(campaign.violations)))
+    table.add_row("seeds per second", f"{campaign.seeds_per_second:.2f}")
+    table.add_row("events", f"{campaign.events:,}")
+    table.add_row("events per second", f"{campaign.events_per_second:,.0f}")
+    table.add_section()
+    for name, count in campaign.coverage.items():
+        table.add_row(name, f"{count:,}")
+    stdout.print(table)
+    if campaign.never_reached:
+        stdout.print(f"never reached: {', '.join(campaign.never_reached)}")
+    for finding in campaign.violations:
+        _print_finding(finding, campaign.protocol)
+
+
+def _print_finding(finding: Finding, protocol: str) -> None:
+    for line in finding.story[-STORY_LINES:]:
+        stdout.print(line)
+    stdout.print(
+        f"seed {finding.seed}, step {finding.step}, virtual second {finding.time_s}: "
+        f"{finding.invariant}: {finding.message}",
+        style="bold red",
+    )
+    stdout.print(f"replay: {finding.replay}")
+    if protocol in GROUPS:
+        stdout.print(f"as a picture: {finding.replay} --trace seed-{finding.seed}.html")

@@ -1,0 +1,49 @@
+"""A simulated proxy leader. No invariant watches it: its errors show at the other members."""
+
+from __future__ import annotations
+
+from collections import deque
+from random import Random
+
+from raycons.consensus.configuration import Configuration, Duty
+from raycons.consensus.quorum import Index, ReplicaId
+from raycons.machines.contract import Machine, State
+from raycons.member.proxy_engine import ProxyEngine
+from raycons.simulation.environment.network import Network
+from raycons.simulation.processes.member_process import GROUP, Counted, Process
+from raycons.simulation.scenario import Scenario
+from raycons.simulation.world import World
+from raycons.store.contract import Batch
+
+
+class VirtualProxy(Process):
+    """One proxy leader's process and disk."""
+
+    engine: ProxyEngine | None  # type: ignore[assignment]  # another one, behind the same ports
+    leading = False
+    replica = None
+    slow_heartbeats = 0
+
+    def __init__(
+        self, id: ReplicaId, world: World, network: Network, scenario: Scenario, counted: Counted
+    ) -> None:
+        super().__init__(id, world, network, scenario, _no_machine, counted, duty=Duty.PROXY)
+        self.earlier: deque[tuple[int, Batch]] = deque()
+        self.logged_configurations: list[tuple[Index, Configuration]] = []
+
+    def create(self, configuration: Configuration) -> None:
+        """Create the store of a new proxy leader, which connects from now on."""
+        self.bootstrap(configuration)
+        self._network.add(self)
+
+    def _open_engine(self, random: Random) -> ProxyEngine:  # type: ignore[override]
+        return ProxyEngine(group=GROUP, store=self.disk, ports=self)
+
+    @property
+    def sound(self) -> bool:
+        """Whether the member is in service and its disk undamaged."""
+        return not (self.destroyed or self.disk.rotten)
+
+
+def _no_machine(state: State) -> Machine:
+    raise NotImplementedError

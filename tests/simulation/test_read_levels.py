@@ -1,0 +1,83 @@
+"""Clients that read at all levels: what they draw, and what is expected of their sessions."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from raycons.client.requests.core import StaleResult
+from raycons.client.requests.follower_reads import SESSION, StalenessBound
+from raycons.errors import OutcomeUnknown, Unavailable
+from raycons.machines.kv.commands import PutDone, RangeDone
+from raycons.member.protocol import ReadLevel
+from raycons.simulation.processes.read_levels import Expectations, Levels, Timeline
+from raycons.simulation.protocols import simulated
+from raycons.simulation.scenario import draw_seed
+from raycons.simulation.world import Violation
+
+
+def test_only_some_seeds_have_such_reads() -> None:
+    assert 0 < sum(draw_seed(seed).levels is not None for seed in range(30)) < 15
+
+
+class Judged:
+    """The session of one client, and the store's newest revision."""
+
+    def __init__(self, slowest: float = 1.0) -> None:
+        self.committed = 0
+        self.counts: Counter[str] = Counter()
+        self.timeline = Timeline()
+        self.session = Expectations(self.timeline, lambda: self.committed, slowest, self.counts)
+
+    def read(self, level: StalenessBound, revision: int, now: float) -> None:
+        least = self.session.least(level, now)
+        self.session.ended(StaleResult(RangeDone(revision, (), 0, False), 0.0), least, now)
+
+
+def test_a_session_never_goes_back() -> None:
+    judged = Judged()
+    judged.committed = 9
+    judged.read(SESSION, 4, 1.0)
+    judged.read(SESSION, 4, 2.0)
+    with pytest.raises(Violation, match="saw revision 3, but had to include 4"):
+        judged.read(SESSION, 3, 3.0)
+    assert judged.counts == {"session read behind": 1}  # the first one had nothing to include
+
+
+def test_a_session_reads_what_it_wrote() -> None:
+    judged = Judged()
+    judged.session.ended(PutDone(5), 0, 1.0)
+    with pytest.raises(Violation, match="sessions"):
+        judged.read(SESSION, 4, 2.0)
+
+
+def test_after_an_unknown_outcome_everything_committed_is_expected() -> None:
+    judged = Judged()
+    judged.committed = 7
+    judged.session.ended(Unavailable(""), 0, 1.0)
+    assert judged.session.least(SESSION, 1.0) == 0
+    judged.session.ended(OutcomeUnknown(""), 0, 1.0)
+    assert judged.session.least(SESSION, 1.0) == 7
+
+
+@pytest.mark.parametrize(("slowest", "at"), [(1.0, 1.6), (0.6, 1.85)])
+def test_a_limited_age_counts_from_the_answers_to_any_client(slowest: float, at: float) -> None:
+    judged = Judged(slowest)
+    judged.timeline.note(1.0, 3)
+    assert judged.session.least(StalenessBound(0.5), at - 0.15) == 0
+    assert judged.session.least(StalenessBound(0.5), at) == 3
+    assert judged.session.least(ReadLevel.STALE, at) == 0
+
+
+@pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
+def test_all_levels_hold_under_all_faults(protocol: str) -> None:
+    levels = Levels(session_share=0.5, limited_share=0.2, max_lag_s=0.05)
+    behind = 0
+    for seed in range(61_010_000, 61_010_006):
+        scenario = replace(simulated(protocol).draw(seed), levels=levels)
+        outcome = simulated(protocol).begin(seed, scenario).execute(3.0)
+        assert outcome.violation is None, outcome.violation
+        behind += outcome.coverage.get("session read behind", 0)
+    assert (behind > 0) == (protocol != "caspaxos")
