@@ -40,7 +40,7 @@ help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP) ## make .venv with the pinned versions, and get PostgreSQL and etcd if this host lacks them
-	@$(BIN)/python -c 'from raycons.bench.postgres import programs; programs()' 2>/dev/null || \
+	@$(BIN)/python -c 'from raycons.bench.postgres import find_binaries; find_binaries()' 2>/dev/null || \
 	$(call conda,$(POSTGRES),postgresql) || \
 	echo "Some tests will fail without PostgreSQL: apt-get install postgresql" >&2
 	@{ command -v etcd && command -v etcdctl; } >/dev/null || $(call conda,$(ETCD),etcd) || \

@@ -5,7 +5,7 @@ import sys
 from raycons.bench import bare_hosts
 
 if bare_hosts.in_bare_job():
-    sys.exit(bare_hosts.run_again(sys.argv[1:]))
+    sys.exit(bare_hosts.resubmit(sys.argv[1:]))
 
 from raycons.cli.main import main  # needs packages that a Ray job may lack
 

@@ -16,7 +16,7 @@ from hypothesis import settings
 from raycons.cluster.runtime.connecting import ENVIRONMENT
 from raycons.cluster.settings import TransportKind
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.lanes import Lanes
 from tests.recording import Recordings
 
@@ -99,11 +99,11 @@ def _start_ray() -> None:
 
 
 @pytest.fixture
-def yard(ray_session: None, tmp_path: Path) -> Iterator[Yard]:
+def cluster_factory(ray_session: None, tmp_path: Path) -> Iterator[ClusterFactory]:
     """A place for one test's cluster."""
-    yard = Yard(tmp_path)
-    yield yard
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path)
+    yield cluster_factory
+    cluster_factory.clear()
 
 
 @pytest.fixture(params=["tcp", pytest.param("actor", marks=pytest.mark.long)])

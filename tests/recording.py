@@ -1,7 +1,7 @@
 """Records what the clients of a test do, and checks the history at the end of the test.
 
-    def test_something(yard: Yard, recordings: Recordings) -> None:
-        kv = recordings.wrap(yard.start().kv())
+    def test_something(cluster factory: ClusterFactory, recordings: Recordings) -> None:
+        kv = recordings.wrap(cluster factory.start().kv())
         ...                                  # from any threads and tasks
 
 If the history is not linearizable, or the checker cannot decide, the test fails and shows it.
@@ -15,7 +15,7 @@ from typing import Any, Self
 import pytest
 
 from raycons.verify import Recorder, check, read_history
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 
 CHECK_S = 60.0  # at most, for the search through one history
 
@@ -35,7 +35,7 @@ class Recordings:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.judge()
+        self.assert_linearizable()
 
     def wrap(self, kv: Any, of: str = "cluster") -> Any:
         """A handle that records; `of` names the data, which all handles to it share."""
@@ -47,18 +47,18 @@ class Recordings:
             self._recorders[of] = Recorder(self._path(of))
         return self._recorders[of]
 
-    def judge(self) -> None:
+    def assert_linearizable(self) -> None:
         """End the histories; fails the test unless every one is linearizable."""
         for recorder in self._recorders.values():
             recorder.close()
         for of in self._recorders:
-            judge([self._path(of)])
+            assert_linearizable([self._path(of)])
 
     def _path(self, of: str) -> Path:
         return self._root / f"history-{of}.jsonl"
 
 
-def judge(parts: list[Path]) -> None:
+def assert_linearizable(parts: list[Path]) -> None:
     """Fail the test unless these files, of one clock and the same data, are linearizable."""
     operations = [one for part in parts for one in read_history(part)]
     verdict = check(operations, timeout=CHECK_S)
@@ -66,5 +66,5 @@ def judge(parts: list[Path]) -> None:
     if not operations:
         pytest.fail(f"nothing was recorded in {where}", pytrace=False)
     if verdict.answer != "linearizable":
-        shown = story(verdict.violation) if verdict.violation is not None else []
+        shown = explain(verdict.violation) if verdict.violation is not None else []
         pytest.fail("\n".join([f"{verdict.answer}: {where}", "", *shown]), pytrace=False)

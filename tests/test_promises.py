@@ -17,7 +17,7 @@ import pytest
 
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
-from tests.cli.user_programs import kill_session, ray_head, run, session, started
+from tests.cli.user_programs import kill_session, ray_head, run, running_script, session
 from tests.cluster.cluster_factory import eventually
 
 
@@ -83,7 +83,7 @@ def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
 
             return eventually(done, within_s=TIMEOUT_S, what=f"the map goes on after {after}")
 
-        with started(sandbox, SQUARES) as first:
+        with running_script(sandbox, SQUARES) as first:
             first.wait_for(1)
             first.kill()
         goes_on("its program")
@@ -95,11 +95,11 @@ def test_a_map_goes_on_after_its_program_a_worker_the_leader_and_ray_are_killed(
     begun = len(dict(runs(sandbox.root)))
     (sandbox.root / "runs").unlink()
 
-    with started(sandbox, SQUARES) as second:  # this one starts Ray, and takes it along
+    with running_script(sandbox, SQUARES) as second:  # this one starts Ray, and takes it along
         second.wait_for(begun + 1)
         second.kill()
         (sandbox.root / "hurry").touch()
-        with started(sandbox, SQUARES) as third:
+        with running_script(sandbox, SQUARES) as third:
             results = third.finish()
             eventually(
                 lambda: not session(third.process.pid), within_s=TIMEOUT_S, what="its Ray ends"
@@ -147,7 +147,7 @@ print(json.dumps({
 
 def test_writes_items_and_schedules_outlive_the_leader_and_ray(sandbox: Sandbox) -> None:
     sandbox.json("up", "--name", "prod")
-    with started(sandbox, WRITER) as writer:
+    with running_script(sandbox, WRITER) as writer:
         writer.wait_for(20)
         with contextlib.closing(Console(sandbox)) as console:
             kill_leader(sandbox, console)
@@ -176,10 +176,10 @@ time.sleep(600)
 
 
 def test_a_lock_has_one_holder_and_is_released_when_that_dies(shared: Sandbox) -> None:
-    with started(shared, HOLDER) as first:
+    with running_script(shared, HOLDER) as first:
         free, held = first.wait_for(2)
         assert free == {"free": True}
-        with started(shared, HOLDER) as second:
+        with running_script(shared, HOLDER) as second:
             assert second.wait_for(1) == [{"free": False}]
             first.kill()
             assert second.wait_for(2)[1]["token"] > held["token"]
@@ -266,7 +266,7 @@ for result in cluster.map("embed", embed, paths, parallel=1, if_changed="raise")
 
 
 def test_a_map_of_a_gpu_task_over_documents_goes_on_in_a_new_ray(sandbox: Sandbox) -> None:
-    with started(sandbox, EMBED) as first:
+    with running_script(sandbox, EMBED) as first:
         first.wait_for(3)
         kill_session(first.process.pid)
     (sandbox.root / "hurry").touch()

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.simulation.mutants.synod import all_mistakes
+from raycons.simulation.mutants.synod import all_synod_mutants
 from tests.cli.sandbox import Sandbox
 
 PAGE = (Path(__file__).parent.parent / "docs" / "internals" / "protocols.md").read_text()
@@ -25,7 +25,7 @@ SECONDS = re.compile(r'"seconds":[\d.]+')
 def test_no_block_is_left_out() -> None:
     assert {language for language, _ in BLOCKS} == {"python", "console", ""}  # "": drawings
     assert re.search(r"one\s+of\s+14\s+mistakes", PAGE)
-    assert len(all_mistakes()) == 14
+    assert len(all_synod_mutants()) == 14
 
 
 @pytest.mark.long

@@ -13,13 +13,13 @@ import numpy as np
 import ray
 
 from raycons.actors.handles import durable
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
 
-CALLS_AT_ONCE = 1000
+CONCURRENT_CALLS = 1000
 
 
-class Tally:
+class Counter:
     """The class of both actors."""
 
     def __init__(self) -> None:
@@ -67,9 +67,11 @@ class _Round(NamedTuple):
 
 def actor_report(cluster: str, *, rounds: int, calls: int, progress: Progress) -> ActorReport:
     """Measure both actors in each round; `calls` is the number of calls of each kind."""
-    options = {"max_restarts": -1, "max_task_retries": -1, **here()}
-    plain: Any = ray.remote(Tally).options(**options).remote()
-    lasting: Any = durable(Tally).options(name="bench", cluster=cluster, **here()).remote()
+    options = {"max_restarts": -1, "max_task_retries": -1, **on_this_node()}
+    plain: Any = ray.remote(Counter).options(**options).remote()
+    lasting: Any = (
+        durable(Counter).options(name="bench", cluster=cluster, **on_this_node()).remote()
+    )
     _measure(plain, calls)
     _measure(lasting, calls)
     taken = []
@@ -98,12 +100,12 @@ def actor_report(cluster: str, *, rounds: int, calls: int, progress: Progress) -
 
 
 def _measure(actor: Any, calls: int) -> _Round:
-    writes = _lone(lambda: actor.add.remote(1), calls)
-    reads = _lone(actor.look.remote, calls)
+    writes = _sequential_latency_ms(lambda: actor.add.remote(1), calls)
+    reads = _sequential_latency_ms(actor.look.remote, calls)
     begun = perf_counter()
-    for _ in range(0, calls, CALLS_AT_ONCE):
-        ray.get([actor.add.remote(1) for _ in range(CALLS_AT_ONCE)])
-    rate = CALLS_AT_ONCE * len(range(0, calls, CALLS_AT_ONCE)) / (perf_counter() - begun)
+    for _ in range(0, calls, CONCURRENT_CALLS):
+        ray.get([actor.add.remote(1) for _ in range(CONCURRENT_CALLS)])
+    rate = CONCURRENT_CALLS * len(range(0, calls, CONCURRENT_CALLS)) / (perf_counter() - begun)
     process = ray.get(actor.pid.remote())
     begun = perf_counter()
     os.kill(process, signal.SIGKILL)
@@ -111,7 +113,7 @@ def _measure(actor: Any, calls: int) -> _Round:
     return _Round(writes, reads, rate, (perf_counter() - begun) * 1e3)
 
 
-def _lone(call: Callable[[], Any], calls: int) -> float:
+def _sequential_latency_ms(call: Callable[[], Any], calls: int) -> float:
     """The median latency in milliseconds, with one call at a time."""
     took = []
     for _ in range(calls):

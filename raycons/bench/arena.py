@@ -21,7 +21,7 @@ from raycons.cluster.settings import Protocol, Storage, TransportKind
 from raycons.config import RaftSettings, Roles
 from raycons.errors import ClusterError, ClusterNotFound
 
-READY_S = 900.0  # a slow node may have to install packages
+READY_TIMEOUT_S = 900.0  # a slow node may have to install packages
 
 
 class Shape(msgspec.Struct, frozen=True):
@@ -67,7 +67,7 @@ def private_ray() -> Iterator[None]:
             os.environ["RAY_ADDRESS"] = other
 
 
-def join_whole_ray() -> None:
+def join_ray_and_await_nodes() -> None:
     """Join the Ray of RAY_ADDRESS, and wait until each of its nodes has this job's packages.
 
     Installing them can take minutes, which is longer than the start of a cluster waits.
@@ -83,7 +83,7 @@ def join_whole_ray() -> None:
     pinned = [NodeAffinitySchedulingStrategy(node, soft=False) for node in nodes]
     ready = [task.options(scheduling_strategy=each).remote() for each in pinned]
     try:
-        ray.get(ready, timeout=READY_S)
+        ray.get(ready, timeout=READY_TIMEOUT_S)
     except ray.exceptions.RayError as error:
         why = " ".join(str(error).split())
         raise ClusterError(
@@ -93,7 +93,7 @@ def join_whole_ray() -> None:
 
 
 @contextlib.contextmanager
-def private_nodes(count: int = 3) -> Iterator[LocalNodes]:
+def private_multi_node_ray(count: int = 3) -> Iterator[LocalNodes]:
     """Start a local Ray with several nodes, which can be killed except for the first."""
     with scratch_directory("nodes") as root, LocalNodes(root, count) as nodes:
         yield nodes

@@ -21,7 +21,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-IN_A_JOB = "RAY_JOB_CONFIG_JSON_ENV_VAR"  # Ray sets it for the command of a job
+JOB_CONFIG_VARIABLE = "RAY_JOB_CONFIG_JSON_ENV_VAR"  # Ray sets it for the command of a job
 PACKAGE = Path(__file__).parent.parent
 RUNTIME_ENV = PACKAGE / "runtime-env.yaml"
 
@@ -39,7 +39,7 @@ def with_raycons() -> dict[str, Any]:
     return runtime_env() | {"py_modules": [str(PACKAGE)], "excludes": ["__pycache__"]}
 
 
-def command(*arguments: str) -> str:
+def job_command(*arguments: str) -> str:
     """The command of a job that runs raycons."""
     return shlex.join(("python", "-m", "raycons", *arguments))
 
@@ -49,7 +49,7 @@ def in_bare_job() -> bool:
 
     If even Ray is missing, it exits with a message that says what to do.
     """
-    if IN_A_JOB not in os.environ:
+    if JOB_CONFIG_VARIABLE not in os.environ:
         return False
     if find_spec("ray") is None:
         sys.exit(
@@ -64,12 +64,12 @@ def in_bare_job() -> bool:
     return False
 
 
-def worker_of(job: str) -> str:
-    """The id of the job that `run_again` submits if `job` lacks packages."""
+def resubmitted_job_id(job: str) -> str:
+    """The id of the job that `resubmit` submits if `job` lacks packages."""
     return f"{job}-with-packages"
 
 
-def run_again(arguments: list[str]) -> int:
+def resubmit(arguments: list[str]) -> int:
     """Run `raycons ARGUMENTS` in this directory as a job with its packages; returns the exit code.
 
     Stopping the job of this process also stops the new one.
@@ -79,9 +79,11 @@ def run_again(arguments: list[str]) -> int:
 
     client = JobSubmissionClient()  # of the cluster that runs this job
     job = client.submit_job(
-        entrypoint=command(*arguments),
+        entrypoint=job_command(*arguments),
         runtime_env=runtime_env() | {"working_dir": "."},
-        submission_id=worker_of(json.loads(os.environ[IN_A_JOB])["metadata"]["job_submission_id"]),
+        submission_id=resubmitted_job_id(
+            json.loads(os.environ[JOB_CONFIG_VARIABLE])["metadata"]["job_submission_id"]
+        ),
     )
     signal.signal(signal.SIGTERM, lambda *_: client.stop_job(job))
     click.echo(

@@ -22,12 +22,12 @@ from typing import Any, cast
 import msgspec
 import ray
 
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.bench.scratch import scratch_directory
-from raycons.bench.workload import Load, closed_loop
+from raycons.bench.workload import ClosedLoopResult, closed_loop
 from raycons.system.disks import sync_data
 
-PIPELINE = 4  # frames in flight to each follower
+MAX_IN_FLIGHT = 4  # frames in flight to each follower
 HEADER_BYTES = 4
 KEYS = 1000
 
@@ -35,10 +35,10 @@ _encode = msgspec.msgpack.encode
 _decode = msgspec.msgpack.decode
 
 
-class Framed(asyncio.Protocol):
+class FramedConnection(asyncio.Protocol):
     """A connection with length-prefixed msgpack frames; calls `receive(connection, message)`."""
 
-    def __init__(self, receive: Callable[[Framed, Any], None]) -> None:
+    def __init__(self, receive: Callable[[FramedConnection, Any], None]) -> None:
         self._receive = receive
         self._buffer = bytearray()
         self._transport: asyncio.Transport | None = None
@@ -73,14 +73,16 @@ class Framed(asyncio.Protocol):
             self._transport.close()
 
 
-async def _listen(receive: Callable[[Framed, Any], None]) -> tuple[asyncio.Server, int]:
-    server = await asyncio.get_running_loop().create_server(lambda: Framed(receive), "127.0.0.1", 0)
+async def _listen(receive: Callable[[FramedConnection, Any], None]) -> tuple[asyncio.Server, int]:
+    server = await asyncio.get_running_loop().create_server(
+        lambda: FramedConnection(receive), "127.0.0.1", 0
+    )
     return server, server.sockets[0].getsockname()[1]
 
 
-async def _dial(port: int, receive: Callable[[Framed, Any], None]) -> Framed:
+async def _dial(port: int, receive: Callable[[FramedConnection, Any], None]) -> FramedConnection:
     loop = asyncio.get_running_loop()
-    _, framed = await loop.create_connection(lambda: Framed(receive), "127.0.0.1", port)
+    _, framed = await loop.create_connection(lambda: FramedConnection(receive), "127.0.0.1", port)
     return framed
 
 
@@ -98,11 +100,11 @@ class Follower:
     async def start(self, path: str) -> int:
         """Open the file at `path` and listen; returns the port."""
         self._file = _open_log(path)
-        self._unsynced: list[tuple[Framed, int]] = []
+        self._unsynced: list[tuple[FramedConnection, int]] = []
         self._server, port = await _listen(self._append)
         return port
 
-    def _append(self, leader: Framed, message: Any) -> None:
+    def _append(self, leader: FramedConnection, message: Any) -> None:
         first, entries = message
         os.write(self._file, _encode(entries))
         self._unsynced.append((leader, first + len(entries)))
@@ -123,7 +125,7 @@ class Leader:
     async def start(self, path: str, follower_ports: list[int]) -> int:
         """Open the file at `path`, connect to the followers and listen; returns the port."""
         self._file = _open_log(path)
-        self._log: list[tuple[Framed, int, bytes, bytes]] = []
+        self._log: list[tuple[FramedConnection, int, bytes, bytes]] = []
         self._state: dict[bytes, bytes] = {}
         self._committed = 0
         self._sync_is_due = False
@@ -132,13 +134,13 @@ class Leader:
         self._sent = [0] * members
         self._flying = [0] * members
         self._followers = {
-            member: await _dial(port, self._acknowledged(member))
+            member: await _dial(port, self._ack_handler(member))
             for member, port in enumerate(follower_ports, start=1)
         }
         self._server, port = await _listen(self._propose)
         return port
 
-    def _propose(self, client: Framed, operations: Any) -> None:
+    def _propose(self, client: FramedConnection, operations: Any) -> None:
         if min(self._durable) == len(self._log):  # no member needs any of it again
             self._log.clear()
             self._committed, members = 0, len(self._durable)
@@ -160,14 +162,14 @@ class Leader:
 
     def _replicate(self, member: int) -> None:
         first, end = self._sent[member], len(self._log)
-        if first < end and self._flying[member] < PIPELINE:
+        if first < end and self._flying[member] < MAX_IN_FLIGHT:
             entries = [(k, v) for _, _, k, v in self._log[first:end]]
             self._followers[member].send((first, entries))
             self._sent[member] = end
             self._flying[member] += 1
 
-    def _acknowledged(self, member: int) -> Callable[[Framed, Any], None]:
-        def receive(_: Framed, message: Any) -> None:
+    def _ack_handler(self, member: int) -> Callable[[FramedConnection, Any], None]:
+        def receive(_: FramedConnection, message: Any) -> None:
             self._durable[member], frames = message
             self._flying[member] -= frames
             self._commit()
@@ -177,7 +179,7 @@ class Leader:
 
     def _commit(self) -> None:
         majority = sorted(self._durable)[(len(self._durable) - 1) // 2]
-        answers: dict[Framed, list[int]] = {}
+        answers: dict[FramedConnection, list[int]] = {}
         while self._committed < majority:
             client, request, key, value = self._log[self._committed]
             self._state[key] = value
@@ -188,10 +190,10 @@ class Leader:
 
 
 @contextlib.asynccontextmanager
-async def trio() -> AsyncIterator[int]:
+async def three_replicas() -> AsyncIterator[int]:
     """Start a leader and two followers as Ray actors; yields the leader's port."""
-    follower_actor: Any = ray.remote(**here())(Follower)
-    leader_actor: Any = ray.remote(**here())(Leader)
+    follower_actor: Any = ray.remote(**on_this_node())(Follower)
+    leader_actor: Any = ray.remote(**on_this_node())(Leader)
     actors: list[Any] = []
     with scratch_directory("bound") as folder:
         try:
@@ -223,7 +225,7 @@ class Writer:
     async def connect(self, port: int) -> None:
         """Connect to the leader at `port`."""
         self._loop = asyncio.get_running_loop()
-        self._leader = await _dial(port, self._answered)
+        self._leader = await _dial(port, self._on_reply)
 
     def put(self, key: bytes, value: bytes) -> asyncio.Future[None]:
         """Write; the future ends when a majority has the write on disk."""
@@ -242,14 +244,14 @@ class Writer:
         self._leader.send(self._outgoing)
         self._outgoing.clear()
 
-    def _answered(self, _: Framed, requests: Any) -> None:
+    def _on_reply(self, _: FramedConnection, requests: Any) -> None:
         for request in requests:
             self._waiting.pop(request).set_result(None)
 
 
 async def measure(
     port: int, *, clients: int, seconds: float, value_bytes: int, warm_up_s: float = 0.5
-) -> Load:
+) -> ClosedLoopResult:
     """Load the leader at `port`."""
     writer = Writer()
     await writer.connect(port)

@@ -26,13 +26,15 @@ from raycons.transport.contract import Address, PeerId
 
 # The work of one process with the given number of clients. The context yields a list, and fills it
 # with the results before it ends. Processes get the function by name, so define it in a module.
-Part = Callable[[AsyncCluster, int], AbstractAsyncContextManager[list[Any]]]
+Workload = Callable[[AsyncCluster, int], AbstractAsyncContextManager[list[Any]]]
 
-STARTING = 5  # processes at a time: with more, a busy host misses the deadline for authentication
-END_S = 10.0  # for a process to end
+MAX_CONCURRENT_STARTS = (
+    5  # processes at a time: with more, a busy host misses the deadline for authentication
+)
+EXIT_TIMEOUT_S = 10.0  # for a process to end
 
 
-class _Way(NamedTuple):
+class _ConnectionInfo(NamedTuple):
     """The data with which a process connects to the cluster without Ray."""
 
     charter: ClusterSpec
@@ -41,8 +43,8 @@ class _Way(NamedTuple):
 
 
 @asynccontextmanager
-async def crowd(
-    cluster: AsyncCluster, part: Part, *, clients: int, processes: int
+async def client_processes(
+    cluster: AsyncCluster, part: Workload, *, clients: int, processes: int
 ) -> AsyncIterator[list[Any]]:
     """Run `part` in each process during the context; then the list holds the results of all.
 
@@ -50,7 +52,7 @@ async def crowd(
     """
     if cluster.charter.settings.transport != "tcp":
         raise BadArgument("processes without Ray connect over TCP: leave out --transport actor")
-    way = _Way(cluster.charter, cluster.client.members, cluster.client.settings)
+    way = _ConnectionInfo(cluster.charter, cluster.client.members, cluster.client.settings)
     context = get_context("forkserver")
     context.set_forkserver_preload([__name__])
     pipes, running = [], []
@@ -59,28 +61,30 @@ async def crowd(
         for number in range(processes):
             share = clients // processes + (number < clients % processes)
             ours, theirs = context.Pipe()
-            process = context.Process(target=_process, args=(theirs, way, part, share), daemon=True)
+            process = context.Process(
+                target=_process_main, args=(theirs, way, part, share), daemon=True
+            )
             process.start()
             theirs.close()
             pipes.append(ours)
             running.append(process)
-            if number >= STARTING:
-                await _heard(pipes[number - STARTING])
-        for pipe in pipes[-STARTING:]:
-            await _heard(pipe)
+            if number >= MAX_CONCURRENT_STARTS:
+                await _receive(pipes[number - MAX_CONCURRENT_STARTS])
+        for pipe in pipes[-MAX_CONCURRENT_STARTS:]:
+            await _receive(pipe)
         yield results
         for pipe in pipes:
             pipe.send(None)
         for pipe in pipes:
-            results += await _heard(pipe)
+            results += await _receive(pipe)
     finally:
         for process in running:
             process.kill()
         for process in running:
-            await asyncio.to_thread(process.join, END_S)
+            await asyncio.to_thread(process.join, EXIT_TIMEOUT_S)
 
 
-async def _heard(pipe: Connection) -> Any:
+async def _receive(pipe: Connection) -> Any:
     try:
         return await asyncio.to_thread(pipe.recv)
     except EOFError:
@@ -90,11 +94,13 @@ async def _heard(pipe: Connection) -> Any:
         ) from None
 
 
-def _process(pipe: Connection, way: _Way, part: Part, clients: int) -> None:
-    uvloop.run(_take_part(pipe, way, part, clients))
+def _process_main(pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int) -> None:
+    uvloop.run(_run_workload(pipe, way, part, clients))
 
 
-async def _take_part(pipe: Connection, way: _Way, part: Part, clients: int) -> None:
+async def _run_workload(
+    pipe: Connection, way: _ConnectionInfo, part: Workload, clients: int
+) -> None:
     async with AsyncCluster(way.charter, await reopen_client(*way)) as cluster:
         async with part(cluster, clients) as results:
             pipe.send(None)

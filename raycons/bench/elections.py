@@ -13,11 +13,11 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from raycons.bench.suite.environment import observe
-from raycons.bench.suite.plan import Plan, Planned
-from raycons.bench.suite.records import Case, Records, Result, Round, Samples
-from raycons.bench.suite.runner import SIMULATED, begin, utc_now
-from raycons.simulation.elections import GIVEN_UP_AFTER_S, Timeouts, times_without_leader
+from raycons.bench.suite.environment import describe_environment
+from raycons.bench.suite.plan import Plan, PlannedCase
+from raycons.bench.suite.records import Case, Result, ResultStore, Round, Samples
+from raycons.bench.suite.runner import SIMULATED, begin_suite, utc_now
+from raycons.simulation.elections import TRIAL_TIMEOUT_S, Timeouts, times_without_leader
 
 RAYCONS = "raycons, Raft"
 PAPER = "Raft paper"
@@ -87,7 +87,7 @@ class ElectionsReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def elections_report(
     trials: int,
-    records: Records | None = None,
+    records: ResultStore | None = None,
     progress: Callable[[int], None] = lambda done: None,
 ) -> ElectionsReport:
     """Simulate every series with `trials` trials, with and without pre-vote.
@@ -102,7 +102,7 @@ def elections_report(
         BadArgument: `records` cannot be written, or holds something else or another number of
             trials.
     """
-    kept = None if records is None else _Kept(records, trials)
+    kept = None if records is None else _SavedSeries(records, trials)
     done = 0
 
     def measure(series: Series, pre_vote: bool) -> Times:
@@ -131,7 +131,7 @@ def elections_report(
             )
             for series in FIGURE_16
         ),
-        given_up_after_ms=GIVEN_UP_AFTER_S * 1e3,
+        given_up_after_ms=TRIAL_TIMEOUT_S * 1e3,
     )
 
 
@@ -157,7 +157,7 @@ def sum_up(samples: Samples) -> Times:
     )
 
 
-class SimulatedCase(Planned, frozen=True, kw_only=True):
+class SimulatedCase(PlannedCase, frozen=True, kw_only=True):
     """A series, with or without pre-vote."""
 
     trials: int  # in each round
@@ -168,29 +168,31 @@ class SimulatedCase(Planned, frozen=True, kw_only=True):
         return {"trials": self.trials}
 
 
-class _Kept:
+class _SavedSeries:
     """The saved series in a suite's directory."""
 
-    def __init__(self, records: Records, trials: int) -> None:
+    def __init__(self, records: ResultStore, trials: int) -> None:
         self._records = records
-        cases: list[Planned] = []
+        cases: list[PlannedCase] = []
         for series in FIGURE_16:
             count = series.trials(trials)
             cases.append(SimulatedCase(case=case_of(series, pre_vote=False), trials=count))
             if series.published:
-                cases.append(Planned(case=case_of(series, pre_vote=False, subject=PAPER)))
+                cases.append(PlannedCase(case=case_of(series, pre_vote=False, subject=PAPER)))
             cases.append(SimulatedCase(case=case_of(series, pre_vote=True), trials=count))
         held = records.suite()  # its profile does not matter
         profile = SIMULATED if held is None else held.profile
         # The simulation needs only this host, but a suite to extend may come from several.
-        environment = observe(1 if held is None else held.environment.machines)
-        suite = begin(records, Plan(profile=profile, cases=tuple(cases), rounds=1), environment)
+        environment = describe_environment(1 if held is None else held.environment.machines)
+        suite = begin_suite(
+            records, Plan(profile=profile, cases=tuple(cases), rounds=1), environment
+        )
         self._started = datetime.datetime.fromisoformat(suite.started)
         for series in FIGURE_16:
             if series.published:
                 case = case_of(series, pre_vote=False, subject=PAPER)
                 published = Round(at_s=0.0, figures=series.published)
-                records.keep(Result(case=case, rounds=(published,)))
+                records.save(Result(case=case, rounds=(published,)))
 
     def rounds(self, series: Series, pre_vote: bool) -> int:
         """The number of saved rounds."""
@@ -205,7 +207,7 @@ class _Kept:
         taken = Round(at_s=round(at_s, 3), figures=times.figures())
         rounds = (*(held.rounds if held is not None else ()), taken)
         settings = {"trials": len(samples)}
-        self._records.keep(Result(case=case, settings=settings, rounds=rounds), samples)
+        self._records.save(Result(case=case, settings=settings, rounds=rounds), samples)
 
 
 def case_of(series: Series, pre_vote: bool, subject: str = RAYCONS) -> Case:

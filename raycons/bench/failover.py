@@ -24,8 +24,8 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from raycons.bench.faults import FaultsOnServer
-from raycons.bench.phases import Interruption, Phases, phases
+from raycons.bench.faults import LeaderFaultInjector
+from raycons.bench.phases import Interruption, Phases, split_into_phases
 from raycons.chaos.faults import Fault
 from raycons.cluster.status import ClusterStatus
 from raycons.errors import ClusterError, RayconsError
@@ -40,7 +40,7 @@ TRIAL_TIMEOUT_S = 60.0
 SETTLE_S = 0.5  # how long the client writes before each fault
 
 
-class Recovery:
+class RecoveryTimer:
     """Waits for the first acknowledgement of a write that began after a fault."""
 
     def __init__(self, clock: Clock = boottime) -> None:
@@ -76,9 +76,9 @@ class Recovery:
 
 
 class Writer:
-    """Begins a write every millisecond, and reports acknowledgements to a `Recovery`."""
+    """Begins a write every millisecond, and reports acknowledgements to a `RecoveryTimer`."""
 
-    def __init__(self, write: Write, recovery: Recovery, clock: Clock = boottime) -> None:
+    def __init__(self, write: Write, recovery: RecoveryTimer, clock: Clock = boottime) -> None:
         self._write = write
         self._recovery = recovery
         self._clock = clock
@@ -91,7 +91,7 @@ class Writer:
         try:
             while True:
                 if len(self._unanswered) < MAX_UNANSWERED:
-                    task = asyncio.create_task(self._one(self.issued))
+                    task = asyncio.create_task(self._write_once(self.issued))
                     self._unanswered.add(task)
                     task.add_done_callback(self._unanswered.discard)
                     self.issued += 1
@@ -101,7 +101,7 @@ class Writer:
                 task.cancel()
             await asyncio.gather(*self._unanswered, return_exceptions=True)
 
-    async def _one(self, number: int) -> None:
+    async def _write_once(self, number: int) -> None:
         issued = self._clock()
         try:
             await self._write(number)
@@ -139,9 +139,9 @@ class Trial(NamedTuple):
     restless: bool  # whether the serving member changed before the fault
 
 
-async def trials(
+async def run_trials(
     write: Write,
-    faults: FaultsOnServer,
+    faults: LeaderFaultInjector,
     *,
     count: int,
     progress: Callable[[int], None] = lambda done: None,
@@ -158,28 +158,34 @@ async def trials(
         ClusterError: service or a replica did not return; or the same member still serves, so the
             fault had no effect.
     """
-    recovery = Recovery()
+    recovery = RecoveryTimer()
     writer = Writer(write, recovery)
     writing = asyncio.create_task(writer.run())
     done: list[Trial] = []
     try:
         for trial in range(count):
-            settling = await faults.ready()
+            settling = await faults.wait_until_ready()
             await asyncio.sleep(SETTLE_S)
-            before = await faults.ready()
+            before = await faults.wait_until_ready()
             injected = faults.make(before)
             try:
                 interruption = await recovery.after(injected)
             finally:
-                await injected.lift()
-            parts = phases(interruption, before.server, await faults.status())
-            after = await faults.whole()
-            if _served(after) == _served(before):
+                await injected.heal()
+            parts = split_into_phases(interruption, before.server, await faults.status())
+            after = await faults.wait_until_healthy()
+            if _server_and_term(after) == _server_and_term(before):
                 raise ClusterError(
                     f"trial {trial + 1}: replica {before.server} served before the fault"
                     f"{f', in term {before.term},' if before.term else ''} and still does"
                 )
-            done.append(Trial(interruption.seconds, parts, _served(settling) != _served(before)))
+            done.append(
+                Trial(
+                    interruption.seconds,
+                    parts,
+                    _server_and_term(settling) != _server_and_term(before),
+                )
+            )
             progress(trial + 1)
     finally:
         writing.cancel()
@@ -187,5 +193,5 @@ async def trials(
     return done
 
 
-def _served(status: ClusterStatus) -> tuple[int, int]:
+def _server_and_term(status: ClusterStatus) -> tuple[int, int]:
     return status.server, status.term

@@ -23,14 +23,14 @@ import ray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.chaos.proofs import Proof
 from raycons.member.clock import boottime
 
 LOCK = "handover"
 KEY = "handover/holder"
 HELD_S = 0.2  # before the kill
-READY_S = 60.0
+READY_TIMEOUT_S = 60.0
 
 
 class Acquired(NamedTuple):
@@ -40,7 +40,7 @@ class Acquired(NamedTuple):
     at: float  # by `boottime`
 
 
-class Contender:
+class LockWaiter:
     """A process that waits for the lock, and then writes its token until it is killed."""
 
     def __init__(self, name: str) -> None:
@@ -53,17 +53,17 @@ class Contender:
         self._lock.acquire()
         at = boottime()
         token = str(self._lock.token).encode()
-        threading.Thread(target=self._show, args=(token,), daemon=True).start()
+        threading.Thread(target=self._write_token_forever, args=(token,), daemon=True).start()
         return Acquired(os.getpid(), at)
 
-    def _show(self, token: bytes) -> None:
+    def _write_token_forever(self, token: bytes) -> None:
         while True:
             self._kv.put(KEY, token)
 
 
-async def handovers(cluster: AsyncCluster, kills: int) -> list[float]:
+async def measure_handovers(cluster: AsyncCluster, kills: int) -> list[float]:
     """Kill this many holders, one by one; returns the duration of each handover in seconds."""
-    async with _contenders(cluster, kills + 1) as waiting:
+    async with _start_waiters(cluster, kills + 1) as waiting:
         holder = await waiting[0]
         took = []
         for following in waiting[1:]:
@@ -76,15 +76,15 @@ async def handovers(cluster: AsyncCluster, kills: int) -> list[float]:
 
 
 @asynccontextmanager
-async def _contenders(cluster: AsyncCluster, number: int) -> AsyncIterator[list[Any]]:
+async def _start_waiters(cluster: AsyncCluster, number: int) -> AsyncIterator[list[Any]]:
     """The waiting calls, in the order in which they will get the lock."""
-    kind: Any = ray.remote(max_restarts=0, **here())(Contender)
+    kind: Any = ray.remote(max_restarts=0, **on_this_node())(LockWaiter)
     actors = [kind.remote(cluster.name) for _ in range(number)]
     calls: list[Any] = []
     try:
         for actor in actors:
             calls.append(actor.hold.remote())
-            async with asyncio.timeout(READY_S):
+            async with asyncio.timeout(READY_TIMEOUT_S):
                 while len(await cluster.lock(LOCK).claimants()) < len(calls):  # noqa: ASYNC110
                     await asyncio.sleep(0.02)
         yield calls
@@ -93,7 +93,7 @@ async def _contenders(cluster: AsyncCluster, number: int) -> AsyncIterator[list[
             ray.kill(actor)
 
 
-async def never_two_holders(cluster: AsyncCluster, after: int) -> Proof:
+async def check_mutual_exclusion(cluster: AsyncCluster, after: int) -> Proof:
     """Prove that since revision `after`, no holder wrote after the next one had begun to write."""
     last = await cluster.kv().get_entry(KEY)
     tokens = []
@@ -101,13 +101,13 @@ async def never_two_holders(cluster: AsyncCluster, after: int) -> Proof:
         tokens.append(int(change.value or b"0"))
         if last is None or change.revision >= last.mod_revision:
             break  # a holder that Ray has not ended yet may continue to write
-    return judge(tokens)
+    return check_tokens(tokens)
 
 
-def judge(tokens: Sequence[int]) -> Proof:
+def check_tokens(tokens: Sequence[int]) -> Proof:
     """Check the tokens, in the order in which they were written.
 
-    >>> judge([7, 7, 9, 9]).holds, judge([7, 9, 7]).holds
+    >>> check_tokens([7, 7, 9, 9]).holds, check_tokens([7, 9, 7]).holds
     (True, False)
     """
     claim = "a lock never had two holders"

@@ -12,24 +12,24 @@ from typing import Any
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.bench.client_processes import Part, crowd
-from raycons.bench.options import Crowd
+from raycons.bench.client_processes import Workload, client_processes
+from raycons.bench.options import BackgroundLoad
 from raycons.bench.runs import Progress, Spread, spread, write_load
-from raycons.bench.workload import Load
+from raycons.bench.workload import ClosedLoopResult
 
 LOCK = "bench/crowd"
 POLL_S = 0.2
 SETTLE_S = 1.0  # after the crowd is ready
 
 
-class BystanderReport(msgspec.Struct, frozen=True, kw_only=True):
+class InterferenceReport(msgspec.Struct, frozen=True, kw_only=True):
     """The speed of writes with a crowd of other clients, measured in turns with and without it.
 
     A ratio compares a round with the crowd to the mean of the rounds before and after it. Each
     figure is the median of the rounds, with its range.
     """
 
-    crowd: Crowd
+    crowd: BackgroundLoad
     throughput_ratio: Spread
     p50_ratio: Spread
     writes_per_second: Spread  # with the crowd
@@ -46,9 +46,9 @@ class BystanderReport(msgspec.Struct, frozen=True, kw_only=True):
     transport: str
 
 
-async def bystander_report(
+async def interference_report(
     cluster: AsyncCluster,
-    kind: Crowd,
+    kind: BackgroundLoad,
     *,
     members: int,
     processes: int,
@@ -57,10 +57,10 @@ async def bystander_report(
     value_bytes: int,
     rounds: int,
     progress: Progress,
-) -> BystanderReport:
+) -> InterferenceReport:
     """Measure writes with and without the crowd."""
 
-    async def write() -> Load:
+    async def write() -> ClosedLoopResult:
         return await write_load(cluster, clients=clients, seconds=seconds, value_bytes=value_bytes)
 
     alone = [await write()]
@@ -68,17 +68,17 @@ async def bystander_report(
     for number in range(rounds):
         async with (
             cluster.lock(LOCK),  # so that no client in the crowd gets it
-            crowd(cluster, PARTS[kind], clients=members, processes=processes),
+            client_processes(cluster, WORKLOADS[kind], clients=members, processes=processes),
         ):
             if kind == "waiters":
-                await _queued(cluster, members)
+                await _wait_until_queued(cluster, members)
             await asyncio.sleep(SETTLE_S)
             beside.append(await write())
         await asyncio.sleep(SETTLE_S)
         alone.append(await write())
         progress(number + 1)
     status = await cluster.status()
-    return BystanderReport(
+    return InterferenceReport(
         crowd=kind,
         throughput_ratio=_ratio(
             (one.operations_per_second for one in beside),
@@ -112,7 +112,7 @@ def _ratio(beside: Iterable[float], alone: Iterable[float]) -> Spread:
     return spread([one / mean for one, mean in zip(beside, means, strict=True)])
 
 
-async def _queued(cluster: AsyncCluster, waiters: int) -> None:
+async def _wait_until_queued(cluster: AsyncCluster, waiters: int) -> None:
     while len(await cluster.lock(LOCK).claimants()) <= waiters:  # noqa: ASYNC110
         await asyncio.sleep(POLL_S)
 
@@ -122,7 +122,7 @@ async def _queued(cluster: AsyncCluster, waiters: int) -> None:
 
 @asynccontextmanager
 async def _wait_for_lock(cluster: AsyncCluster, number: int) -> AsyncIterator[list[Any]]:
-    async with _running(cluster.lock(LOCK).acquire() for _ in range(number)):
+    async with _run_in_background(cluster.lock(LOCK).acquire() for _ in range(number)):
         yield []
 
 
@@ -139,12 +139,12 @@ async def _watch_keys(cluster: AsyncCluster, number: int) -> AsyncIterator[list[
     kv = cluster.kv()
     watches = [kv.watch(key=f"bench/crowd/{os.getpid()}/{each}") for each in range(number)]
     await asyncio.gather(*(watch.begin() for watch in watches))
-    async with _running(watch.fetch() for watch in watches):
+    async with _run_in_background(watch.fetch() for watch in watches):
         yield []
 
 
 @asynccontextmanager
-async def _running(waits: Iterable[Coroutine[Any, Any, Any]]) -> AsyncIterator[None]:
+async def _run_in_background(waits: Iterable[Coroutine[Any, Any, Any]]) -> AsyncIterator[None]:
     tasks = [asyncio.create_task(wait) for wait in waits]
     yield
     for task in tasks:
@@ -152,7 +152,7 @@ async def _running(waits: Iterable[Coroutine[Any, Any, Any]]) -> AsyncIterator[N
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-PARTS: dict[Crowd, Part] = {
+WORKLOADS: dict[BackgroundLoad, Workload] = {
     "waiters": _wait_for_lock,
     "leases": _hold_leases,
     "watches": _watch_keys,

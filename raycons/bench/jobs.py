@@ -18,31 +18,41 @@ import msgspec
 import ray
 from ray.job_submission import JobDetails, JobSubmissionClient
 
-from raycons.bench.bare_hosts import IN_A_JOB, PACKAGE, command, with_raycons, worker_of
+from raycons.bench.bare_hosts import (
+    JOB_CONFIG_VARIABLE,
+    PACKAGE,
+    job_command,
+    resubmitted_job_id,
+    with_raycons,
+)
 from raycons.bench.suite.environment import REVISION, revision
-from raycons.bench.suite.records import SUITE, Records, Suite
+from raycons.bench.suite.records import SUITE, ResultStore, Suite
 from raycons.cluster.runtime.connecting import explain_refusal, join_or_start_ray
 from raycons.cluster.runtime.heads import accepts_connections
 from raycons.errors import BadArgument, ClusterError
 from raycons.member.monitoring.logs import ray_log_directory
 
 RESULTS = "raycons-suites"  # in Ray's log directory, with a directory for each job
-PARTS = (SUITE, "results/*.json", "samples/*.npz")  # the files in it, as `Records` writes them
+RESULT_FILES = (
+    SUITE,
+    "results/*.json",
+    "samples/*.npz",
+)  # the files in it, as `ResultStore` writes them
 
-LOOK_S = 1.0
-ANSWER_S = 30.0  # for each answer of a dashboard; Ray's client has no timeout
-PATIENCE_S = 60.0  # how long a dashboard may stay silent
+POLL_INTERVAL_S = 1.0
+ANSWER_TIMEOUT_S = 30.0  # for each answer of a dashboard; Ray's client has no timeout
+MAX_SILENCE_S = 60.0  # how long a dashboard may stay silent
 READ_TIMEOUT_S = 300
 
 Log = Callable[[str], None]  # called with new output of the job
 
 
 def results_directory() -> Path:
-    """The directory for the results of a suite that runs as a job; `bring_home` copies them.
+    """The directory for the results of a suite that runs as a job; `download_results` copies them.
 
     Raises BadArgument if this process is not a job's command, and ClusterError if Ray refuses it.
     """
-    if IN_A_JOB not in os.environ:
+    if JOB_CONFIG_VARIABLE not in os.environ:
         raise BadArgument("a suite needs a directory for its results: --out DIR, but in a Ray job")
     join_or_start_ray()
     logs = ray_log_directory()
@@ -78,7 +88,7 @@ class Dashboard(JobSubmissionClient):
         return content
 
     def _do_request(self, *request: Any, **options: Any) -> Any:
-        return super()._do_request(*request, timeout=ANSWER_S, **options)
+        return super()._do_request(*request, timeout=ANSWER_TIMEOUT_S, **options)
 
     def _get(self, place: str, **query: str | int | list[str]) -> Any:
         try:
@@ -86,11 +96,11 @@ class Dashboard(JobSubmissionClient):
             if reply.status_code != 200:
                 self._raise_error(reply)
         except (OSError, RuntimeError) as error:
-            raise _not_now(_first_line(error)) from error
+            raise _fetch_error(_first_line(error)) from error
         return reply
 
 
-def reach(address: str) -> Dashboard:
+def connect_dashboard(address: str) -> Dashboard:
     """Connect to the dashboard at an address such as http://HEAD:8265.
 
     Raises BadArgument for an invalid address, and ClusterError if no Ray answers there or if it
@@ -121,14 +131,14 @@ def reach(address: str) -> Dashboard:
         raise ClusterError(f"{absent} ({_first_line(error)})") from error
 
 
-def begin(dashboard: Dashboard, profile: str) -> str:
+def submit_suite(dashboard: Dashboard, profile: str) -> str:
     """Submit a suite, with this copy of raycons and its packages; returns the job's id.
 
     Raises ClusterError if the cluster refuses the job.
     """
     environment = with_raycons()
     environment["env_vars"] |= {REVISION: revision(PACKAGE)}
-    suite = command("bench", "suite", "--profile", profile)
+    suite = job_command("bench", "suite", "--profile", profile)
     try:
         return dashboard.submit_job(entrypoint=suite, runtime_env=environment)
     except (OSError, RuntimeError) as error:
@@ -138,7 +148,7 @@ def begin(dashboard: Dashboard, profile: str) -> str:
         ) from error
 
 
-def follow(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
+def wait_for_job(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
     """Wait for the end of a job.
 
     Raises BadArgument if there is no such job, and ClusterError if the dashboard stops answering.
@@ -151,9 +161,9 @@ def follow(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
         except (OSError, RuntimeError) as error:
             if "status code 404" in str(error):
                 raise BadArgument(f"no job {job!r} at {dashboard.get_address()}") from error
-            if time.monotonic() - heard_at > PATIENCE_S:
+            if time.monotonic() - heard_at > MAX_SILENCE_S:
                 raise ClusterError(
-                    f"{dashboard.get_address()} has not answered for {PATIENCE_S:.0f} s; if the "
+                    f"{dashboard.get_address()} has not answered for {MAX_SILENCE_S:.0f} s; if the "
                     f"head still runs, `raycons bench submit --job {job}` goes on to follow the job"
                 ) from error
         else:
@@ -162,10 +172,10 @@ def follow(dashboard: Dashboard, job: str, show: Log) -> JobDetails:
             seen = len(log)
             if details.status.is_terminal():
                 return details
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
-def bring_home(dashboard: Dashboard, details: JobDetails, directory: Path) -> bool:
+def download_results(dashboard: Dashboard, details: JobDetails, directory: Path) -> bool:
     """Copy a job's results into `directory`; returns whether there were any.
 
     Raises BadArgument if the directory holds another suite or cannot be written, or if another
@@ -173,25 +183,25 @@ def bring_home(dashboard: Dashboard, details: JobDetails, directory: Path) -> bo
     """
     # If the job lacked packages, it never joined Ray, and a second job ran the command.
     if details.driver_info is None:
-        details = _worker_of(dashboard, details) or details
+        details = _resubmitted_job(dashboard, details) or details
     driver = details.driver_info
     if driver is None:
         return False
     place = PurePosixPath(RESULTS, driver.id)
-    node = _holder(dashboard, driver.node_ip_address, place)
+    node = _node_with_results(dashboard, driver.node_ip_address, place)
     if node is None:
         return False
-    for part in PARTS:
+    for part in RESULT_FILES:
         for name in dashboard.files(node, str(place / part)):
             content = dashboard.read(node, name)
             if part == SUITE:
-                _check_same(directory, _suite(content, details))
+                _check_same(directory, _decode_suite(content, details))
             file = directory / PurePosixPath(part).parent / PurePosixPath(name).name
             _write(file, content)
     return (directory / SUITE).exists()
 
 
-def _holder(dashboard: Dashboard, address: str, place: PurePosixPath) -> str | None:
+def _node_with_results(dashboard: Dashboard, address: str, place: PurePosixPath) -> str | None:
     """The node at this address that has a job's suite; None if no suite has begun.
 
     If a host has several nodes, a job may join any of them, but Ray only reports the one that
@@ -199,13 +209,13 @@ def _holder(dashboard: Dashboard, address: str, place: PurePosixPath) -> str | N
     """
     nodes = dashboard.nodes(address)
     if not nodes:
-        raise _not_now(f"no Ray runs any more at {address}, where the job ran.")
+        raise _fetch_error(f"no Ray runs any more at {address}, where the job ran.")
     return next((node for node in nodes if dashboard.files(node, str(place / SUITE))), None)
 
 
-def _worker_of(dashboard: Dashboard, details: JobDetails) -> JobDetails | None:
+def _resubmitted_job(dashboard: Dashboard, details: JobDetails) -> JobDetails | None:
     try:
-        return dashboard.get_job_info(worker_of(details.submission_id or ""))
+        return dashboard.get_job_info(resubmitted_job_id(details.submission_id or ""))
     except RuntimeError:
         return None  # the job has not submitted another one
 
@@ -220,7 +230,7 @@ def _write(file: Path, content: bytes) -> None:
         ) from error
 
 
-def _suite(content: bytes, details: JobDetails) -> Suite:
+def _decode_suite(content: bytes, details: JobDetails) -> Suite:
     try:
         return msgspec.json.decode(content, type=Suite)
     except msgspec.MsgspecError as error:
@@ -231,12 +241,12 @@ def _suite(content: bytes, details: JobDetails) -> Suite:
 
 
 def _check_same(directory: Path, suite: Suite) -> None:
-    held = Records(directory).suite()
+    held = ResultStore(directory).suite()
     if held is not None and held.started != suite.started:
         raise BadArgument(f"{directory} holds another suite: name a new directory")
 
 
-def _not_now(reason: str) -> ClusterError:
+def _fetch_error(reason: str) -> ClusterError:
     return ClusterError(
         f"the results of the job cannot be fetched now: {reason} Once its node answers, repeat "
         "the command with --job"

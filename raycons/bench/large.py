@@ -14,19 +14,19 @@ import ray
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.bench.placement import here
-from raycons.bench.runs import Progress, writes
+from raycons.bench.placement import on_this_node
+from raycons.bench.runs import Progress, write_operation
 from raycons.errors import BadArgument
 from raycons.member.clock import boottime
 
 REQUESTS = 5
 VALUE_BYTES = 64
-PUTS_AT_ONCE = 500  # of the transactions that store the keys
+PUTS_PER_TRANSACTION = 500  # of the transactions that store the keys
 LOADERS = 4
 TIMEOUT_S = 600.0
 
 
-class Beside(msgspec.Struct, frozen=True):
+class ConcurrentWrites(msgspec.Struct, frozen=True):
     """A request, and the writes that overlapped it, or the members' work for it afterwards."""
 
     request: str
@@ -47,7 +47,7 @@ class Writer:
 
     async def begin(self, name: str) -> None:
         """Write until the actor ends."""
-        write = writes(await aio.connect(name), VALUE_BYTES)
+        write = write_operation(await aio.connect(name), VALUE_BYTES)
 
         async def go_on() -> None:
             for number in itertools.count():
@@ -70,9 +70,9 @@ class Writer:
 
 async def large_report(
     cluster: AsyncCluster, *, keys: int, puts: int, progress: Progress
-) -> list[Beside]:
+) -> list[ConcurrentWrites]:
     """Store so many keys, and measure each request; they are deleted again."""
-    kv, prefix, firsts = cluster.kv(), "k/", iter(range(0, keys, PUTS_AT_ONCE))
+    kv, prefix, firsts = cluster.kv(), "k/", iter(range(0, keys, PUTS_PER_TRANSACTION))
     for taken in (prefix, "t/"):  # with longer keys, the transaction would exceed its limit
         if await kv.range(prefix=taken, limit=1, counted=False):
             raise BadArgument(
@@ -84,7 +84,9 @@ async def large_report(
 
     async def load() -> None:
         for first in firsts:
-            await transaction(prefix, range(first, min(first + PUTS_AT_ONCE, keys))).commit()
+            await transaction(
+                prefix, range(first, min(first + PUTS_PER_TRANSACTION, keys))
+            ).commit()
 
     async def pages() -> None:
         for _ in range(100):
@@ -103,9 +105,9 @@ async def large_report(
         f"a transaction of {puts:,} puts": (lambda: long.commit(timeout=TIMEOUT_S), puts / 1e4),
         f"delete_range of {keys:,} keys": (lambda: kv.delete_range(prefix=prefix), 2 * keys / 1e6),
     }
-    kind: Any = ray.remote(**here())(Writer)
+    kind: Any = ray.remote(**on_this_node())(Writer)
     writer = kind.remote()
-    found: list[Beside] = []
+    found: list[ConcurrentWrites] = []
     async with contextlib.AsyncExitStack() as after:
         after.push_async_callback(kv.delete_range, prefix="t/")
         after.callback(ray.kill, writer)
@@ -122,7 +124,7 @@ async def _measure(
     name: str,
     request: Callable[[], Awaitable[object]],
     after_s: float,
-) -> Beside:
+) -> ConcurrentWrites:
     term, began = (await cluster.status()).term, boottime()
     await request()
     took_s = boottime() - began
@@ -131,4 +133,4 @@ async def _measure(
     p50, p99, most = (1e3 * np.percentile(latencies_s, [50, 99, 100])).round(1).tolist()
     status = await cluster.status()
     memory_mib = max(each.resident_bytes for each in status.replicas) >> 20
-    return Beside(name, round(took_s, 2), p50, p99, most, status.term - term, memory_mib)
+    return ConcurrentWrites(name, round(took_s, 2), p50, p99, most, status.term - term, memory_mib)

@@ -12,14 +12,14 @@ from numpy.typing import NDArray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 
-PER_S = 1.0
-BEGIN_S = 0.2  # until all processes have the order to begin
-LONE_CALLS = 200
-LONE_GAP_S = 0.005
+WINDOW_S = 1.0
+START_DELAY_S = 0.2  # until all processes have the order to begin
+SEQUENTIAL_CALLS = 200
+SEQUENTIAL_GAP_S = 0.005
 
 Times = NDArray[np.float64]  # for each permit, when its call began and when it returned
 
@@ -38,7 +38,7 @@ class LimiterReport(msgspec.Struct, frozen=True, kw_only=True):
     rounds: int
 
 
-class Taker:
+class LimiterClient:
     """A process that takes permits one by one; all are on one host, so they share its clock."""
 
     def __init__(self, cluster: str, limit: int) -> None:
@@ -50,7 +50,7 @@ class Taker:
 
     def saturate(self, name: str, begin: float, end: float) -> Times:
         """Take permits between these times, as fast as they come."""
-        limiter = self._cluster.limiter(name, self._limit, per=PER_S)
+        limiter = self._cluster.limiter(name, self._limit, per=WINDOW_S)
         time.sleep(max(0.0, begin - boottime()))
         times = []
         while (called := boottime()) < end and limiter.take(timeout=end - called):
@@ -60,20 +60,20 @@ class Taker:
     def lone(self, name: str) -> list[float]:
         """The seconds that each call takes, far below the limit."""
         took_s = []
-        for _ in range(LONE_CALLS):
-            time.sleep(LONE_GAP_S)
+        for _ in range(SEQUENTIAL_CALLS):
+            time.sleep(SEQUENTIAL_GAP_S)
             called = boottime()
-            with self._cluster.limiter(name, 10 * LONE_CALLS, per=PER_S):
+            with self._cluster.limiter(name, 10 * SEQUENTIAL_CALLS, per=WINDOW_S):
                 took_s.append(boottime() - called)
         return took_s
 
 
-def most_in_a_window(times: Times, per_s: float) -> int:
+def max_in_window(times: Times, per_s: float) -> int:
     """The most calls that began and returned within one window of `per_s` seconds.
 
     A call gets its permit at some moment between the two, so this is never more than the truth.
 
-    >>> most_in_a_window(np.array([(0, 0.1), (0.5, 0.6), (0.2, 1.05), (1.1, 1.3)]), 1.0)
+    >>> max_in_window(np.array([(0, 0.1), (0.5, 0.6), (0.2, 1.05), (1.1, 1.3)]), 1.0)
     2
     """
     short = times[times[:, 1] - times[:, 0] < per_s]
@@ -106,21 +106,21 @@ async def limiter_report(
     progress: Progress,
 ) -> LimiterReport:
     """In each round, all processes take what they can; then one takes a few permits alone."""
-    kind: Any = ray.remote(**here())(Taker)
+    kind: Any = ray.remote(**on_this_node())(LimiterClient)
     takers = [kind.remote(cluster.name, limit) for _ in range(processes)]
     for each in takers:
         await each.ready.remote()
     rates, shares, lone_ms, most = [], [], [], 0
     for number in range(rounds):
         before = await _commit_index(cluster)
-        begin = boottime() + BEGIN_S
+        begin = boottime() + START_DELAY_S
         taking = [
             each.saturate.remote(f"bench/{number}", begin, begin + seconds) for each in takers
         ]
         times = np.concatenate([await each for each in taking])
         rates.append(steady_rate(np.sort(times[:, 1]), limit, seconds))
         shares.append(len(times) / max(1, await _commit_index(cluster) - before))
-        most = max(most, most_in_a_window(times, PER_S))
+        most = max(most, max_in_window(times, WINDOW_S))
         lone_ms.append(np.array(await takers[0].lone.remote(f"bench/lone/{number}")) * 1e3)
         progress(number + 1)
     for each in takers:

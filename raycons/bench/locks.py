@@ -10,9 +10,9 @@ import numpy as np
 
 from raycons.aio import AsyncCluster
 from raycons.bench.failover import Milliseconds, milliseconds
-from raycons.bench.handover import handovers
+from raycons.bench.handover import measure_handovers
 from raycons.bench.reading import KEYS, WARM_UP_S
-from raycons.bench.runs import Progress, Spread, spread, writes
+from raycons.bench.runs import Progress, Spread, spread, write_operation
 from raycons.bench.workload import closed_loop
 
 
@@ -60,7 +60,7 @@ async def lock_report(
     for number in range(rounds):
         taken.append(await _round(cluster, clients, seconds, value_bytes))
         progress(number + 1)
-    took_s = await handovers(cluster, kills) if kills else []
+    took_s = await measure_handovers(cluster, kills) if kills else []
     status = await cluster.status()
     writes_s, locks_s = zip(*taken, strict=True)
     return LockReport(
@@ -90,7 +90,7 @@ async def _round(cluster: AsyncCluster, clients: int, seconds: float, value_byte
     The two alternate because the host's speed changes within seconds.
     """
     taken = _Round([], [])
-    write = writes(cluster, value_bytes)
+    write = write_operation(cluster, value_bytes)
 
     async def both(number: int) -> None:
         begun = perf_counter()

@@ -19,13 +19,13 @@ import raycons
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.batches.running.coordinator import PROGRAM
 from raycons.batches.storage.records import DATA
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.cluster.hosts import ray_nodes
 from raycons.errors import ClusterError
 from raycons.system.own import peak_bytes, reset_peak
 
-MOST_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
+MAX_TASKS = 10_000  # more plain tasks are no faster, and would take minutes
 WARM_UP_S = 0.01  # for each unit that only starts a worker
 MIB = 1 << 20
 
@@ -81,19 +81,21 @@ async def map_report(
 
 def map_round(cluster: str, units: int, unit_ms: float) -> MapRound:
     """Run plain tasks, then a batch, and read it back; raises ClusterError for a wrong result."""
-    name, tasks = f"bench-{uuid.uuid4().hex[:8]}", min(units, MOST_TASKS)
-    plain_s = _in_new_program(_plain, tasks, unit_ms)
-    took_s, *sizes = _in_new_program(_durable, cluster, name, units, unit_ms)
+    name, tasks = f"bench-{uuid.uuid4().hex[:8]}", min(units, MAX_TASKS)
+    plain_s = _in_new_program(_time_plain_tasks, tasks, unit_ms)
+    took_s, *sizes = _in_new_program(_time_durable_map, cluster, name, units, unit_ms)
     read_back_s = _in_new_program(_read_back, cluster, name, units, unit_ms)
     ours, theirs = units / took_s, tasks / plain_s
     return MapRound(ours, theirs, ours / theirs, read_back_s, *sizes)
 
 
 def _in_new_program(function: Callable[..., Any], *arguments: Any) -> Any:
-    return ray.get(ray.remote(max_calls=1, max_retries=0, **here())(function).remote(*arguments))
+    return ray.get(
+        ray.remote(max_calls=1, max_retries=0, **on_this_node())(function).remote(*arguments)
+    )
 
 
-def _unit(unit_ms: float) -> Callable[[int], int]:
+def _make_task_function(unit_ms: float) -> Callable[[int], int]:
     def unit(number: int) -> int:
         if unit_ms:
             time.sleep(unit_ms / 1e3)
@@ -107,26 +109,33 @@ def _warm_up_units() -> range:
     return range(20 * int(cpus))
 
 
-def _plain(tasks: int, unit_ms: float) -> float:
-    warming, task = ray.remote(_unit(1e3 * WARM_UP_S)), ray.remote(_unit(unit_ms))
+def _time_plain_tasks(tasks: int, unit_ms: float) -> float:
+    warming, task = (
+        ray.remote(_make_task_function(1e3 * WARM_UP_S)),
+        ray.remote(_make_task_function(unit_ms)),
+    )
     ray.get([warming.remote(number) for number in _warm_up_units()])
     began = time.perf_counter()
     ray.get([task.remote(number) for number in range(tasks)])
     return time.perf_counter() - began
 
 
-def _durable(name: str, batch_name: str, units: int, unit_ms: float) -> tuple[float, int, int, int]:
+def _time_durable_map(
+    name: str, batch_name: str, units: int, unit_ms: float
+) -> tuple[float, int, int, int]:
     with raycons.connect(name) as cluster:
-        warming = cluster.map(f"{batch_name}-warm", _unit(1e3 * WARM_UP_S), _warm_up_units())
+        warming = cluster.map(
+            f"{batch_name}-warm", _make_task_function(1e3 * WARM_UP_S), _warm_up_units()
+        )
         _check(warming)
         warming.delete()
         coordinator: Any = ray.get_actor(ray_name(name, PROGRAM, 0), namespace=NAMESPACE)
-        before = _here_and_in(coordinator, reset_peak)
+        before = _driver_and_members(coordinator, reset_peak)
         others = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count
         began = time.perf_counter()
-        _check(cluster.map(batch_name, _unit(unit_ms), range(units)))
+        _check(cluster.map(batch_name, _make_task_function(unit_ms), range(units)))
         took_s = time.perf_counter() - began
-        after = _here_and_in(coordinator, peak_bytes)
+        after = _driver_and_members(coordinator, peak_bytes)
         keys = cluster.kv().range(prefix=DATA, limit=1, keys_only=True).count - others
         return took_s, keys, max(after[0] - before[0], 0), max(after[1] - before[1], 0)
 
@@ -134,7 +143,7 @@ def _durable(name: str, batch_name: str, units: int, unit_ms: float) -> tuple[fl
 def _read_back(name: str, batch_name: str, units: int, unit_ms: float) -> float:
     began = time.perf_counter()
     with raycons.connect(name) as cluster:
-        batch = cluster.map(batch_name, _unit(unit_ms), range(units))
+        batch = cluster.map(batch_name, _make_task_function(unit_ms), range(units))
         _check(batch)
         took_s = time.perf_counter() - began
         batch.delete()
@@ -146,6 +155,6 @@ def _check(batch: raycons.Batch[int]) -> None:
         raise ClusterError(f"batch {batch.name!r} has wrong results")
 
 
-def _here_and_in(actor: Any, measure: Callable[[], int]) -> tuple[int, int]:
+def _driver_and_members(actor: Any, measure: Callable[[], int]) -> tuple[int, int]:
     there: Any = actor.__ray_call__.remote(lambda _: measure())
     return measure(), cast(int, ray.get(there))

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import msgspec
 import uvloop
 
-from raycons.bench.arena import Shape, private_nodes
+from raycons.bench.arena import Shape, private_multi_node_ray
 from raycons.bench.runs import FailoverReport, failover_report
 from raycons.chaos.nodes import spread_cluster
 
@@ -26,5 +26,5 @@ def lose_nodes(
                 cluster, fault="node", count=count, progress=progress, nodes=nodes
             )
 
-    with private_nodes() as nodes:
+    with private_multi_node_ray() as nodes:
         return uvloop.run(run())

@@ -9,8 +9,8 @@ TRANSPORTS = ("tcp", "actor")
 FAULTS = ("kill", "pause", "partition", "transfer", "node")
 # The families of cases that profiles can have.
 FAMILIES = ("throughput", "rate", "mix", "election", "failover", "growth", "watch", "map", "peer")
-Crowd = Literal["waiters", "leases", "watches"]
-PROCESSES: dict[Crowd, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
+BackgroundLoad = Literal["waiters", "leases", "watches"]
+PROCESSES: dict[BackgroundLoad, int] = {"waiters": 10, "leases": 100, "watches": 10}  # by crowd
 PROFILES = ("smoke", "quick", "full")  # of `raycons.bench.suite.profiles`
 PEERS = (  # of `raycons.bench.suite.peers.catalogue`
     "gateway",

@@ -22,7 +22,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.bench.partitioned_transport import SeveredClientTransport
+from raycons.bench.partitioned_transport import PartitionedClientTransport
 from raycons.bench.reading import Freshness
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
@@ -38,7 +38,7 @@ WRITES = "write"
 SIDES = ("majority", "minority")
 BEFORE_S = 1.0  # without a partition
 AFTER_S = 2.0
-PATIENCE_S = 0.5  # the timeout of each request,
+TIMEOUT_S = 0.5  # the timeout of each request,
 ATTEMPT_S = 0.2  # and of each attempt, so that there is time for another member
 
 Send = Callable[[float], Awaitable[float]]  # takes the time, and returns the answer's age
@@ -85,7 +85,7 @@ class CapReport(msgspec.Struct, frozen=True, kw_only=True):
     protocol: str
 
 
-class _Writes:
+class _AcknowledgedWrites:
     """The acknowledged writes, from which the age of each answer follows."""
 
     def __init__(self) -> None:
@@ -104,7 +104,7 @@ class _Writes:
         return max(0.0, now - min(later, default=now))
 
 
-def levels(max_lag_s: float) -> dict[str, Freshness]:
+def read_levels(max_lag_s: float) -> dict[str, Freshness]:
     """The levels of the reads, by the names that a report shows."""
     chosen = (
         Freshness(),
@@ -115,25 +115,25 @@ def levels(max_lag_s: float) -> dict[str, Freshness]:
     return {str(fresh): fresh for fresh in chosen}
 
 
-async def cut_in_two(
+async def run_partition(
     cluster: AsyncCluster, alone: int, *, seconds: float, rate: float, max_lag_s: float
 ) -> Cut:
     """Load the cluster from both sides, and cut off the member `alone` for some seconds."""
-    writes = _Writes()
+    writes = _AcknowledgedWrites()
     senders: list[tuple[str, str, Send]] = []
-    sides: dict[str, list[SeveredClientTransport]] = {side: [] for side in SIDES}
+    sides: dict[str, list[PartitionedClientTransport]] = {side: [] for side in SIDES}
     members = await cluster.members()
     others = [id for id in members if id != alone]
     away = {"majority": (alone,), "minority": others}
-    nearest = {("minority", level): alone for level in levels(max_lag_s)}
+    nearest = {("minority", level): alone for level in read_levels(max_lag_s)}
     near = min(id for id in cluster.client.members if id != alone)
-    nearest |= {("majority", level): near for level in [*levels(max_lag_s)][1:]}
+    nearest |= {("majority", level): near for level in [*read_levels(max_lag_s)][1:]}
     async with contextlib.AsyncExitStack() as stack:
         for side in SIDES:
-            for level in (WRITES, *levels(max_lag_s)):
+            for level in (WRITES, *read_levels(max_lag_s)):
                 client, transport = await _client(cluster.charter, nearest.get((side, level), 0))
                 handle = await stack.enter_async_context(AsyncCluster(cluster.charter, client))
-                send = _sender(handle, side, levels(max_lag_s).get(level), writes)
+                send = _make_request(handle, side, read_levels(max_lag_s).get(level), writes)
                 await send(boottime())
                 senders.append((side, level, send))
                 sides[side].append(transport)
@@ -145,12 +145,12 @@ async def cut_in_two(
             await cluster.fault(alone, isolate=True, clients=False)
             for side, transports in sides.items():
                 for transport in transports:
-                    transport.sever(away[side])
+                    transport.partition(away[side])
             began = boottime()
             await asyncio.sleep(seconds)
             healed = boottime()
             for transport in (*sides["majority"], *sides["minority"]):
-                transport.sever(())
+                transport.partition(())
             await cluster.fault(alone, isolate=False)
         lines = [
             Line(side, level, task.result())
@@ -161,18 +161,18 @@ async def cut_in_two(
 
 async def _client(
     charter: ClusterSpec, only_member: PeerId
-) -> tuple[AsyncClient, SeveredClientTransport]:
+) -> tuple[AsyncClient, PartitionedClientTransport]:
     """A client, and its connections, which can be cut."""
     found = await find_live_members(charter)
     make = await transport_to(charter, found)
-    made: list[SeveredClientTransport] = []
+    made: list[PartitionedClientTransport] = []
 
-    def transport(handler: ClientHandler) -> SeveredClientTransport:
-        made.append(SeveredClientTransport(make, handler))
+    def transport(handler: ClientHandler) -> PartitionedClientTransport:
+        made.append(PartitionedClientTransport(make, handler))
         return made[0]
 
     settings = ClientSettings(
-        timeout_s=PATIENCE_S, attempt_timeout_s=ATTEMPT_S, only_member=only_member
+        timeout_s=TIMEOUT_S, attempt_timeout_s=ATTEMPT_S, only_member=only_member
     )
     client = AsyncClient(
         transport, addresses(serving_members(found)), None, settings, cluster=charter.uuid
@@ -180,7 +180,9 @@ async def _client(
     return client, made[0]
 
 
-def _sender(cluster: AsyncCluster, side: str, fresh: Freshness | None, writes: _Writes) -> Send:
+def _make_request(
+    cluster: AsyncCluster, side: str, fresh: Freshness | None, writes: _AcknowledgedWrites
+) -> Send:
     """A client's request; a write if `fresh` is None."""
     kv = cluster.kv()
 
@@ -229,30 +231,30 @@ async def cap_report(
         raise ClusterError(f"{len(status.voters)} members have no majority without one of them")
     followers = [id for id in status.voters if id != status.server]
     alone = status.server if leader else followers[0]
-    cut = await cut_in_two(cluster, alone, seconds=seconds, rate=rate, max_lag_s=max_lag_s)
+    cut = await run_partition(cluster, alone, seconds=seconds, rate=rate, max_lag_s=max_lag_s)
     report = CapReport(
-        served=tuple(served(line, cut.began_s, cut.healed_s) for line in cut.lines),
+        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
         cut_off=alone,
         cut_off_led=alone == status.leader,
         seconds=seconds,
         requests_per_second=rate,
-        timeout_ms=1e3 * PATIENCE_S,
+        timeout_ms=1e3 * TIMEOUT_S,
         replicas=len(status.voters),
         protocol=status.protocol,
     )
     return report, cut
 
 
-def served(line: Line, began_s: float, healed_s: float) -> Served:
+def summarize_side(line: Line, began_s: float, healed_s: float) -> Served:
     """What one client got between two moments, if it asked early enough to be answered by then.
 
     >>> answers = np.array([[1.0, 0.002, 0.0], [2.0, 0.004, 0.5], [3.0, np.nan, np.nan]])
-    >>> one = served(Line("minority", "stale", answers), 1.5, 4.0)
+    >>> one = summarize_side(Line("minority", "stale", answers), 1.5, 4.0)
     >>> one.answered_percent, one.p50_ms, one.oldest_ms
     (50.0, 4.0, 500.0)
     """
     asked_s = line.answers[:, 0]
-    during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - PATIENCE_S)]
+    during = line.answers[(began_s <= asked_s) & (asked_s < healed_s - TIMEOUT_S)]
     answered = during[~np.isnan(during[:, 1])]
     some = len(answered) > 0
     p50, p99 = np.percentile(answered[:, 1], (50, 99)) if some else (0.0, 0.0)

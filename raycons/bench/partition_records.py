@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import datetime
 
-from raycons.bench.partition import SIDES, WRITES, CapReport, Cut, levels
-from raycons.bench.suite.environment import observe
-from raycons.bench.suite.plan import Plan, Planned
-from raycons.bench.suite.records import Case, Records, Result, Round
-from raycons.bench.suite.runner import begin, utc_now
+from raycons.bench.partition import SIDES, WRITES, CapReport, Cut, read_levels
+from raycons.bench.suite.environment import describe_environment
+from raycons.bench.suite.plan import Plan, PlannedCase
+from raycons.bench.suite.records import Case, Result, ResultStore, Round
+from raycons.bench.suite.runner import begin_suite, utc_now
 
 PROFILE = "cap"
 
 
-class Clients(Planned, frozen=True, kw_only=True):
+class PartitionCase(PlannedCase, frozen=True, kw_only=True):
     """The clients of one side at one level."""
 
     seconds: float  # of the partition
@@ -25,25 +25,27 @@ class Clients(Planned, frozen=True, kw_only=True):
         return {"seconds": self.seconds, "requests_per_second": self.rate}
 
 
-def begin_records(path: str, *, seconds: float, rate: float, max_lag_s: float) -> Records:
+def begin_records(path: str, *, seconds: float, rate: float, max_lag_s: float) -> ResultStore:
     """Start a suite in the directory, or extend the one that it holds.
 
     Raises BadArgument if the directory holds something else.
     """
-    records = Records(path)
+    records = ResultStore(path)
     held = records.suite()
     cases = tuple(
-        Clients(case=case_of(side, level), most_rounds=1, seconds=seconds, rate=rate)
+        PartitionCase(case=case_of(side, level), most_rounds=1, seconds=seconds, rate=rate)
         for side in SIDES
-        for level in (WRITES, *levels(max_lag_s))
+        for level in (WRITES, *read_levels(max_lag_s))
     )
     profile = PROFILE if held is None else held.profile
     machines = 1 if held is None else held.environment.machines
-    begin(records, Plan(profile=profile, cases=cases, rounds=1), observe(machines))
+    begin_suite(
+        records, Plan(profile=profile, cases=cases, rounds=1), describe_environment(machines)
+    )
     return records
 
 
-def keep(records: Records, report: CapReport, cut: Cut) -> None:
+def save_results(records: ResultStore, report: CapReport, cut: Cut) -> None:
     """Write the requests and figures of each client; they replace those of an earlier partition."""
     suite = records.suite()
     assert suite is not None
@@ -61,7 +63,7 @@ def keep(records: Records, report: CapReport, cut: Cut) -> None:
         taken = Round(at_s=round(at_s, 3), figures=known)
         settings = {"seconds": report.seconds, "requests_per_second": report.requests_per_second}
         result = Result(case=case_of(line.side, line.level), settings=settings, rounds=(taken,))
-        records.keep(result, line.answers)
+        records.save(result, line.answers)
 
 
 def case_of(side: str, level: str) -> Case:

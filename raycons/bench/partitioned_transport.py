@@ -12,7 +12,7 @@ from typing import Any
 from raycons.transport.contract import Address, ClientHandler, ClientTransport, PeerId
 
 
-class SeveredClientTransport:
+class PartitionedClientTransport:
     """Implements `ClientTransport` on top of another one, and is the handler of that one."""
 
     def __init__(
@@ -22,7 +22,7 @@ class SeveredClientTransport:
         self._severed: Collection[PeerId] = ()
         self._inner = make(self)
 
-    def sever(self, members: Collection[PeerId]) -> None:
+    def partition(self, members: Collection[PeerId]) -> None:
         """Drop all messages to and from these members from now on, and only those."""
         self._severed = frozenset(members)
 

@@ -41,7 +41,7 @@ class Phases(NamedTuple):
     first_commit: float
 
 
-def phases(interruption: Interruption, lost: int, after: ClusterStatus) -> Phases | None:
+def split_into_phases(interruption: Interruption, lost: int, after: ClusterStatus) -> Phases | None:
     """Split an interruption into phases.
 
     Args:
@@ -54,9 +54,9 @@ def phases(interruption: Interruption, lost: int, after: ClusterStatus) -> Phase
         have changed roles so often that they no longer list the first changes.
     """
     others = [one for one in after.replicas if one.id != lost and one.role_changes]
-    if any(not _remembers(one, interruption.begin) for one in others):
+    if any(not _has_role_history(one, interruption.begin) for one in others):
         return None
-    changes = sorted(change for one in others for change in _during(one, interruption))
+    changes = sorted(change for one in others for change in _role_changes_during(one, interruption))
     detected = next((one.at_s for one in changes if one.role in CAMPAIGNING), None)
     elected = next((one.at_s for one in reversed(changes) if one.role == "leader"), None)
     if detected is None or elected is None or elected < detected:
@@ -64,11 +64,13 @@ def phases(interruption: Interruption, lost: int, after: ClusterStatus) -> Phase
     return Phases(detected - interruption.begin, elected - detected, interruption.end - elected)
 
 
-def _remembers(replica: ReplicaStatus, since: float) -> bool:
+def _has_role_history(replica: ReplicaStatus, since: float) -> bool:
     return replica.hostname == platform.node() and replica.role_changes[0].at_s <= since
 
 
-def _during(replica: ReplicaStatus, interruption: Interruption) -> Iterator[RoleChange]:
+def _role_changes_during(
+    replica: ReplicaStatus, interruption: Interruption
+) -> Iterator[RoleChange]:
     for change in replica.role_changes:
         if interruption.begin <= change.at_s <= interruption.end:
             yield change

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from raycons.bench.suite.plan import NotHere
+from raycons.bench.suite.plan import NotMeasurable
 from raycons.cluster.hosts import ray_nodes
 
 
-def here() -> dict[str, Any]:
+def on_this_node() -> dict[str, Any]:
     """Options that make a task or actor run on the node of this process."""
     import ray
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -18,16 +18,16 @@ def here() -> dict[str, Any]:
     return {"num_cpus": 0, "scheduling_strategy": NodeAffinitySchedulingStrategy(node, soft=False)}
 
 
-def machines() -> int:
+def host_count() -> int:
     """The number of hosts in the Ray that this process has joined."""
     return len({node["NodeManagerAddress"] for node in ray_nodes() if node["Alive"]})
 
 
-async def refuse_several_machines() -> None:
+async def require_single_host() -> None:
     """Raise NotHere if Ray has several hosts, because a cluster would be spread over them."""
-    count = await asyncio.to_thread(machines)
+    count = await asyncio.to_thread(host_count)
     if count > 1:
-        raise NotHere(
+        raise NotMeasurable(
             f"this Ray has {count} hosts, and raycons spreads its members over them, while the"
             " systems to compare with run on one: the ratio would show the network; compare on "
             "one host, without RAY_ADDRESS and --name"

@@ -22,9 +22,9 @@ from raycons.bench.scratch import scratch_root
 from raycons.errors import ClusterError
 
 # Where packages of Debian and of PostgreSQL's own repositories put the programs.
-PACKAGED = ("usr/lib/postgresql/[0-9]*/bin", "usr/pgsql-[0-9]*/bin")
-START_S = 60.0
-END_S = 20.0
+INSTALL_DIRECTORIES = ("usr/lib/postgresql/[0-9]*/bin", "usr/pgsql-[0-9]*/bin")
+START_TIMEOUT_S = 60.0
+EXIT_TIMEOUT_S = 20.0
 POLL_S = 0.01
 STILL_IN_USE = "is still in use"  # said of the memory of a killed server
 SETTINGS = {
@@ -58,7 +58,7 @@ class PostgresServer:
 
     def start(self) -> None:
         """Start the server, and wait until it accepts connections."""
-        deadline = time.monotonic() + START_S
+        deadline = time.monotonic() + START_TIMEOUT_S
         self._process = self._spawn()
         while not self._accepts_connections(self._process.pid):
             if self._process.poll() is not None or time.monotonic() > deadline:
@@ -94,7 +94,7 @@ class PostgresServer:
         if self._process is not None:
             self._process.send_signal(number)
             try:
-                self._process.wait(END_S)
+                self._process.wait(EXIT_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 self._process.kill()
                 self._process.wait()
@@ -107,7 +107,7 @@ class PostgresServer:
         try:
             if self._user is not None:
                 shutil.chown(self.folder, self._user)
-            self._programs = self._runnable(programs())
+            self._programs = self._executable_directory(find_binaries())
             self._create()
             self.start()
         except BaseException:
@@ -133,13 +133,13 @@ class PostgresServer:
             text=True,
             cwd=self.folder,
             user=self._user,
-            timeout=START_S,
+            timeout=START_TIMEOUT_S,
             check=False,
         )
         if made.returncode:
             raise ClusterError(f"PostgreSQL's initdb failed: {made.stderr.strip()}")
 
-    def _runnable(self, found: Path) -> Path:
+    def _executable_directory(self, found: Path) -> Path:
         """The folder with the programs; a copy, if only root can reach it."""
         if self._user is None:
             return found
@@ -154,9 +154,9 @@ class PostgresServer:
         return found
 
 
-def programs() -> Path:
+def find_binaries() -> Path:
     """The folder with PostgreSQL's programs; raises ClusterError if there is none."""
-    packaged = [folder for place in PACKAGED for folder in Path("/").glob(place)]
+    packaged = [folder for place in INSTALL_DIRECTORIES for folder in Path("/").glob(place)]
     packaged.sort(key=lambda folder: int(re.findall(r"\d+", str(folder))[0]), reverse=True)
     places = [os.environ.get("PATH", ""), *map(str, packaged)]
     installed = shutil.which("postgres", path=os.pathsep.join(places))

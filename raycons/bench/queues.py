@@ -12,7 +12,7 @@ import ray
 
 import raycons
 from raycons.aio import AsyncCluster
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.errors import QueueEmpty
 
@@ -62,7 +62,7 @@ async def queue_report(
     progress: Progress,
 ) -> QueueReport:
     """Put items while `workers` processes take them."""
-    kind: Any = ray.remote(**here())(Worker)
+    kind: Any = ray.remote(**on_this_node())(Worker)
     processes = [kind.remote(cluster.name) for _ in range(workers)]
     queue = cluster.queue(QUEUE, codec="bytes")
     rates = []

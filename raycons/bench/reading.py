@@ -12,8 +12,8 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from raycons.aio import AsyncCluster
-from raycons.bench.client_processes import crowd
-from raycons.bench.workload import Load, closed_loop
+from raycons.bench.client_processes import client_processes
+from raycons.bench.workload import ClosedLoopResult, closed_loop
 
 KEYS = 1000  # the number of keys, which the load uses in turn
 WARM_UP_S = 0.5
@@ -31,7 +31,7 @@ class Freshness(NamedTuple):
         return self.level if self.max_lag_s is None else f"max_lag={self.max_lag_s:g}"
 
 
-def reads(cluster: AsyncCluster, fresh: Freshness) -> Callable[[int], Awaitable[object]]:
+def read_operation(cluster: AsyncCluster, fresh: Freshness) -> Callable[[int], Awaitable[object]]:
     """An operation that gets one of the load's keys."""
     kv = cluster.kv()
     keys = [b"bench/%d" % number for number in range(KEYS)]
@@ -51,23 +51,23 @@ async def read_load(
     value_bytes: int,
     fresh: Freshness = Freshness(),  # noqa: B008 - it is immutable
     processes: int = 1,
-) -> Load:
+) -> ClosedLoopResult:
     """Gets of keys that exist, by `clients` in this process, or spread over several."""
     kv = cluster.kv()
     for number in range(KEYS):
         await kv.put(b"bench/%d" % number, b"x" * value_bytes)
     if processes == 1:
-        read = reads(cluster, fresh)
+        read = read_operation(cluster, fresh)
         return await closed_loop(read, clients=clients, seconds=seconds, warm_up_s=WARM_UP_S)
     part = partial(_read, fresh=fresh)
-    async with crowd(cluster, part, clients=clients, processes=processes) as parts:
+    async with client_processes(cluster, part, clients=clients, processes=processes) as parts:
         await asyncio.sleep(WARM_UP_S)
         begin = time.monotonic()
         await asyncio.sleep(seconds)
         end = time.monotonic()
     ended, latencies = np.concatenate(parts, axis=1)
     inside = latencies[(begin <= ended) & (ended < end)]
-    return Load(clients, len(inside), end - begin, inside)
+    return ClosedLoopResult(clients, len(inside), end - begin, inside)
 
 
 @asynccontextmanager
@@ -77,7 +77,7 @@ async def _read(
     """Read until the context ends; then the list has one array: when each read ended, and how long
     it took.
     """
-    read = reads(cluster, fresh)
+    read = read_operation(cluster, fresh)
     ended: list[float] = []
     took: list[float] = []
     results: list[Any] = []

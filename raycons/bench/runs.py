@@ -10,11 +10,11 @@ import msgspec
 
 from raycons.aio import AsyncCluster
 from raycons.bench import bound
-from raycons.bench.failover import Milliseconds, Trial, milliseconds, trials
-from raycons.bench.faults import FaultKind, FaultsOnServer
+from raycons.bench.failover import Milliseconds, Trial, milliseconds, run_trials
+from raycons.bench.faults import FaultKind, LeaderFaultInjector
 from raycons.bench.phases import Phases
 from raycons.bench.reading import KEYS, WARM_UP_S, Freshness, read_load
-from raycons.bench.workload import Load, LoadReport, closed_loop, summarize
+from raycons.bench.workload import ClosedLoopResult, LoadReport, closed_loop, summarize
 from raycons.chaos.nodes import Nodes
 from raycons.config import Roles
 
@@ -130,7 +130,7 @@ def compare_rounds(operation: Operation, samples: list[Round]) -> CompareReport:
     )
 
 
-def writes(cluster: AsyncCluster, value_bytes: int) -> Callable[[int], Awaitable[object]]:
+def write_operation(cluster: AsyncCluster, value_bytes: int) -> Callable[[int], Awaitable[object]]:
     """An operation that puts one of the load's keys."""
     kv = cluster.kv()
     value = b"x" * value_bytes
@@ -144,17 +144,17 @@ def writes(cluster: AsyncCluster, value_bytes: int) -> Callable[[int], Awaitable
 
 async def write_load(
     cluster: AsyncCluster, *, clients: int, seconds: float, value_bytes: int
-) -> Load:
+) -> ClosedLoopResult:
     """Durable puts."""
     return await closed_loop(
-        writes(cluster, value_bytes), clients=clients, seconds=seconds, warm_up_s=WARM_UP_S
+        write_operation(cluster, value_bytes), clients=clients, seconds=seconds, warm_up_s=WARM_UP_S
     )
 
 
 async def load_report(
     cluster: AsyncCluster,
     operation: Operation,
-    load: Load,
+    load: ClosedLoopResult,
     value_bytes: int,
     fresh: Freshness | None = None,
     processes: int = 1,
@@ -196,13 +196,13 @@ async def failover_report(
     """
     status = await cluster.status()
     replicas = len(status.members)
-    faults = FaultsOnServer(cluster, fault, replicas, nodes)
-    done = await trials(writes(cluster, 64), faults, count=count, progress=progress)
+    faults = LeaderFaultInjector(cluster, fault, replicas, nodes)
+    done = await run_trials(write_operation(cluster, 64), faults, count=count, progress=progress)
     return FailoverReport(
         fault=fault,
         trials=count,
         failover_ms=milliseconds([trial.failover_s for trial in done]),
-        **_parts(done),
+        **_phase_durations(done),
         restless=sum(trial.restless for trial in done),
         replicas=replicas,
         storage=status.storage,
@@ -211,7 +211,7 @@ async def failover_report(
     )
 
 
-def _parts(done: list[Trial]) -> dict[str, Milliseconds]:
+def _phase_durations(done: list[Trial]) -> dict[str, Milliseconds]:
     """The parts of the interruptions, if they are known for all trials."""
     parts = [trial.phases for trial in done if trial.phases is not None]
     if len(parts) < len(done):
@@ -223,7 +223,7 @@ def _parts(done: list[Trial]) -> dict[str, Milliseconds]:
 
 async def bound_report(*, clients: int, seconds: float, value_bytes: int) -> LoadReport:
     """Measure the physical bound, with actors of its own."""
-    async with bound.trio() as port:
+    async with bound.three_replicas() as port:
         load = await bound.measure(
             port, clients=clients, seconds=seconds, value_bytes=value_bytes, warm_up_s=WARM_UP_S
         )
@@ -247,7 +247,7 @@ async def compare_report(
     """
     load = write_load if operation == "write" else read_load
     samples = []
-    async with bound.trio() as port:
+    async with bound.three_replicas() as port:
         for number in range(rounds):
             limit = await bound.measure(
                 port, clients=clients, seconds=seconds, value_bytes=value_bytes, warm_up_s=WARM_UP_S

@@ -21,7 +21,7 @@ from raycons.aio import AsyncCluster
 from raycons.bench.postgres import PostgresServer
 from raycons.bench.reading import WARM_UP_S
 from raycons.bench.runs import Progress, Spread, spread
-from raycons.bench.workload import Load, closed_loop
+from raycons.bench.workload import ClosedLoopResult, closed_loop
 
 Connection = psycopg.AsyncConnection[Any]
 Transfer = Callable[[Connection, Connection, int], Awaitable[None]]  # the servers, an account
@@ -130,7 +130,9 @@ async def _create(connections: Sequence[Connection], accounts: int) -> None:
         await connection.commit()
 
 
-async def _load(transfer: Transfer, pairs: Sequence[Sequence[Connection]], seconds: float) -> Load:
+async def _load(
+    transfer: Transfer, pairs: Sequence[Sequence[Connection]], seconds: float
+) -> ClosedLoopResult:
     free: asyncio.LifoQueue[int] = asyncio.LifoQueue()
     for account in range(len(pairs)):
         free.put_nowait(account)
@@ -144,10 +146,10 @@ async def _load(transfer: Transfer, pairs: Sequence[Sequence[Connection]], secon
     return await closed_loop(one, clients=len(pairs), seconds=seconds, warm_up_s=0)
 
 
-def _transfers(clients: int, taken: Sequence[Sequence[Load]]) -> Transfers:
+def _transfers(clients: int, taken: Sequence[Sequence[ClosedLoopResult]]) -> Transfers:
     plain, with_put, ours = zip(*taken, strict=True)
 
-    def ratio(loads: Sequence[Load]) -> Spread:
+    def ratio(loads: Sequence[ClosedLoopResult]) -> Spread:
         turns = zip(loads, plain, strict=True)
         return spread([one.percentile_ms(50) / base.percentile_ms(50) for one, base in turns])
 

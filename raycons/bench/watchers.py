@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
-from raycons.bench.client_processes import crowd
+from raycons.bench.client_processes import client_processes
 from raycons.bench.runs import Progress, Spread, spread
 from raycons.member.clock import boottime
 
@@ -62,7 +62,7 @@ async def watch_report(
     progress: Progress,
 ) -> WatchReport:
     """Measure several rounds, and summarize them."""
-    taken = await deliver(
+    taken = await measure_deliveries(
         cluster,
         watchers=watchers,
         processes=processes,
@@ -89,7 +89,7 @@ async def watch_report(
     )
 
 
-async def deliver(
+async def measure_deliveries(
     cluster: AsyncCluster,
     *,
     watchers: int,
@@ -100,7 +100,7 @@ async def deliver(
     """Change one key repeatedly while many clients watch it."""
     kv = cluster.kv()
     writes_s = []
-    async with crowd(cluster, _watch, clients=watchers, processes=processes) as arrivals:
+    async with client_processes(cluster, _watch, clients=watchers, processes=processes) as arrivals:
         for number in range(WARM_UP + changes):
             await asyncio.sleep(PAUSE_S)
             begun = boottime()

@@ -29,7 +29,7 @@ MAX_OPERATIONS_PER_SECOND = 500_000
 PACE_S = 0.0005
 
 
-class Load(msgspec.Struct, frozen=True):
+class ClosedLoopResult(msgspec.Struct, frozen=True):
     """The result of a closed loop."""
 
     clients: int
@@ -49,7 +49,7 @@ class Load(msgspec.Struct, frozen=True):
         return float(np.percentile(self.latencies_s, percent)) * 1e3
 
 
-class OpenLoad(msgspec.Struct, frozen=True):
+class OpenLoopResult(msgspec.Struct, frozen=True):
     """The result of an open loop."""
 
     operations: int  # due during the measurement, after the warm-up
@@ -74,7 +74,7 @@ class LoadReport(msgspec.Struct, frozen=True):
     seconds: float
 
 
-def summarize(load: Load) -> LoadReport:
+def summarize(load: ClosedLoopResult) -> LoadReport:
     """Round a load's figures to the digits that are reproducible."""
     return LoadReport(
         operations_per_second=round(load.operations_per_second),
@@ -93,7 +93,7 @@ async def closed_loop(
     seconds: float,
     warm_up_s: float = 0.5,
     clock: Clock = time.perf_counter,
-) -> Load:
+) -> ClosedLoopResult:
     """Run `clients` coroutines that repeatedly call `operation`, and measure the calls.
 
     Args:
@@ -134,7 +134,7 @@ async def closed_loop(
     async with asyncio.TaskGroup() as group:
         for _ in range(clients):
             group.create_task(client())
-    return Load(clients, completed, seconds, latencies[:completed].copy())
+    return ClosedLoopResult(clients, completed, seconds, latencies[:completed].copy())
 
 
 async def _sleep_precisely(seconds: float) -> None:
@@ -151,7 +151,7 @@ async def open_loop(
     patience_s: float = 5.0,
     clock: Clock = time.perf_counter,
     pause: Pause = _sleep_precisely,
-) -> OpenLoad:
+) -> OpenLoopResult:
     """Call `operation` at a fixed rate, and measure from when each call was due.
 
     Args:
@@ -197,7 +197,7 @@ async def open_loop(
     measured = answered[warming:]
     missing = np.isnan(measured)
     measured[missing] = clock()
-    return OpenLoad(
+    return OpenLoopResult(
         operations=total - warming,
         unanswered=int(missing.sum()),
         seconds=float(measured.max() - due[warming]),

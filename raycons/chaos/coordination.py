@@ -19,22 +19,22 @@ from raycons.aio import AsyncCluster
 from raycons.chaos.proofs import Proof
 from raycons.errors import Compacted, LockLost, RayconsError
 from raycons.verify import Operation, check
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 from raycons.verify.models import FencedLock, Semaphore
 
 HOLDERS = 6
-SEATS = 2  # the capacity of the semaphore
-PATIENCE_S = 10.0  # how long a client waits for a lock
+SEMAPHORE_CAPACITY = 2  # the capacity of the semaphore
+TIMEOUT_S = 10.0  # how long a client waits for a lock
 HELD_S = 0.02
 PAUSE_S = 0.1  # after an operation that was not acknowledged
-CHECK_S = 60.0  # the timeout of the check
+CHECK_TIMEOUT_S = 60.0  # the timeout of the check
 CATCH_UP_S = 30.0  # how long the watch may need for the last changes
 
 Handle = Callable[[], AsyncCluster]
-Stopped = Callable[[], bool]
+IsStopped = Callable[[], bool]
 
 
-class Seen(NamedTuple):
+class WatchEvent(NamedTuple):
     """A change that the watch returned."""
 
     revision: int
@@ -43,7 +43,7 @@ class Seen(NamedTuple):
     last: bool
 
 
-class Coordination:
+class LockWorkload:
     """The clients and their records.
 
     Args:
@@ -60,7 +60,7 @@ class Coordination:
         self._locks: list[Operation] = []
         self._seats: list[Operation] = []
         self._acknowledged: dict[int, int] = {}  # number -> revision
-        self._seen: list[Seen] = []
+        self._seen: list[WatchEvent] = []
         self._watching = asyncio.Event()
         self._all_written = False  # the last write may take a while after the end
         self._compacted = False
@@ -72,22 +72,22 @@ class Coordination:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    async def hold(self, client: int, stopped: Stopped) -> None:
+    async def hold(self, client: int, stopped: IsStopped) -> None:
         """Repeatedly acquire the lock or the semaphore, until `stopped`."""
         rng = random.Random(self._seed + client)
         while not stopped():
             try:
-                await self._take(rng.random() < 0.5)
+                await self._acquire_once(rng.random() < 0.5)
             except RayconsError:
                 await asyncio.sleep(PAUSE_S)
 
-    async def _take(self, seat: bool) -> None:
+    async def _acquire_once(self, seat: bool) -> None:
         turn = next(self._turns)  # the history treats each turn as a separate client
         cluster, name = self._handle(), f"{self._prefix}held"
-        lock = cluster.semaphore(name, SEATS) if seat else cluster.lock(name)
-        history, capacity = (self._seats, SEATS) if seat else (self._locks, None)
+        lock = cluster.semaphore(name, SEMAPHORE_CAPACITY) if seat else cluster.lock(name)
+        history, capacity = (self._seats, SEMAPHORE_CAPACITY) if seat else (self._locks, None)
         called = time.monotonic_ns()
-        if not await lock.acquire(timeout=PATIENCE_S):
+        if not await lock.acquire(timeout=TIMEOUT_S):
             return
         taken, token = time.monotonic_ns(), lock.token
         history.append(
@@ -104,7 +104,7 @@ class Coordination:
         finally:
             history.append(Operation(turn, "release", "held", released, returned, turn))
 
-    async def write(self, stopped: Stopped) -> None:
+    async def write(self, stopped: IsStopped) -> None:
         """Repeatedly set both keys to the next number, in one transaction, until `stopped`."""
         await self._watching.wait()
         for number in itertools.count(1):
@@ -137,7 +137,7 @@ class Coordination:
                 self._watching.set()
                 async for change in watch:
                     number = int(change.value or b"0")
-                    self._seen.append(Seen(change.revision, change.key, number, change.last))
+                    self._seen.append(WatchEvent(change.revision, change.key, number, change.last))
             except Compacted:
                 self._compacted = True
                 return
@@ -152,27 +152,31 @@ class Coordination:
 
     def proofs(self) -> list[Proof]:
         """Check the records; call this after all clients have ended."""
-        seats = f"a semaphore never had more than {SEATS} holders"
+        seats = f"a semaphore never had more than {SEMAPHORE_CAPACITY} holders"
         return [
-            _judged("a lock never had two holders", self._locks, FencedLock()),
-            _judged(seats, self._seats, Semaphore()),
-            watched(self._seen, self._acknowledged, compacted=self._compacted),
+            _check_history("a lock never had two holders", self._locks, FencedLock()),
+            _check_history(seats, self._seats, Semaphore()),
+            check_watch(self._seen, self._acknowledged, compacted=self._compacted),
         ]
 
 
-def _judged(claim: str, history: Sequence[Operation], model: FencedLock | Semaphore) -> Proof:
-    verdict = check(history, model, timeout=CHECK_S)
+def _check_history(
+    claim: str, history: Sequence[Operation], model: FencedLock | Semaphore
+) -> Proof:
+    verdict = check(history, model, timeout=CHECK_TIMEOUT_S)
     if verdict.answer == "linearizable":
         return Proof(claim, True, f"{len(history) // 2:,} times")
-    found = "undecided" if verdict.violation is None else story(verdict.violation)[0]
+    found = "undecided" if verdict.violation is None else explain(verdict.violation)[0]
     return Proof(claim, False, found)
 
 
-def watched(seen: Sequence[Seen], acknowledged: dict[int, int], *, compacted: bool) -> Proof:
+def check_watch(
+    seen: Sequence[WatchEvent], acknowledged: dict[int, int], *, compacted: bool
+) -> Proof:
     """Whether the watch returned every change once and in order, with complete transactions.
 
-    >>> pair = [Seen(5, b"a", 1, False), Seen(5, b"b", 1, True)]
-    >>> [watched(seen, {1: 5}, compacted=False).holds for seen in (pair, pair[1:], [])]
+    >>> pair = [WatchEvent(5, b"a", 1, False), WatchEvent(5, b"b", 1, True)]
+    >>> [check_watch(seen, {1: 5}, compacted=False).holds for seen in (pair, pair[1:], [])]
     [True, False, False]
     """
     claim = "a watch gave every change once, in order"

@@ -8,15 +8,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from raycons.chaos.target import CALL_S, Target
+from raycons.chaos.target import CALL_TIMEOUT_S, ClusterUnderTest
 
-HUNG_S = 3600.0  # longer than any run; `lift` ends the delay at once
+HUNG_S = 3600.0  # longer than any run; `heal` ends the delay at once
 
 
 class SlowDisk:
-    """Delays each sync of a member, possibly until `lift`."""
+    """Delays each sync of a member, possibly until `heal`."""
 
-    def __init__(self, target: Target, replica: int, delay_s: float = HUNG_S) -> None:
+    def __init__(self, target: ClusterUnderTest, replica: int, delay_s: float = HUNG_S) -> None:
         self._target = target
         self._replica = replica
         self._delay_s = delay_s
@@ -24,23 +24,23 @@ class SlowDisk:
     async def inject(self) -> None:
         """Slow down the disk; raises BadArgument without fault_injection=True."""
         member = await self._target.member(self._replica)
-        async with asyncio.timeout(CALL_S):
+        async with asyncio.timeout(CALL_TIMEOUT_S):
             await member.slow_disk.remote(self._delay_s)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Restore the normal speed, unless the member has ended."""
         import ray
 
         with contextlib.suppress(ValueError, ray.exceptions.ActorDiedError):
             member = await self._target.member(self._replica)
-            async with asyncio.timeout(CALL_S):
+            async with asyncio.timeout(CALL_TIMEOUT_S):
                 await member.slow_disk.remote(0.0)
 
 
-class BadDisk:
+class FailingDisk:
     """Lets the next sync of a member fail, which ends its process; Ray starts a new one."""
 
-    def __init__(self, target: Target, replica: int) -> None:
+    def __init__(self, target: ClusterUnderTest, replica: int) -> None:
         self._target = target
         self._replica = replica
 
@@ -50,8 +50,8 @@ class BadDisk:
 
         member = await self._target.member(self._replica)
         with contextlib.suppress(ray.exceptions.RayActorError):  # it may end before it answers
-            async with asyncio.timeout(CALL_S):
+            async with asyncio.timeout(CALL_TIMEOUT_S):
                 await member.break_disk.remote()
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Do nothing, because the new process has a working disk."""

@@ -14,8 +14,8 @@ from typing import Any
 from raycons.errors import BadArgument, OutcomeUnknown, RayconsError, Unavailable
 from raycons.etcd.schema import METHODS, Message, message_class
 
-CALL_S = 10.0  # longer than a gateway waits for the cluster
-ANSWER_S = 2.0  # for a gateway to show that it serves again
+CALL_TIMEOUT_S = 10.0  # longer than a gateway waits for the cluster
+ANSWER_TIMEOUT_S = 2.0  # for a gateway to show that it serves again
 
 # The texts of etcd, as its clients know them: those of the gateway are under test.
 WITHOUT_EFFECT = ("etcdserver: no leader", "etcdserver: too many requests")
@@ -46,7 +46,7 @@ def error_for(text: str) -> RayconsError:
     return Unavailable(text) if text in WITHOUT_EFFECT else OutcomeUnknown(text)
 
 
-class _Line:
+class _GatewayChannel:
     """The connection to one gateway, which grpcio opens again when it breaks."""
 
     def __init__(self, url: str) -> None:
@@ -77,15 +77,15 @@ class EtcdClient:
     """Has the methods that `Recorder.wrap` records; each call may go to another gateway."""
 
     def __init__(self) -> None:
-        self._lines: dict[str, _Line] = {}
+        self._lines: dict[str, _GatewayChannel] = {}
 
-    async def reach(self, urls: Iterable[str]) -> str:
+    async def add_gateways(self, urls: Iterable[str]) -> str:
         """Use these gateways too, from now on; returns why one does not serve, or ""."""
         for url in urls:
             if url not in self._lines:
-                self._lines[url] = _Line(url)
+                self._lines[url] = _GatewayChannel(url)
             try:
-                await self._lines[url].call("Range", ANSWER_S, {"key": b"\0"})
+                await self._lines[url].call("Range", ANSWER_TIMEOUT_S, {"key": b"\0"})
             except RayconsError as error:
                 return f"{url} does not serve: {error}"
         return ""
@@ -95,7 +95,7 @@ class EtcdClient:
         for line in self._lines.values():
             await line.channel.close()
 
-    def _line(self) -> _Line:
+    def _pick_channel(self) -> _GatewayChannel:
         """One with the fewest calls, so that a silent gateway does not hold up all clients."""
         lines = [line for line in self._lines.values() if line.is_open()]
         if not lines:
@@ -103,7 +103,7 @@ class EtcdClient:
         return min(lines, key=lambda line: (line.calls, random.random()))
 
     async def _call(self, name: str, **fields: Any) -> Message:
-        return await self._line().call(name, CALL_S, fields)
+        return await self._pick_channel().call(name, CALL_TIMEOUT_S, fields)
 
     async def revision(self) -> int:
         """The present revision."""
@@ -154,7 +154,9 @@ class EtcdClient:
 
         method = METHODS["Watch"]
         wanted = {"key": start.encode(), "range_end": end.encode(), "start_revision": revision}
-        call = self._line().channel.stream_stream(method.path)(metadata=(("hasleader", "true"),))
+        call = self._pick_channel().channel.stream_stream(method.path)(
+            metadata=(("hasleader", "true"),)
+        )
         try:
             await call.write(method.request(create_request=wanted).SerializeToString())
             async for answer in call:

@@ -11,11 +11,11 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 
 from raycons.aio import AsyncCluster
-from raycons.chaos.coordination import CATCH_UP_S, PAUSE_S, Seen, watched
+from raycons.chaos.coordination import CATCH_UP_S, PAUSE_S, WatchEvent, check_watch
 from raycons.chaos.etcd_client import EtcdClient
 from raycons.chaos.ledger import LEDGER, TALLY, UNKNOWN, Ledger
 from raycons.chaos.proofs import Proof
-from raycons.chaos.target import Target
+from raycons.chaos.target import ClusterUnderTest
 from raycons.errors import BadArgument, ClusterError, Unavailable
 from raycons.etcd.schema import Message
 
@@ -32,7 +32,7 @@ class EtcdLedger(Ledger):
         super().__init__(writers, prefix)
         self._etcd = etcd
         self._clients = list(range(writers))  # of each writer, at present
-        self._seen: list[Seen] = []
+        self._seen: list[WatchEvent] = []
         self._watches = 0
         self._compacted = False
 
@@ -49,7 +49,7 @@ class EtcdLedger(Ledger):
         return await self._etcd.put_all(pairs)
 
     @contextlib.asynccontextmanager
-    async def watching(self) -> AsyncIterator[None]:
+    async def watch_in_background(self) -> AsyncIterator[None]:
         """Watch the ledger's keys during the block; enter it before the first write."""
         watch = asyncio.create_task(self._watch(await self._etcd.revision()))
         try:
@@ -74,7 +74,7 @@ class EtcdLedger(Ledger):
                         break
             await asyncio.sleep(PAUSE_S)
 
-    def _changes(self, events: Sequence[Message]) -> list[Seen]:
+    def _changes(self, events: Sequence[Message]) -> list[WatchEvent]:
         """Each has the number of its write; `last`: its transaction ends here in this response."""
         pairs = [event.kv for event in events if not event.type]  # `clear` deletes the keys
         changes = []
@@ -82,7 +82,7 @@ class EtcdLedger(Ledger):
             _, client, *own = pair.key.removeprefix(self.prefix.encode()).split(b"/")
             number = int(client) * _PER_CLIENT + int(own[0] if own else pair.value)
             last = following is None or following.mod_revision != pair.mod_revision
-            changes.append(Seen(pair.mod_revision, pair.key, number, last))
+            changes.append(WatchEvent(pair.mod_revision, pair.key, number, last))
         return changes
 
     async def proofs(self, cluster: AsyncCluster) -> list[Proof]:
@@ -102,12 +102,14 @@ class EtcdLedger(Ledger):
             if self._compacted or (self._seen[-1].revision if self._seen else 0) >= newest:
                 break
             await asyncio.sleep(PAUSE_S)
-        found = watched(self._seen, acknowledged, compacted=self._compacted)
+        found = check_watch(self._seen, acknowledged, compacted=self._compacted)
         return Proof(CLAIM, found.holds, f"{found.detail}; streams: {self._watches}")
 
 
 @contextlib.asynccontextmanager
-async def through_gateways(target: Target, writers: int, prefix: str) -> AsyncIterator[EtcdLedger]:
+async def gateway_ledger(
+    target: ClusterUnderTest, writers: int, prefix: str
+) -> AsyncIterator[EtcdLedger]:
     """A watched ledger; sets `target.etcd` for the other clients.
 
     Raises BadArgument unless the cluster has gateways without TLS, and ClusterError if one does not
@@ -121,12 +123,12 @@ async def through_gateways(target: Target, writers: int, prefix: str) -> AsyncIt
         )
     async with contextlib.aclosing(EtcdClient()) as client:
         for _ in range(ATTEMPTS):
-            if not (trouble := await client.reach(urls)):
+            if not (trouble := await client.add_gateways(urls)):
                 break
             await asyncio.sleep(PAUSE_S)
         else:
             raise ClusterError(trouble)
         target.etcd = client
         ledger = EtcdLedger(writers, prefix, client)
-        async with ledger.watching():
+        async with ledger.watch_in_background():
             yield ledger

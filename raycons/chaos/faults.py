@@ -27,7 +27,7 @@ Clock = Callable[[], float]
 StatusSource = Callable[[], Awaitable[ClusterStatus]]
 
 MAX_LAG_ENTRIES = 1000  # under load, a follower always lags by some entries
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 
 class Fault(Protocol):
@@ -36,7 +36,7 @@ class Fault(Protocol):
     async def inject(self) -> None:
         """Inject the fault; returns when it is in effect."""
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """End the fault, as far as possible."""
 
 
@@ -73,7 +73,7 @@ class Kill:
         """Send the signal."""
         os.kill(self._pid, signal.SIGKILL)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Do nothing, because Ray restarts the actor."""
 
 
@@ -87,7 +87,7 @@ class Pause:
         """Pause the process."""
         os.kill(self._pid, signal.SIGSTOP)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Let the process continue, unless it was killed."""
         with contextlib.suppress(ProcessLookupError):
             os.kill(self._pid, signal.SIGCONT)
@@ -108,7 +108,7 @@ class Partition:
         """Disconnect the member."""
         await self._member.fault.remote(True)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Reconnect the member."""
         await self._member.fault.remote(False)
 
@@ -130,7 +130,7 @@ def fault_on_server(kind: FaultKind, status: ClusterStatus) -> Fault:
             return Partition(status.name, server.id)
 
 
-def is_whole(status: ClusterStatus, size: int) -> bool:
+def is_healthy(status: ClusterStatus, size: int) -> bool:
     """Whether `size` members serve without lag, and follow the leader if the protocol has one.
 
     Proxy leaders are not checked for the leader, because they learn of it only with new work.
@@ -148,7 +148,7 @@ def is_whole(status: ClusterStatus, size: int) -> bool:
     )
 
 
-async def until_whole(
+async def wait_until_healthy(
     status: StatusSource, size: int, *, timeout_s: float = 60.0, clock: Clock = time.monotonic
 ) -> ClusterStatus:
     """Wait until all `size` members serve again; returns the status.
@@ -158,7 +158,7 @@ async def until_whole(
     deadline = clock() + timeout_s
     while True:
         now = await status()
-        if is_whole(now, size):
+        if is_healthy(now, size):
             return now
         if clock() >= deadline:
             states = ", ".join(
@@ -169,4 +169,4 @@ async def until_whole(
                 f"cluster {now.name!r} was not whole again after {timeout_s:g} s: leader "
                 f"{now.leader or 'unknown'}; {states}"
             )
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_INTERVAL_S)

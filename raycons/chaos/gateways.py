@@ -10,7 +10,7 @@ import warnings
 
 from raycons import aio
 from raycons.chaos.faults import check_process
-from raycons.chaos.target import CALL_S
+from raycons.chaos.target import CALL_TIMEOUT_S
 from raycons.cluster.status import ReplicaStatus
 from raycons.errors import Unavailable
 from raycons.etcd.hosting.actor import EtcdGateway, running_gateways
@@ -47,10 +47,10 @@ class KillGateway:
         actor = await call_in_thread(actor_named, name) if name is not None else None
         if actor is None:
             raise Unavailable(f"{address} has no gateway at present")
-        async with asyncio.timeout(CALL_S):
+        async with asyncio.timeout(CALL_TIMEOUT_S):
             pid = (await actor.report.remote()).pid
         check_process(f"the gateway at {address}", self._beside.hostname, pid, EtcdGateway.__name__)
         os.kill(pid, signal.SIGKILL)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Do nothing, because Ray restarts the actor."""

@@ -7,7 +7,7 @@ import time
 
 from raycons.chaos.nodes import Nodes
 
-AWAY_S = (2.0, 20.0)  # the range of its duration; after 60 s Ray ends the processes of its nodes
+OUTAGE_S = (2.0, 20.0)  # the range of its duration; after 60 s Ray ends the processes of its nodes
 
 
 class GcsOutage:
@@ -22,7 +22,7 @@ class GcsOutage:
 
     def __init__(self, nodes: Nodes, draw: float) -> None:
         self._nodes = nodes
-        self._away_s = AWAY_S[0] + (AWAY_S[1] - AWAY_S[0]) * draw
+        self._away_s = OUTAGE_S[0] + (OUTAGE_S[1] - OUTAGE_S[0]) * draw
         self._since: float | None = None
 
     async def inject(self) -> None:
@@ -30,7 +30,7 @@ class GcsOutage:
         self._since = time.monotonic()
         await self._nodes.kill_gcs()
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Restart the GCS after its outage, if it was killed."""
         if self._since is None:
             return

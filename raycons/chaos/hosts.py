@@ -31,8 +31,8 @@ from raycons.errors import ClusterError
 from raycons.transport.contract import Address
 
 PORT = 6379
-START_S = 60.0
-LOOK_S = 0.1
+START_TIMEOUT_S = 60.0
+POLL_INTERVAL_S = 0.1
 
 
 class Hosts(Protocol):
@@ -48,7 +48,7 @@ class Hosts(Protocol):
         """Stop dropping packets; returns how many were dropped."""
 
 
-class Cut:
+class HostPartition:
     """Disconnects a host in one direction or both.
 
     Args:
@@ -76,7 +76,7 @@ class Cut:
             await self._first.inject()
         await asyncio.to_thread(self._hosts.cut, self._address, self._chains)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Reconnect the host; raises ClusterError if no packet was dropped, as the fault had no
         effect.
         """
@@ -166,7 +166,7 @@ class LocalHosts:
         stack.callback(ray.shutdown)
         join_local_cluster(str(Address(self._head, PORT)))
         count = len(self._early)
-        _wait(lambda: _alive() == count, f"not all of its {count} nodes joined")
+        _wait(lambda: _live_node_count() == count, f"not all of its {count} nodes joined")
 
     def kill(self, address: str) -> None:
         """End all processes of a host, as a power failure does; not the driver's."""
@@ -178,10 +178,10 @@ class LocalHosts:
             self._start(address, f"--address={Address(self._head, PORT)}")
             return
         self._start(address, "--head", f"--port={PORT}", "--include-dashboard=false")
-        _wait(lambda: _accepts(address), "its head took no connection")
+        _wait(lambda: _accepts_connections(address), "its head took no connection")
 
     def _start(self, address: str, *arguments: str) -> None:
-        number = _number(address)
+        number = _host_number(address)
         files = self._logs / number
         (files / "ray_current_cluster").unlink(missing_ok=True)  # of an earlier start
         ray = (sys.executable, "-m", "ray.scripts.scripts", "start", "--block")
@@ -200,7 +200,7 @@ class LocalHosts:
             )
 
     def _data_root(self, address: str) -> Path:
-        root = self._root / f"host-{_number(address)}"
+        root = self._root / f"host-{_host_number(address)}"
         root.mkdir(exist_ok=True)
         return root
 
@@ -224,27 +224,27 @@ def _environment(values: Mapping[str, str]) -> Iterator[None]:
                 os.environ[name] = value
 
 
-def _number(address: str) -> str:
+def _host_number(address: str) -> str:
     return re.split(r"[.:]", address)[-1]
 
 
-def _alive() -> int:
+def _live_node_count() -> int:
     import ray
 
     return sum(node["Alive"] for node in ray.nodes())  # type: ignore[no-untyped-call]
 
 
-def _accepts(address: str) -> bool:
+def _accepts_connections(address: str) -> bool:
     try:
-        socket.create_connection((address, PORT), LOOK_S).close()
+        socket.create_connection((address, PORT), POLL_INTERVAL_S).close()
     except OSError:
         return False
     return True
 
 
 def _wait(condition: Callable[[], bool], otherwise: str) -> None:
-    deadline = time.monotonic() + START_S
+    deadline = time.monotonic() + START_TIMEOUT_S
     while not condition():
         if time.monotonic() >= deadline:
             raise ClusterError(f"Ray did not start on the virtual hosts: {otherwise}")
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)

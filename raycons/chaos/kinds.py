@@ -7,18 +7,18 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from raycons.chaos.disk import BadDisk, SlowDisk
+from raycons.chaos.disk import FailingDisk, SlowDisk
 from raycons.chaos.faults import Fault, Kill, Partition, Pause
 from raycons.chaos.gateways import KillGateway
 from raycons.chaos.gcs import GcsOutage
-from raycons.chaos.hosts import Cut, Hosts, host_of
-from raycons.chaos.membership import Churn, Transfer
+from raycons.chaos.hosts import HostPartition, Hosts, host_of
+from raycons.chaos.membership import LeadershipTransfer, MembershipChurn
 from raycons.chaos.namespaces import BOTH_WAYS, Chain
-from raycons.chaos.network import Loss
-from raycons.chaos.nodes import Nodes, Reboot, Replacement
-from raycons.chaos.outage import Blackout, FullStop
-from raycons.chaos.schedule import Planned
-from raycons.chaos.target import Target, heirs, may_lead, present
+from raycons.chaos.network import PacketLoss
+from raycons.chaos.nodes import NodeReplacement, Nodes, Reboot
+from raycons.chaos.outage import FullStop, KillAll
+from raycons.chaos.schedule import PlannedFault
+from raycons.chaos.target import ClusterUnderTest, may_lead, running_members, transfer_candidates
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import WITH_A_LOG
@@ -28,20 +28,20 @@ LOSS = (0.02, 0.3)  # the range of the share of lost frames, in each direction
 SLOW_DISK_S = (0.01, 0.3)  # the range of the delay of each sync
 
 
-class Aim(msgspec.Struct, frozen=True):
+class FaultContext(msgspec.Struct, frozen=True):
     """The arguments for creating a fault."""
 
-    target: Target
+    target: ClusterUnderTest
     status: ClusterStatus
     victim: ReplicaStatus  # a member that serves
     draw: float  # a random number from 0 to 1
     taken: frozenset[int] = frozenset()  # replicas with another fault in this round
 
 
-class Kind(msgspec.Struct, frozen=True):
+class FaultType(msgspec.Struct, frozen=True):
     """A kind of fault."""
 
-    make: Callable[[Aim], Fault]
+    make: Callable[[FaultContext], Fault]
     needs_injection: bool = False  # a cluster with fault_injection=True
     needs_disk: bool = False  # members with their data on disk
     needs_peers: bool = False  # more than one replica
@@ -56,136 +56,149 @@ class Kind(msgspec.Struct, frozen=True):
     measured: bool = True  # takes effect at once, so that the failover time is meaningful
 
 
-def _partition(aim: Aim) -> Fault:
-    return Partition(aim.target.name, aim.victim.id)
+def _partition(context: FaultContext) -> Fault:
+    return Partition(context.target.name, context.victim.id)
 
 
-def _deaf(aim: Aim) -> Fault:
-    return Loss(aim.target, aim.victim.id, inward=1.0)
+def _drop_inbound(context: FaultContext) -> Fault:
+    return PacketLoss(context.target, context.victim.id, inward=1.0)
 
 
-def _mute(aim: Aim) -> Fault:
-    return Loss(aim.target, aim.victim.id, outward=1.0)
+def _drop_outbound(context: FaultContext) -> Fault:
+    return PacketLoss(context.target, context.victim.id, outward=1.0)
 
 
-def _loss(aim: Aim) -> Fault:
-    share = LOSS[0] + (LOSS[1] - LOSS[0]) * aim.draw
-    return Loss(aim.target, aim.victim.id, outward=share, inward=share)
+def _loss(context: FaultContext) -> Fault:
+    share = LOSS[0] + (LOSS[1] - LOSS[0]) * context.draw
+    return PacketLoss(context.target, context.victim.id, outward=share, inward=share)
 
 
-def _nodes(target: Target) -> Nodes:
+def _nodes(target: ClusterUnderTest) -> Nodes:
     if target.nodes is None:
         raise ClusterError(f"the nodes of cluster {target.name!r} must not be killed")
     return target.nodes
 
 
-def _hosts(target: Target) -> Hosts:
+def _hosts(target: ClusterUnderTest) -> Hosts:
     if target.hosts is None:
         raise ClusterError(f"the hosts of cluster {target.name!r} must not be disconnected")
     return target.hosts
 
 
-def _cut(*chains: Chain) -> Callable[[Aim], Fault]:
-    def make(aim: Aim) -> Fault:
+def _host_partition(*chains: Chain) -> Callable[[FaultContext], Fault]:
+    def make(context: FaultContext) -> Fault:
         # If the leader is on the head's host, first transfer leadership to the victim.
-        led = aim.status.protocol in WITH_A_LOG
-        elsewhere = led and aim.victim.id != aim.status.leader and may_lead(aim.victim)
-        first = Transfer(aim.target, aim.victim.id) if elsewhere else None
-        return Cut(_hosts(aim.target), host_of(aim.victim.address), chains, first)
+        led = context.status.protocol in WITH_A_LOG
+        elsewhere = led and context.victim.id != context.status.leader and may_lead(context.victim)
+        first = LeadershipTransfer(context.target, context.victim.id) if elsewhere else None
+        return HostPartition(_hosts(context.target), host_of(context.victim.address), chains, first)
 
     return make
 
 
-def _slow_disk(aim: Aim) -> Fault:
-    delay_s = SLOW_DISK_S[0] + (SLOW_DISK_S[1] - SLOW_DISK_S[0]) * aim.draw
-    return SlowDisk(aim.target, aim.victim.id, delay_s)
+def _slow_disk(context: FaultContext) -> Fault:
+    delay_s = SLOW_DISK_S[0] + (SLOW_DISK_S[1] - SLOW_DISK_S[0]) * context.draw
+    return SlowDisk(context.target, context.victim.id, delay_s)
 
 
-def _lost_node(aim: Aim) -> Fault:
-    beside = [one for one in aim.status.replicas if one.node == aim.victim.node]
-    alike = Counter(one.duty for one in aim.status.members if one in beside)
-    if aim.status.tolerates < max(alike.values()):
+def _lost_node(context: FaultContext) -> Fault:
+    beside = [one for one in context.status.replicas if one.node == context.victim.node]
+    alike = Counter(one.duty for one in context.status.members if one in beside)
+    if context.status.tolerates < max(alike.values()):
         replicas = ", ".join(str(one.id) for one in beside)
         raise Unavailable(f"the disks of replicas {replicas} on this node have the only copies")
-    return Replacement(_nodes(aim.target), aim.victim.node)
+    return NodeReplacement(_nodes(context.target), context.victim.node)
 
 
-def _transfer(aim: Aim) -> Fault:
-    others = heirs(aim.status, aim.taken)
+def _transfer(context: FaultContext) -> Fault:
+    others = transfer_candidates(context.status, context.taken)
     if not others:
         raise Unavailable("there is no other member that leadership can be transferred to")
-    return Transfer(aim.target, others[int(aim.draw * len(others)) % len(others)], aim.taken)
+    return LeadershipTransfer(
+        context.target, others[int(context.draw * len(others)) % len(others)], context.taken
+    )
 
 
 # docs/internals/verification.md describes them.
-KINDS: Mapping[str, Kind] = {
-    "kill": Kind(lambda aim: Kill(aim.victim), needs_disk=True),
-    "pause": Kind(lambda aim: Pause(aim.victim)),
-    "partition": Kind(_partition, within="network", needs_injection=True),
-    "deaf": Kind(_deaf, within="network", needs_injection=True),
-    "mute": Kind(_mute, within="network", needs_injection=True),
-    "loss": Kind(_loss, within="network", needs_injection=True, measured=False),
-    "slow-disk": Kind(
+KINDS: Mapping[str, FaultType] = {
+    "kill": FaultType(lambda context: Kill(context.victim), needs_disk=True),
+    "pause": FaultType(lambda context: Pause(context.victim)),
+    "partition": FaultType(_partition, within="network", needs_injection=True),
+    "deaf": FaultType(_drop_inbound, within="network", needs_injection=True),
+    "mute": FaultType(_drop_outbound, within="network", needs_injection=True),
+    "loss": FaultType(_loss, within="network", needs_injection=True, measured=False),
+    "slow-disk": FaultType(
         _slow_disk, within="disk", needs_injection=True, needs_disk=True, measured=False
     ),
-    "hung-disk": Kind(
-        lambda aim: SlowDisk(aim.target, aim.victim.id),
+    "hung-disk": FaultType(
+        lambda context: SlowDisk(context.target, context.victim.id),
         within="disk",
         needs_injection=True,
         needs_disk=True,
     ),
-    "bad-disk": Kind(
-        lambda aim: BadDisk(aim.target, aim.victim.id),
+    "bad-disk": FaultType(
+        lambda context: FailingDisk(context.target, context.victim.id),
         within="disk",
         needs_injection=True,
         needs_disk=True,
     ),
-    "transfer": Kind(_transfer, needs_peers=True, needs_leader=True, hits_leader=True),
-    "gateway": Kind(lambda aim: KillGateway(aim.target.name, aim.victim), needs_gateways=True),
-    "node": Kind(
-        lambda aim: Reboot(_nodes(aim.target), aim.victim.node),
+    "transfer": FaultType(_transfer, needs_peers=True, needs_leader=True, hits_leader=True),
+    "gateway": FaultType(
+        lambda context: KillGateway(context.target.name, context.victim), needs_gateways=True
+    ),
+    "node": FaultType(
+        lambda context: Reboot(_nodes(context.target), context.victim.node),
         needs_disk=True,
         needs_peers=True,
         needs_nodes=True,
         alone=True,
     ),
-    "lost-node": Kind(_lost_node, needs_disk=True, needs_peers=True, needs_nodes=True, alone=True),
-    "host-cut": Kind(
-        _cut(*BOTH_WAYS), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
+    "lost-node": FaultType(
+        _lost_node, needs_disk=True, needs_peers=True, needs_nodes=True, alone=True
     ),
-    "host-deaf": Kind(
-        _cut("INPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
+    "host-cut": FaultType(
+        _host_partition(*BOTH_WAYS),
+        needs_peers=True,
+        needs_hosts=True,
+        alone=True,
+        hits_leader=True,
     ),
-    "host-mute": Kind(
-        _cut("OUTPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
+    "host-deaf": FaultType(
+        _host_partition("INPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
     ),
-    "gcs": Kind(
-        lambda aim: GcsOutage(_nodes(aim.target), aim.draw),
+    "host-mute": FaultType(
+        _host_partition("OUTPUT"), needs_peers=True, needs_hosts=True, alone=True, hits_leader=True
+    ),
+    "gcs": FaultType(
+        lambda context: GcsOutage(_nodes(context.target), context.draw),
         needs_nodes=True,
         alone=True,
         measured=False,
     ),
-    "churn": Kind(
-        lambda aim: Churn(aim.target, aim.victim.id),
+    "churn": FaultType(
+        lambda context: MembershipChurn(context.target, context.victim.id),
         needs_all_roles=True,
         alone=True,
         measured=False,
     ),
-    "blackout": Kind(
-        lambda aim: Blackout(present(aim.status)), needs_disk=True, alone=True, hits_leader=True
+    "blackout": FaultType(
+        lambda context: KillAll(running_members(context.status)),
+        needs_disk=True,
+        alone=True,
+        hits_leader=True,
     ),
-    "stop": Kind(
-        lambda aim: FullStop(aim.target),
+    "stop": FaultType(
+        lambda context: FullStop(context.target),
         needs_disk=True,
         alone=True,
         hits_leader=True,
         measured=False,
     ),
 }
-ALONE = frozenset(name for name, kind in KINDS.items() if kind.alone)
+EXCLUSIVE_KINDS = frozenset(name for name, kind in KINDS.items() if kind.alone)
 
 
-def obstacle(
+def unsupported_reason(
     name: str,
     settings: ClusterSettings,
     *,
@@ -195,9 +208,9 @@ def obstacle(
 ) -> str:
     """Why this fault is impossible for a cluster with these settings; empty if it is possible.
 
-    >>> obstacle("kill", ClusterSettings(storage="memory"))
+    >>> unsupported_reason("kill", ClusterSettings(storage="memory"))
     'members in memory lose their data when their process ends'
-    >>> obstacle("pause", ClusterSettings(storage="memory"))
+    >>> unsupported_reason("pause", ClusterSettings(storage="memory"))
     ''
     """
     kind = KINDS[name]
@@ -229,7 +242,7 @@ def check_names(names: Sequence[str]) -> None:
             raise BadArgument(f"there is no fault {name!r}; choose from {', '.join(KINDS)}")
 
 
-def chosen(
+def select_kinds(
     names: Sequence[str],
     settings: ClusterSettings,
     *,
@@ -243,7 +256,7 @@ def chosen(
     """
 
     def reason_against(name: str) -> str:
-        return obstacle(
+        return unsupported_reason(
             name,
             settings,
             on_own_nodes=on_own_nodes,
@@ -261,8 +274,11 @@ def chosen(
     return tuple(dict.fromkeys(names))
 
 
-def fault(
-    planned: Planned, target: Target, status: ClusterStatus, taken: Mapping[int, Sequence[str]]
+def create_fault(
+    planned: PlannedFault,
+    target: ClusterUnderTest,
+    status: ClusterStatus,
+    taken: Mapping[int, Sequence[str]],
 ) -> tuple[Fault, int]:
     """Create a planned fault for the cluster's current state; returns it with its victim.
 
@@ -275,9 +291,9 @@ def fault(
     Raises Unavailable if no member serves, and ClusterError if the fault is impossible there.
     """
     kind = KINDS[planned.kind]
-    fit = [one for one in present(status) if not _clash(kind, taken.get(one.id, ()))]
+    fit = [one for one in running_members(status) if not _conflicts(kind, taken.get(one.id, ()))]
     if kind.needs_nodes:
-        fit = [one for one in fit if one.node in _nodes(target).mortal()]
+        fit = [one for one in fit if one.node in _nodes(target).killable()]
     if kind.needs_hosts:
         fit = [one for one in fit if host_of(one.address) in _hosts(target).remote()]
     if not fit:
@@ -286,9 +302,11 @@ def fault(
     at_leader = planned.at_leader or kind.hits_leader
     # Prefer the leader or, without one, the member that clients use, if it has no other fault.
     victim = fit[0] if at_leader else others[int(planned.draw * len(others)) % len(others)]
-    return kind.make(Aim(target, status, victim, planned.draw, frozenset(taken))), victim.id
+    return kind.make(
+        FaultContext(target, status, victim, planned.draw, frozenset(taken))
+    ), victim.id
 
 
-def _clash(kind: Kind, others: Sequence[str]) -> bool:
+def _conflicts(kind: FaultType, others: Sequence[str]) -> bool:
     """Whether this fault affects the same part of a member as another one."""
     return bool(kind.within) and any(KINDS[name].within == kind.within for name in others)

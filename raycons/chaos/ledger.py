@@ -30,7 +30,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from raycons.aio import AsyncCluster
-from raycons.chaos.proofs import Proof, equal_replicas
+from raycons.chaos.proofs import Proof, check_replicas_equal
 from raycons.errors import NotApplied, OutcomeUnknown
 
 LEDGER = "ledger/"
@@ -41,7 +41,7 @@ _KEY = re.compile(r"ledger/(\d+)/(\d+)")
 UNKNOWN = 0
 REFUSED = -1
 
-SHOWN = 3  # the number of findings in a failed proof
+MAX_EXAMPLES = 3  # the number of findings in a failed proof
 
 
 class LedgerEntry(NamedTuple):
@@ -54,14 +54,14 @@ class LedgerEntry(NamedTuple):
     create_revision: int
 
 
-class Tally(NamedTuple):
+class TallyEntry(NamedTuple):
     """A tally key in the store."""
 
     number: int
     version: int
 
 
-def token(client: int, number: int) -> bytes:
+def unique_value(client: int, number: int) -> bytes:
     """The unique 64 bytes of a client's write."""
     return hashlib.blake2b(b"%d/%d" % (client, number), digest_size=32).hexdigest().encode()
 
@@ -84,7 +84,7 @@ class Ledger:
         number = len(outcomes)
         outcomes.append(UNKNOWN)  # until there is an answer; this remains after a cancellation
         pairs = (
-            (f"{self.prefix}{LEDGER}{client:03d}/{number:08d}", token(client, number)),
+            (f"{self.prefix}{LEDGER}{client:03d}/{number:08d}", unique_value(client, number)),
             (f"{self.prefix}{TALLY}{client:03d}", b"%d" % number),
         )
         try:
@@ -110,7 +110,7 @@ class Ledger:
 
     async def compare(self, cluster: AsyncCluster) -> Proof:
         """Check that all replicas are equal."""
-        return await equal_replicas(cluster)
+        return await check_replicas_equal(cluster)
 
     async def clear(self, cluster: AsyncCluster, others: Iterable[str]) -> None:
         """Delete all written keys, and the `others`, which have the same prefix."""
@@ -136,11 +136,11 @@ async def entries(cluster: AsyncCluster, prefix: str = "") -> AsyncIterator[Ledg
             )
 
 
-async def tallies(cluster: AsyncCluster, prefix: str = "") -> dict[int, Tally]:
+async def tallies(cluster: AsyncCluster, prefix: str = "") -> dict[int, TallyEntry]:
     """The tallies of all clients."""
     found = await cluster.kv().range(prefix=prefix + TALLY)
     return {
-        int(entry.name.removeprefix(prefix + TALLY)): Tally(
+        int(entry.name.removeprefix(prefix + TALLY)): TallyEntry(
             int(entry.value or b"-1"), entry.version
         )
         for entry in found
@@ -148,7 +148,7 @@ async def tallies(cluster: AsyncCluster, prefix: str = "") -> dict[int, Tally]:
 
 
 def audit(
-    outcomes: list[list[int]], found: Iterable[LedgerEntry], tallied: Mapping[int, Tally]
+    outcomes: list[list[int]], found: Iterable[LedgerEntry], tallied: Mapping[int, TallyEntry]
 ) -> list[Proof]:
     """Compare the clients' record with the store.
 
@@ -168,7 +168,7 @@ def audit(
                 )
         there = len(entries)
         newest = entries[-1].number if entries else -1
-        tally = tallied.get(client, Tally(-1, 0))
+        tally = tallied.get(client, TallyEntry(-1, 0))
         if tally.version > there:
             seen.twice.append(
                 f"client {client} has {there} writes, and its tally was put {tally.version} times"
@@ -187,7 +187,7 @@ def entry_proofs(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> lis
     return _entry_proofs(outcomes, _examine(outcomes, found))
 
 
-class _Seen(NamedTuple):
+class _LedgerFindings(NamedTuple):
     """The errors in ledger keys, and the existing keys of each client in their order."""
 
     lost: list[str]
@@ -196,9 +196,9 @@ class _Seen(NamedTuple):
     there: list[list[LedgerEntry]]
 
 
-def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _Seen:
+def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _LedgerFindings:
     present: dict[tuple[int, int], LedgerEntry] = {(one.client, one.number): one for one in found}
-    seen = _Seen([], [], [], [[] for _ in outcomes])
+    seen = _LedgerFindings([], [], [], [[] for _ in outcomes])
     for client, results in enumerate(outcomes):
         for number, outcome in enumerate(results):
             name = f"write {number} of client {client}"
@@ -214,7 +214,7 @@ def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _Seen:
                 seen.lost.append(
                     f"{name}, acknowledged at revision {outcome}, is at {entry.create_revision}"
                 )
-            if entry.value != token(client, number):
+            if entry.value != unique_value(client, number):
                 seen.lost.append(f"{name} holds another value")
             if entry.version != 1:
                 seen.twice.append(f"{name} was applied {entry.version} times")
@@ -224,7 +224,7 @@ def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _Seen:
     return seen
 
 
-def _entry_proofs(outcomes: list[list[int]], seen: _Seen) -> list[Proof]:
+def _entry_proofs(outcomes: list[list[int]], seen: _LedgerFindings) -> list[Proof]:
     acknowledged = sum(one > 0 for results in outcomes for one in results)
     return [
         proof("every acknowledged write is present", seen.lost, f"{acknowledged:,} writes"),
@@ -237,5 +237,5 @@ def proof(claim: str, findings: list[str], good: str) -> Proof:
     """A claim that holds if there are no `findings`; its detail is then `good`."""
     if not findings:
         return Proof(claim, True, good)
-    rest = f"; and {len(findings) - SHOWN:,} more" if len(findings) > SHOWN else ""
-    return Proof(claim, False, "; ".join(findings[:SHOWN]) + rest)
+    rest = f"; and {len(findings) - MAX_EXAMPLES:,} more" if len(findings) > MAX_EXAMPLES else ""
+    return Proof(claim, False, "; ".join(findings[:MAX_EXAMPLES]) + rest)

@@ -7,51 +7,51 @@ import contextlib
 import time
 from collections.abc import AsyncIterator
 
-from raycons.chaos.coordination import HOLDERS, Coordination
+from raycons.chaos.coordination import HOLDERS, LockWorkload
 from raycons.chaos.ledger import Ledger
-from raycons.chaos.recorded_clients import WITNESSES, Witnesses
-from raycons.chaos.target import Target
+from raycons.chaos.recorded_clients import RECORDED_CLIENTS, RecordedClients
+from raycons.chaos.target import ClusterUnderTest
 from raycons.chaos.timeline import Timeline
 from raycons.errors import RayconsError
 
 WRITERS = 16
-PACE_S = 0.02  # between two writes of a writer; it limits how many the audit must read
+WRITE_INTERVAL_S = 0.02  # between two writes of a writer; it limits how many the audit must read
 PAUSE_S = 0.1  # after a write that was not acknowledged
 
 
-class Load:
+class Workload:
     """All clients of a run.
 
     Args:
         target: the cluster.
         ledger: the writers' record.
-        witnesses: the recorded clients.
+        recorded clients: the recorded clients.
         coordination: the clients with locks and a watch, if the protocol has a log.
     """
 
     def __init__(
         self,
-        target: Target,
+        target: ClusterUnderTest,
         ledger: Ledger,
-        witnesses: Witnesses,
-        coordination: Coordination | None = None,
+        recorded_clients: RecordedClients,
+        coordination: LockWorkload | None = None,
     ) -> None:
         self.timeline = Timeline()
         self._target = target
         self._ledger = ledger
-        self._witnesses = witnesses
+        self._recorded_clients = recorded_clients
         self._coordination = coordination
         self._stopping = False
 
     @contextlib.asynccontextmanager
-    async def at_work(self) -> AsyncIterator[None]:
+    async def running(self) -> AsyncIterator[None]:
         """Run all clients until the end of the block; each then finishes its current operation."""
         async with asyncio.TaskGroup() as group:
             for client in range(WRITERS):
                 group.create_task(self._write(client))
-            for client in range(WITNESSES):
+            for client in range(RECORDED_CLIENTS):
                 group.create_task(
-                    self._witnesses.run(self._target.loaded_kv, client, self._is_over)
+                    self._recorded_clients.run(self._target.workload_kv, client, self._is_over)
                 )
             if self._coordination is not None:
                 for client in range(HOLDERS):
@@ -75,4 +75,4 @@ class Load:
                 done = False  # the ledger records it as unknown
             if done:
                 self.timeline.acknowledged(issued, time.monotonic())
-            await asyncio.sleep(PACE_S if done else PAUSE_S)
+            await asyncio.sleep(WRITE_INTERVAL_S if done else PAUSE_S)

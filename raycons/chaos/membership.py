@@ -6,24 +6,26 @@ import asyncio
 import contextlib
 from collections import Counter
 
-from raycons.chaos.target import Target, heirs
+from raycons.chaos.target import ClusterUnderTest, transfer_candidates
 from raycons.cluster.status import ClusterStatus
 from raycons.errors import NoSuchMember, OutcomeUnknown, RayconsError
 
-TRANSFER_S = 10.0
-CHANGE_S = 60.0
-ADDED_S = 30.0  # how long to wait for an addition with an unknown outcome
+TRANSFER_TIMEOUT_S = 10.0
+CHANGE_TIMEOUT_S = 60.0
+ADD_TIMEOUT_S = 30.0  # how long to wait for an addition with an unknown outcome
 PAUSE_S = 0.5
 
 
-class Transfer:
+class LeadershipTransfer:
     """Transfers leadership to member `to`.
 
     If that member was replaced in the meantime, another one outside `taken` becomes the leader; if
     `taken` is None, none does.
     """
 
-    def __init__(self, target: Target, to: int, taken: frozenset[int] | None = None) -> None:
+    def __init__(
+        self, target: ClusterUnderTest, to: int, taken: frozenset[int] | None = None
+    ) -> None:
         self._target = target
         self.to = to
         self._taken = taken
@@ -36,39 +38,39 @@ class Transfer:
         """
         cluster = self._target.cluster
         try:
-            await cluster.transfer_leader(self.to, timeout=TRANSFER_S)
+            await cluster.transfer_leader(self.to, timeout=TRANSFER_TIMEOUT_S)
         except NoSuchMember:
             if self._taken is None:
                 raise
-            others = heirs(await self._target.status(), self._taken)
+            others = transfer_candidates(await self._target.status(), self._taken)
             if not others:
                 raise
-            await cluster.transfer_leader(others[0], timeout=TRANSFER_S)
+            await cluster.transfer_leader(others[0], timeout=TRANSFER_TIMEOUT_S)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Do nothing, because any leader is fine."""
 
 
-class Churn:
+class MembershipChurn:
     """Adds a new member, and then removes an old one, possibly the leader.
 
     The old one is `leaving`, unless members share a host: then it is one of those.
     """
 
-    def __init__(self, target: Target, leaving: int) -> None:
+    def __init__(self, target: ClusterUnderTest, leaving: int) -> None:
         self._target = target
         self._leaving = leaving
 
     async def inject(self) -> None:
         """Add a member; returns when it votes, even if the outcome of the request was unknown."""
         try:
-            await self._target.cluster.add_member(timeout=CHANGE_S)
+            await self._target.cluster.add_member(timeout=CHANGE_TIMEOUT_S)
         except OutcomeUnknown:
             await self._until_added()
 
     async def _until_added(self) -> None:
         """Wait for a change that may be in progress; raises TimeoutError if there is none."""
-        async with asyncio.timeout(ADDED_S):
+        async with asyncio.timeout(ADD_TIMEOUT_S):
             while True:
                 if await self._is_larger():
                     return
@@ -80,13 +82,13 @@ class Churn:
             return len(status.voters) > self._target.charter.settings.replicas
         return False
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Remove the old member as soon as possible.
 
         If no member was added, none is removed, so the cluster keeps its size. Raises TimeoutError
         if this is impossible.
         """
-        async with asyncio.timeout(CHANGE_S):
+        async with asyncio.timeout(CHANGE_TIMEOUT_S):
             while True:
                 try:
                     return await self._remove()
@@ -96,12 +98,12 @@ class Churn:
     async def _remove(self) -> None:
         cluster = self._target.cluster
         if len(await cluster.members()) > self._target.charter.settings.replicas:
-            leaving = departing(await self._target.status(), self._leaving)
+            leaving = member_to_remove(await self._target.status(), self._leaving)
             with contextlib.suppress(NoSuchMember):
-                await cluster.remove_member(leaving, timeout=CHANGE_S)
+                await cluster.remove_member(leaving, timeout=CHANGE_TIMEOUT_S)
 
 
-def departing(status: ClusterStatus, planned: int) -> int:
+def member_to_remove(status: ClusterStatus, planned: int) -> int:
     """The member to remove: `planned`, unless other members share a host.
 
     Like an administrator who moves a member, this leaves no two members on one host, whose loss

@@ -30,11 +30,11 @@ BOTH_WAYS: tuple[Chain, ...] = ("INPUT", "OUTPUT")
 PREFIX = "raycons"
 SUBNET = "10.77.0."  # invisible outside the namespaces
 SUBNET_6 = "fd00:77::"
-CABLE = "eth0"
+INTERFACE = "eth0"
 CLONE_NEWNET = 0x40000000  # setns(2): only a network namespace
 
 
-def missing(*tools: str) -> str:
+def missing_requirement(*tools: str) -> str:
     """Why this computer cannot have virtual hosts; empty if it can.
 
     `tools` are the required programs; the default includes those for cuts.
@@ -69,16 +69,16 @@ class Namespaces:
         return tuple(self._names)
 
     def __enter__(self) -> Self:
-        reason = missing("ip")
+        reason = missing_requirement("ip")
         if reason:
             raise ClusterError(f"this computer cannot have virtual hosts: {reason}")
-        _sweep()
+        _remove_stale()
         try:
             _ip("netns", "add", self._switch)
             _ip("-n", self._switch, "link", "add", "bridge", "type", "bridge")
             _ip("-n", self._switch, "link", "set", "bridge", "up")
             for address in self.addresses:
-                self._plug_in(address)
+                self._connect_to_bridge(address)
         except BaseException:
             self.__exit__()
             raise
@@ -86,24 +86,24 @@ class Namespaces:
 
     def __exit__(self, *_: object) -> None:
         for name in [*self._names.values(), self._switch]:
-            if name in _existing():
+            if name in _existing_namespaces():
                 _remove(name)
 
-    def _plug_in(self, address: str) -> None:
+    def _connect_to_bridge(self, address: str) -> None:
         name = self._names[address]
         port = f"port{name.rpartition('-')[2]}"
         _ip("netns", "add", name)
         _ip("-n", name, "link", "set", "lo", "up")
         peer = ("peer", "name", port, "netns", self._switch)
-        _ip("-n", name, "link", "add", CABLE, "type", "veth", *peer)
+        _ip("-n", name, "link", "add", INTERFACE, "type", "veth", *peer)
         _ip("-n", self._switch, "link", "set", port, "master", "bridge", "up")
         # Skip the check for duplicate addresses, which takes a second with IPv6.
         alone = ("nodad",) if self._length == 64 else ()
-        _ip("-n", name, "address", "add", f"{address}/{self._length}", "dev", CABLE, *alone)
-        _ip("-n", name, "link", "set", CABLE, "up")
+        _ip("-n", name, "address", "add", f"{address}/{self._length}", "dev", INTERFACE, *alone)
+        _ip("-n", name, "link", "set", INTERFACE, "up")
         # Ray determines its own address from the default route.
         family = "-6" if self._length == 64 else "-4"
-        _ip("-n", name, family, "route", "add", "default", "dev", CABLE)
+        _ip("-n", name, family, "route", "add", "default", "dev", INTERFACE)
 
     def command(self, address: str, *words: str) -> list[str]:
         """A command line that runs the command `words` on a host."""
@@ -152,7 +152,7 @@ class Namespaces:
 
 def _rule(chain: Chain) -> tuple[str, ...]:
     """The rule that drops all packets between hosts, but none within a host."""
-    return chain, "-i" if chain == "INPUT" else "-o", CABLE, "-j", "DROP"
+    return chain, "-i" if chain == "INPUT" else "-o", INTERFACE, "-j", "DROP"
 
 
 def _set_namespace(descriptor: int) -> None:
@@ -161,13 +161,13 @@ def _set_namespace(descriptor: int) -> None:
         raise OSError(ctypes.get_errno(), "setns")
 
 
-def _existing() -> set[str]:
+def _existing_namespaces() -> set[str]:
     return {line.split()[0] for line in _ip("netns", "list").splitlines() if line.strip()}
 
 
-def _sweep() -> None:
+def _remove_stale() -> None:
     """Remove the namespaces of processes that were killed."""
-    for name in _existing():
+    for name in _existing_namespaces():
         found = re.fullmatch(rf"{PREFIX}-(\d+)-\w+", name)
         if found is not None and not Path(f"/proc/{found.group(1)}").exists():
             _remove(name)

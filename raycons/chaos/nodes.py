@@ -28,7 +28,7 @@ REPAIR_GRACE_S = 3.0  # longer than Ray needs to restart a member, shorter than 
 class Nodes(Protocol):
     """The nodes of a cluster, for faults."""
 
-    def mortal(self) -> frozenset[str]:
+    def killable(self) -> frozenset[str]:
         """The Ray ids of the nodes that may be killed."""
 
     def empty_root(self) -> Path:
@@ -59,7 +59,7 @@ class Reboot:
         """Kill the node."""
         self._lost = await self._nodes.kill(self._node)
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Restart the node, if it was killed."""
         if self._lost is not None:
             await self._nodes.add(self._root(self._lost))
@@ -68,7 +68,7 @@ class Reboot:
         return lost
 
 
-class Replacement(Reboot):
+class NodeReplacement(Reboot):
     """Kills a node, and replaces it by one with an empty disk."""
 
     def _root(self, lost: Path) -> Path:
@@ -129,7 +129,7 @@ class LocalNodes:
         if self._home is not None:
             os.environ["RAYCONS_HOME"] = self._home
 
-    def mortal(self) -> frozenset[str]:
+    def killable(self) -> frozenset[str]:
         """See Nodes: all except the head."""
         return frozenset(self._nodes)
 

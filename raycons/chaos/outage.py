@@ -6,11 +6,11 @@ import contextlib
 from collections.abc import Sequence
 
 from raycons.chaos.faults import Kill
-from raycons.chaos.target import Target
+from raycons.chaos.target import ClusterUnderTest
 from raycons.cluster.status import ReplicaStatus
 
 
-class Blackout:
+class KillAll:
     """Kills all members, as in a power failure; Ray starts new processes."""
 
     def __init__(self, replicas: Sequence[ReplicaStatus]) -> None:
@@ -22,20 +22,20 @@ class Blackout:
             with contextlib.suppress(ProcessLookupError):
                 await kill.inject()
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Do nothing, because Ray restarts the actors."""
 
 
 class FullStop:
     """Stops the whole cluster, and starts it from its disks."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: ClusterUnderTest) -> None:
         self._target = target
 
     async def inject(self) -> None:
         """Stop the cluster; returns when all members have ended."""
         await self._target.stop()
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         """Start the cluster; raises ClusterError if this fails."""
         await self._target.start()

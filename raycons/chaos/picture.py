@@ -9,7 +9,7 @@ import math
 from collections.abc import Iterator, Sequence
 from html import escape
 
-from raycons.chaos.report import ChaosReport, Incident
+from raycons.chaos.report import ChaosReport, FaultRound
 
 LEFT, WIDTH, RIGHT = 60, 1000, 20  # pixels
 HEAD, ROW, LETTER = 40, 14, 7  # the height of the title, that of a row, and the width of a letter
@@ -50,7 +50,7 @@ def svg(report: ChaosReport) -> str:
             ),
             *_bars(report, top),
             *_failovers(report, lower),
-            *_seconds(report, lower + FAILOVERS + 20),
+            *_time_axis(report, lower + FAILOVERS + 20),
             "</svg>\n",
         ]
     )
@@ -68,11 +68,11 @@ def _rows(report: ChaosReport) -> list[int]:
     return rows
 
 
-def _name(incident: Incident) -> str:
+def _name(incident: FaultRound) -> str:
     return "+".join(incident.kinds)
 
 
-def _name_x(report: ChaosReport, incident: Incident) -> float:
+def _name_x(report: ChaosReport, incident: FaultRound) -> float:
     """The start of its band, or further left if the name would not fit."""
     room = LEFT + WIDTH + RIGHT - LETTER * len(_name(incident))
     return min(_x(report, incident.began_s), room)
@@ -82,7 +82,7 @@ def _x(report: ChaosReport, at_s: float) -> float:
     return LEFT + WIDTH * min(1.0, at_s / max(report.seconds, 1e-9))
 
 
-def _band(report: ChaosReport, incident: Incident, name_y: int, top: int, bottom: int) -> str:
+def _band(report: ChaosReport, incident: FaultRound, name_y: int, top: int, bottom: int) -> str:
     left, right = _x(report, incident.began_s), _x(report, incident.healed_s)
     name = escape(_name(incident))
     hint = f"{name}, from {incident.began_s:.1f} to {incident.healed_s:.1f} s"
@@ -118,7 +118,7 @@ def _failovers(report: ChaosReport, top: int) -> Iterator[str]:
         milliseconds = SHORTEST_MS * 10**decade
         text = f"{milliseconds:g} ms" if decade < 3 else f"{milliseconds / 1000:g} s"
         yield _label(8, y + 4, text)
-    for one in _measured(report.incidents):
+    for one in _leader_incidents(report.incidents):
         assert one.failover_ms is not None
         above = math.log10(max(one.failover_ms, SHORTEST_MS) / SHORTEST_MS) / DECADES
         yield (
@@ -128,11 +128,11 @@ def _failovers(report: ChaosReport, top: int) -> Iterator[str]:
         )
 
 
-def _measured(incidents: Sequence[Incident]) -> list[Incident]:
+def _leader_incidents(incidents: Sequence[FaultRound]) -> list[FaultRound]:
     return [one for one in incidents if one.at_leader and one.failover_ms is not None]
 
 
-def _seconds(report: ChaosReport, y: float) -> Iterator[str]:
+def _time_axis(report: ChaosReport, y: float) -> Iterator[str]:
     for tick in range(TICKS + 1):
         at_s = report.seconds * tick / TICKS
         yield (

@@ -9,9 +9,9 @@ import msgspec
 from raycons.aio import AsyncCluster
 from raycons.errors import NoSuchMember
 
-LOOKS = 50
+MAX_ATTEMPTS = 50
 PAUSE_S = 0.2
-WITH_A_STATE = ("all", "replica")  # the duties of members with a state
+STATEFUL_ROLES = ("all", "replica")  # the duties of members with a state
 
 
 class Proof(msgspec.Struct, frozen=True):
@@ -22,12 +22,12 @@ class Proof(msgspec.Struct, frozen=True):
     detail: str
 
 
-async def equal_replicas(cluster: AsyncCluster) -> Proof:
+async def check_replicas_equal(cluster: AsyncCluster) -> Proof:
     """Whether all replicas have the same state, compared at the same index."""
     claim = "all replicas are equal"
     digests: list[tuple[int, str]] = []
-    for _ in range(LOOKS):
-        members = [one.id for one in (await cluster.status()).members if one.duty in WITH_A_STATE]
+    for _ in range(MAX_ATTEMPTS):
+        members = [one.id for one in (await cluster.status()).members if one.duty in STATEFUL_ROLES]
         try:
             digests = await asyncio.gather(*(cluster.digest(member) for member in members))
         except NoSuchMember:  # it was replaced
@@ -43,4 +43,4 @@ async def equal_replicas(cluster: AsyncCluster) -> Proof:
             detail = f"digest {digests[0][1][:16]} on {len(members)}" if len(states) == 1 else which
             return Proof(claim, len(states) == 1, f"{detail}, at index {indexes.pop():,}")
         await asyncio.sleep(PAUSE_S)
-    return Proof(claim, False, f"never at the same index in {LOOKS} attempts: {digests}")
+    return Proof(claim, False, f"never at the same index in {MAX_ATTEMPTS} attempts: {digests}")

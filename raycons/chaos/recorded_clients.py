@@ -26,23 +26,23 @@ import msgspec
 from raycons.chaos.proofs import Proof
 from raycons.errors import NotApplied, OutcomeUnknown
 from raycons.verify import Operation, Recorder, Verdict, check, read_history
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 
-WITNESSES = 8
+RECORDED_CLIENTS = 8
 NAMES = "abcd"
-TURNS_ON_A_KEY = 250  # the approximate number of operations on a key, by all clients
+OPERATIONS_PER_KEY = 250  # the approximate number of operations on a key, by all clients
 # The percentages of the operations; a value has about two appends before it is replaced.
 SHARES = {"get": 35, "cas": 25, "append": 15, "put": 17, "delete": 8}
 PAUSE_S = 0.05  # after an operation that was not acknowledged
-CHECK_S = 30.0  # the timeout of the check
+CHECK_TIMEOUT_S = 30.0  # the timeout of the check
 SEED = 2026
 CLAIM = "what recorded clients saw is linearizable"
 
 
-Stopped = Callable[[], bool]
+IsStopped = Callable[[], bool]
 
 
-class Evidence(msgspec.Struct, frozen=True):
+class HistoryResult(msgspec.Struct, frozen=True):
     """The result of checking the history."""
 
     proof: Proof
@@ -50,7 +50,7 @@ class Evidence(msgspec.Struct, frozen=True):
     history: str | None  # its file, or None if the proof succeeded
 
 
-class Witnesses:
+class RecordedClients:
     """The recorded clients, and their history.
 
     Args:
@@ -85,7 +85,7 @@ class Witnesses:
     def __exit__(self, *_: object) -> None:
         self._recorder.close()
 
-    async def run(self, handle: Callable[[], Any], client: int, stopped: Stopped) -> None:
+    async def run(self, handle: Callable[[], Any], client: int, stopped: IsStopped) -> None:
         """Run one client until `stopped`; `handle` returns the current asynchronous store."""
         rng = random.Random(self._seed + client)
         number = 0
@@ -93,13 +93,13 @@ class Witnesses:
             number += 1
             try:
                 kv = self._recorder.wrap(handle())
-                await self._act(kv, rng, b"%d/%d" % (client, number))
+                await self._run_operation(kv, rng, b"%d/%d" % (client, number))
             except (NotApplied, OutcomeUnknown):
                 await asyncio.sleep(PAUSE_S)
             if self._pace_s:
                 await asyncio.sleep(self._pace_s)
 
-    async def _act(self, kv: Any, rng: random.Random, value: bytes) -> None:
+    async def _run_operation(self, kv: Any, rng: random.Random, value: bytes) -> None:
         key = self._key(rng)
         match rng.choices(tuple(SHARES), tuple(SHARES.values()))[0]:
             case "get":
@@ -117,7 +117,7 @@ class Witnesses:
                 self._latest[key] = None
 
     def _key(self, rng: random.Random) -> str:
-        batch = self._turns // (TURNS_ON_A_KEY * len(NAMES))
+        batch = self._turns // (OPERATIONS_PER_KEY * len(NAMES))
         self._turns += 1
         key = f"{self._prefix}witness/{batch}{rng.choice(NAMES)}"
         self._latest.setdefault(key, None)
@@ -128,34 +128,35 @@ class Witnesses:
         """All keys that were used."""
         return tuple(self._latest)
 
-    async def look(self, kv: Any) -> None:
+    async def final_reads(self, kv: Any) -> None:
         """Read every key that was used, and record it."""
         kv = self._recorder.wrap(kv)
         for key in self._latest:
             await kv.get(key)
 
-    async def testify(self, timeout_s: float = CHECK_S) -> Evidence:
+    async def check_history(self, timeout_s: float = CHECK_TIMEOUT_S) -> HistoryResult:
         """End the history and check it; keep it if the proof fails."""
         self._recorder.close()
         # Use a thread, so that the connections of this process stay alive.
-        history, verdict = await asyncio.to_thread(_judged, self._path, timeout_s)
+        history, verdict = await asyncio.to_thread(_read_and_check, self._path, timeout_s)
         if verdict.answer == "linearizable":
-            detail = f"{_counted(history)} of {WITNESSES} clients on {verdict.objects} keys"
-            return Evidence(Proof(CLAIM, True, detail), verdict.operations, None)
-        kept = _kept(self._path, self._keep_in)
-        finding = _finding(verdict, kept, timeout_s)
-        return Evidence(Proof(CLAIM, False, finding), verdict.operations, kept)
+            operations = _count_operations(history)
+            detail = f"{operations} of {RECORDED_CLIENTS} clients on {verdict.objects} keys"
+            return HistoryResult(Proof(CLAIM, True, detail), verdict.operations, None)
+        kept = _save_history(self._path, self._keep_in)
+        finding = _describe_verdict(verdict, kept, timeout_s)
+        return HistoryResult(Proof(CLAIM, False, finding), verdict.operations, kept)
 
 
-def _judged(path: Path, timeout_s: float) -> tuple[Sequence[Operation], Verdict]:
+def _read_and_check(path: Path, timeout_s: float) -> tuple[Sequence[Operation], Verdict]:
     history = read_history(path)
     return history, check(history, timeout=timeout_s)
 
 
-def _counted(history: Sequence[Operation]) -> str:
+def _count_operations(history: Sequence[Operation]) -> str:
     """The number of operations, in total and by kind.
 
-    >>> _counted([Operation(0, "get", "x", 1, 2), Operation(0, "put", "x", 3, None, "1")])
+    >>> _count_operations([Operation(0, "get", "x", 1, 2), Operation(0, "put", "x", 3, None, "1")])
     '2 operations (1 get, 1 put)'
     """
     kinds = Counter(one.op for one in history)
@@ -163,16 +164,16 @@ def _counted(history: Sequence[Operation]) -> str:
     return f"{len(history):,} operations ({shown})"
 
 
-def _kept(path: Path, directory: Path) -> str:
+def _save_history(path: Path, directory: Path) -> str:
     handle, kept = tempfile.mkstemp(prefix="raycons-history-", suffix=".jsonl", dir=directory)
     os.close(handle)
     shutil.copyfile(path, kept)
     return kept
 
 
-def _finding(verdict: Verdict, kept: str, timeout_s: float) -> str:
+def _describe_verdict(verdict: Verdict, kept: str, timeout_s: float) -> str:
     if verdict.violation is None:
         what = f"undecided after {timeout_s:g} s, on {verdict.undecided} of {verdict.objects} keys"
     else:
-        what = story(verdict.violation)[0]
+        what = explain(verdict.violation)[0]
     return f"{what}; to see it: raycons check {kept}"

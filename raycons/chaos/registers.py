@@ -29,18 +29,18 @@ from raycons.chaos.ledger import (
     UNKNOWN,
     Ledger,
     LedgerEntry,
-    Tally,
+    TallyEntry,
     entry_proofs,
     proof,
-    token,
+    unique_value,
 )
-from raycons.chaos.proofs import LOOKS, PAUSE_S, Proof
+from raycons.chaos.proofs import MAX_ATTEMPTS, PAUSE_S, Proof
 from raycons.cluster.status import configuration_of
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import NotApplied, OutcomeUnknown
 
-AT_ONCE = 256  # the number of concurrent reads
+CONCURRENT_READS = 256  # the number of concurrent reads
 CLAIM = "replicas agree on every register"
 
 T = TypeVar("T")
@@ -62,7 +62,7 @@ class RegisterLedger(Ledger):
         self.tallies[client].append(UNKNOWN)
         entry, tally = self._entry(client, number), self._tally(client)
         done = await asyncio.gather(
-            _put(cluster, entry, token(client, number), self.outcomes[client]),
+            _put(cluster, entry, unique_value(client, number), self.outcomes[client]),
             _put(cluster, tally, b"%d" % number, self.tallies[client]),
         )
         return all(done)
@@ -81,17 +81,17 @@ class RegisterLedger(Ledger):
             for client, outcomes in enumerate(self.outcomes)
             for number in range(len(outcomes))
         ]
-        entries = await _together([kv.get_entry(self._entry(*one)) for one in numbers])
+        entries = await _gather_limited([kv.get_entry(self._entry(*one)) for one in numbers])
         found = [
             LedgerEntry(*one, entry.value or b"", entry.version, entry.create_revision)
             for one, entry in zip(numbers, entries, strict=True)
             if entry is not None
         ]
-        tallies = await _together(
+        tallies = await _gather_limited(
             [kv.get_entry(self._tally(client)) for client in range(len(self.tallies))]
         )
         tallied = {
-            client: Tally(int(entry.value or b"-1"), entry.version)
+            client: TallyEntry(int(entry.value or b"-1"), entry.version)
             for client, entry in enumerate(tallies)
             if entry is not None
         }
@@ -99,7 +99,7 @@ class RegisterLedger(Ledger):
 
     async def compare(self, cluster: AsyncCluster) -> Proof:
         """Check that the replicas agree as far as required."""
-        return await agreeing_replicas(cluster, self.prefix)
+        return await check_replicas_agree(cluster, self.prefix)
 
     async def clear(self, cluster: AsyncCluster, others: Iterable[str]) -> None:
         """Delete all written keys, and the `others`."""
@@ -110,7 +110,7 @@ class RegisterLedger(Ledger):
             for number in range(len(outcomes))
         ]
         names += [self._tally(client) for client in range(len(self.tallies))]
-        await _together([kv.delete(name) for name in [*names, *others]])
+        await _gather_limited([kv.delete(name) for name in [*names, *others]])
 
 
 async def _put(cluster: AsyncCluster, key: str, value: bytes, outcomes: list[int]) -> bool:
@@ -124,15 +124,15 @@ async def _put(cluster: AsyncCluster, key: str, value: bytes, outcomes: list[int
     return outcomes[-1] > 0
 
 
-async def _together(asked: list[Awaitable[T]]) -> list[T]:
+async def _gather_limited(asked: list[Awaitable[T]]) -> list[T]:
     """The results of all awaitables, with limited concurrency."""
     results: list[T] = []
-    for first in range(0, len(asked), AT_ONCE):
-        results += await asyncio.gather(*asked[first : first + AT_ONCE])
+    for first in range(0, len(asked), CONCURRENT_READS):
+        results += await asyncio.gather(*asked[first : first + CONCURRENT_READS])
     return results
 
 
-def tally_proof(results: list[list[int]], tallied: Mapping[int, Tally]) -> Proof:
+def tally_proof(results: list[list[int]], tallied: Mapping[int, TallyEntry]) -> Proof:
     """Check that each tally includes every put of its client once and in order.
 
     Args:
@@ -143,7 +143,7 @@ def tally_proof(results: list[list[int]], tallied: Mapping[int, Tally]) -> Proof
     for client, outcomes in enumerate(results):
         revisions = [one for one in outcomes if one > 0]
         unknown = outcomes.count(UNKNOWN)
-        tally = tallied.get(client, Tally(-1, 0))
+        tally = tallied.get(client, TallyEntry(-1, 0))
         if not len(revisions) <= tally.version <= len(revisions) + unknown:
             findings.append(
                 f"the tally of client {client} was put {tally.version} times; {len(revisions)} "
@@ -162,7 +162,7 @@ def tally_proof(results: list[list[int]], tallied: Mapping[int, Tally]) -> Proof
     return proof("each client's tally includes its puts in order", findings, f"{total:,} puts")
 
 
-async def agreeing_replicas(cluster: AsyncCluster, prefix: str) -> Proof:
+async def check_replicas_agree(cluster: AsyncCluster, prefix: str) -> Proof:
     """Compare the registers of all members for the keys with `prefix`.
 
     The caller has already read each of these keys, which completes interrupted changes.
@@ -170,7 +170,7 @@ async def agreeing_replicas(cluster: AsyncCluster, prefix: str) -> Proof:
     configuration = configuration_of(await cluster.client.inspect())
     members = sorted(configuration.ids)
     findings: list[str] = []
-    for _ in range(LOOKS):
+    for _ in range(MAX_ATTEMPTS):
         accepted = [await _accepted_by(cluster, member, prefix.encode()) for member in members]
         behind, findings = disagreements(
             dict(zip(members, accepted, strict=True)), configuration.quorums
@@ -178,7 +178,7 @@ async def agreeing_replicas(cluster: AsyncCluster, prefix: str) -> Proof:
         if findings or not behind:
             break
         # Some changes were abandoned halfway; a read completes them or the previous value.
-        await _together([cluster.kv().get(key) for key in behind])
+        await _gather_limited([cluster.kv().get(key) for key in behind])
         findings = [f"no quorum holds the newest of {key!r}" for key in behind]
         await asyncio.sleep(PAUSE_S)
     keys = len({key for one in accepted for key in one})

@@ -12,7 +12,7 @@ from raycons.chaos.proofs import Proof
 RECOVERY = "the cluster was whole again after every round"
 
 
-class Incident(msgspec.Struct, frozen=True, kw_only=True):
+class FaultRound(msgspec.Struct, frozen=True, kw_only=True):
     """One round of faults; times are seconds since the start of the run."""
 
     kinds: tuple[str, ...]
@@ -27,7 +27,7 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""  # problems during the round
 
 
-class KindReport(msgspec.Struct, frozen=True, kw_only=True):
+class FaultKindReport(msgspec.Struct, frozen=True, kw_only=True):
     """The results for one kind of fault, alone and together with others."""
 
     kind: str
@@ -45,7 +45,7 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     proofs: list[Proof]
     seed: int
     rounds: int
-    faults: list[KindReport]
+    faults: list[FaultKindReport]
     available: float  # the share of seconds with an acknowledged write
     longest_silence_ms: float
     acknowledged: int
@@ -61,23 +61,23 @@ class ChaosReport(msgspec.Struct, frozen=True, kw_only=True):
     etcd: bool = False  # whether the writers and the recorded clients used etcd's protocol
     ray_failures_percent: int  # of actor calls, for each of three kinds of failure
     seconds: float  # the duration of the load
-    incidents: list[Incident]
+    incidents: list[FaultRound]
     acknowledged_per_second: tuple[int, ...]
 
 
-def by_kind(incidents: Sequence[Incident]) -> list[KindReport]:
+def by_kind(incidents: Sequence[FaultRound]) -> list[FaultKindReport]:
     """The results of each kind, in alphabetical order."""
     names = sorted({kind for incident in incidents for kind in incident.kinds})
     return [_kind(name, [one for one in incidents if name in one.kinds]) for name in names]
 
 
-def _kind(name: str, incidents: Sequence[Incident]) -> KindReport:
+def _kind(name: str, incidents: Sequence[FaultRound]) -> FaultKindReport:
     measured = [
         one.failover_ms
         for one in incidents
         if one.failover_ms is not None and one.at_leader and len(one.kinds) == 1
     ]
-    return KindReport(
+    return FaultKindReport(
         kind=name,
         count=len(incidents),
         failovers=len(measured),
@@ -87,7 +87,7 @@ def _kind(name: str, incidents: Sequence[Incident]) -> KindReport:
     )
 
 
-def recovered(incidents: Sequence[Incident]) -> Proof:
+def recovered(incidents: Sequence[FaultRound]) -> Proof:
     """Whether the cluster recovered in time after every round."""
     late = [one for one in incidents if one.whole_s is None]
     if late:

@@ -10,23 +10,23 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from raycons.chaos.faults import Fault, is_whole
-from raycons.chaos.kinds import KINDS, fault
-from raycons.chaos.report import Incident
-from raycons.chaos.schedule import Planned, Round
-from raycons.chaos.target import Target
+from raycons.chaos.faults import Fault, is_healthy
+from raycons.chaos.kinds import KINDS, create_fault
+from raycons.chaos.report import FaultRound
+from raycons.chaos.schedule import PlannedFault, Round
+from raycons.chaos.target import ClusterUnderTest
 from raycons.chaos.timeline import Timeline
 from raycons.errors import RayconsError
 
-INJECT_S = 90.0  # enough for adding a member
-LIFT_S = 90.0
-WHOLE_S = 60.0
-LOOK_S = 0.1
+INJECT_TIMEOUT_S = 90.0  # enough for adding a member
+HEAL_TIMEOUT_S = 90.0
+RECOVERY_TIMEOUT_S = 60.0
+POLL_INTERVAL_S = 0.1
 
 Clock = Callable[[], float]
 
 
-class Rounds:
+class Nemesis:
     """Carries out rounds of faults on a cluster.
 
     Args:
@@ -39,7 +39,7 @@ class Rounds:
 
     def __init__(
         self,
-        target: Target,
+        target: ClusterUnderTest,
         timeline: Timeline,
         *,
         begin: float,
@@ -52,7 +52,7 @@ class Rounds:
         self._size = size
         self._clock = clock
 
-    async def carry_out(self, planned: Round) -> Incident:
+    async def run_round(self, planned: Round) -> FaultRound:
         """Carry out one round; returns after the recovery, or after its timeout."""
         notes: list[str] = []
         status = await self._target.status()
@@ -63,27 +63,27 @@ class Rounds:
         began = self._clock()
         try:
             for one in in_order(planned.faults):
-                with _noted(notes, f"{one.kind} did not begin"):
-                    made, victim = fault(one, self._target, status, taken)
+                with _record_errors(notes, f"{one.kind} did not begin"):
+                    made, victim = create_fault(one, self._target, status, taken)
                     taken.setdefault(victim, []).append(one.kind)
                     victims.append(victim)
                     kinds.append(one.kind)
                     injected.append(
                         made
                     )  # before `inject`, because a partial fault must be lifted too
-                    async with asyncio.timeout(INJECT_S):
+                    async with asyncio.timeout(INJECT_TIMEOUT_S):
                         await made.inject()
             begun = self._clock()
             await asyncio.sleep(planned.hold_s)
         finally:
-            await self._lift(injected, notes)
+            await self._heal_all(injected, notes)
         healed = self._clock()
-        whole = await self._until_whole(notes)
+        whole = await self._wait_until_healthy(notes)
         end = self._clock()
         await asyncio.sleep(planned.rest_s)
         measured = not notes and all(KINDS[kind].measured for kind in kinds)
         failover = self._timeline.failover_s(began, begun) if measured else None
-        return Incident(
+        return FaultRound(
             kinds=tuple(kinds),
             victims=tuple(victims),
             at_leader=status.server in victims or any(KINDS[kind].hits_leader for kind in kinds),
@@ -95,16 +95,16 @@ class Rounds:
             note="; ".join(notes),
         )
 
-    async def _lift(self, injected: list[Fault], notes: list[str]) -> None:
+    async def _heal_all(self, injected: list[Fault], notes: list[str]) -> None:
         for made in reversed(injected):
-            with _noted(notes, "a fault could not be lifted"):
-                async with asyncio.timeout(LIFT_S):
-                    await made.lift()
+            with _record_errors(notes, "a fault could not be lifted"):
+                async with asyncio.timeout(HEAL_TIMEOUT_S):
+                    await made.heal()
 
-    async def _until_whole(self, notes: list[str]) -> bool:
+    async def _wait_until_healthy(self, notes: list[str]) -> bool:
         if notes:
             await self._target.heal_members()  # a member may have missed the first request
-        deadline = self._clock() + WHOLE_S
+        deadline = self._clock() + RECOVERY_TIMEOUT_S
         seen = ""
         while self._clock() < deadline:
             try:
@@ -114,29 +114,30 @@ class Rounds:
             else:
                 states = ", ".join(f"{one.id} is {one.state}" for one in status.replicas)
                 seen = f"member {status.server or 'unknown'} serves; {states}"
-                if is_whole(status, self._size):
-                    seen = await self._target.gateway_trouble(status)
+                if is_healthy(status, self._size):
+                    seen = await self._target.gateway_error(status)
                     if not seen:
                         return True
-            await asyncio.sleep(LOOK_S)
-        notes.append(f"not whole after {WHOLE_S:g} s: {seen}")
+            await asyncio.sleep(POLL_INTERVAL_S)
+        notes.append(f"not whole after {RECOVERY_TIMEOUT_S:g} s: {seen}")
         return False
 
     def _since(self, at: float) -> float:
         return round(at - self._begin, 3)
 
 
-def in_order(faults: Sequence[Planned]) -> list[Planned]:
+def in_order(faults: Sequence[PlannedFault]) -> list[PlannedFault]:
     """Sort the faults: first those that need an answer of the member, because others may stop it.
 
-    >>> [one.kind for one in in_order([Planned("pause", True, 0.5), Planned("deaf", True, 0.5)])]
+    >>> planned = [PlannedFault("pause", True, 0.5), PlannedFault("deaf", True, 0.5)]
+    >>> [one.kind for one in in_order(planned)]
     ['deaf', 'pause']
     """
     return sorted(faults, key=lambda one: not KINDS[one.kind].needs_injection)
 
 
 @contextlib.contextmanager
-def _noted(notes: list[str], what: str) -> Iterator[None]:
+def _record_errors(notes: list[str], what: str) -> Iterator[None]:
     import ray
 
     try:

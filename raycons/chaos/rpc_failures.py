@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import json
 
-CALL = "CoreWorkerService.grpc_client.PushTask"  # the RPC of an actor call
-WAYS = ("req_failure_prob", "resp_failure_prob", "in_flight_failure_prob")
+ACTOR_CALL_RPC = "CoreWorkerService.grpc_client.PushTask"  # the RPC of an actor call
+FAILURE_MODES = ("req_failure_prob", "resp_failure_prob", "in_flight_failure_prob")
 
 
-def failing_calls(percent: int) -> dict[str, str]:
+def rpc_failure_environment(percent: int) -> dict[str, str]:
     """The environment variables with which a new Ray lets actor calls fail.
 
     There are three kinds of failure with this percentage each: the call is not sent; its answer is
     lost; or it is sent, but reported as failed at once, so that a retry overlaps with it.
 
-    >>> failing_calls(0)
+    >>> rpc_failure_environment(0)
     {}
     """
     if not percent:
         return {}
-    failures = {"num_failures": -1, **dict.fromkeys(WAYS, percent)}
+    failures = {"num_failures": -1, **dict.fromkeys(FAILURE_MODES, percent)}
     return {
-        "RAY_testing_rpc_failure": json.dumps({CALL: failures}),
+        "RAY_testing_rpc_failure": json.dumps({ACTOR_CALL_RPC: failures}),
         "RAY_testing_rpc_failure_avoid_intra_node_failures": "0",
     }

@@ -13,32 +13,32 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.aio import AsyncCluster
-from raycons.chaos.coordination import Coordination
-from raycons.chaos.faults import until_whole
+from raycons.chaos.coordination import LockWorkload
+from raycons.chaos.faults import wait_until_healthy
 from raycons.chaos.hosts import Hosts
-from raycons.chaos.kinds import ALONE, chosen
+from raycons.chaos.kinds import EXCLUSIVE_KINDS, select_kinds
 from raycons.chaos.ledger import Ledger
-from raycons.chaos.load import WRITERS, Load
+from raycons.chaos.load import WRITERS, Workload
 from raycons.chaos.nodes import Nodes
 from raycons.chaos.proofs import Proof
-from raycons.chaos.recorded_clients import Evidence, Witnesses
+from raycons.chaos.recorded_clients import HistoryResult, RecordedClients
 from raycons.chaos.registers import RegisterLedger
-from raycons.chaos.report import ChaosReport, Incident, availability, by_kind, recovered
-from raycons.chaos.rounds import Rounds
+from raycons.chaos.report import ChaosReport, FaultRound, availability, by_kind, recovered
+from raycons.chaos.rounds import Nemesis
 from raycons.chaos.schedule import rounds
-from raycons.chaos.target import Target
+from raycons.chaos.target import ClusterUnderTest
 from raycons.cluster.status import ClusterStatus
 from raycons.config import WITH_A_LOG
 from raycons.errors import RayconsError
 
-WITNESS_PACE_S = 0.02
-CHECK_S = 120.0  # the timeout for checking the history
+RECORDED_INTERVAL_S = 0.02
+CHECK_TIMEOUT_S = 120.0  # the timeout for checking the history
 WARM_UP_S = 1.0  # the duration of the load before the first fault
 
 Progress = Callable[[float, str], None]  # called with the elapsed seconds and the next step
 
 
-class Plan(msgspec.Struct, frozen=True):
+class ChaosPlan(msgspec.Struct, frozen=True):
     """The parameters of a run."""
 
     seconds: float  # of faults; the last round is completed
@@ -48,9 +48,9 @@ class Plan(msgspec.Struct, frozen=True):
     etcd: bool = False  # the writers and the recorded clients use the cluster's gateways
 
 
-async def unleash(
+async def run_chaos(
     cluster: AsyncCluster,
-    plan: Plan,
+    plan: ChaosPlan,
     *,
     scratch: Path,
     keep_in: Path,
@@ -73,7 +73,7 @@ async def unleash(
         BadArgument: an unknown kind of fault, or one that is impossible for this cluster.
         ClusterError: not all members ran at the start.
     """
-    kinds = chosen(
+    kinds = select_kinds(
         plan.kinds,
         cluster.charter.settings,
         on_own_nodes=nodes is not None,
@@ -81,40 +81,40 @@ async def unleash(
         through_gateways=plan.etcd,
     )
     prefix = f"chaos/{uuid.uuid4().hex[:8]}/"
-    target = Target(cluster, nodes, hosts)
+    target = ClusterUnderTest(cluster, nodes, hosts)
     logged = cluster.charter.settings.protocol in WITH_A_LOG
-    before = await until_whole(target.status, cluster.charter.settings.size)
-    async with _healed(target), _ledger(target, plan, prefix) as ledger:
-        with Witnesses(
+    before = await wait_until_healthy(target.status, cluster.charter.settings.size)
+    async with _heal_on_exit(target), _ledger(target, plan, prefix) as ledger:
+        with RecordedClients(
             scratch / "history.jsonl",
             keep_in=keep_in,
             prefix=prefix,
-            pace_s=WITNESS_PACE_S,
+            pace_s=RECORDED_INTERVAL_S,
             seed=plan.seed,
-        ) as witnesses:
+        ) as recorded_clients:
             coordination = None
             if logged:
-                coordination = Coordination(lambda: target.cluster, prefix, plan.seed)
-            load = Load(target, ledger, witnesses, coordination)
-            course = await _under_load(target, load, plan, kinds, progress)
+                coordination = LockWorkload(lambda: target.cluster, prefix, plan.seed)
+            load = Workload(target, ledger, recorded_clients, coordination)
+            course = await _run_rounds_under_load(target, load, plan, kinds, progress)
             proofs = [recovered(course.incidents)]
             try:
-                proofs += await _proofs(target, ledger, plan, progress)
-                await witnesses.look(target.kv())
+                proofs += await _run_checks(target, ledger, plan, progress)
+                await recorded_clients.final_reads(target.kv())
             except RayconsError as error:
                 proofs.append(Proof("the cluster's data can be read", False, str(error)))
             progress(plan.seconds, "checking the history of the recorded clients")
-            evidence = await witnesses.testify(CHECK_S)
+            evidence = await recorded_clients.check_history(CHECK_TIMEOUT_S)
             if coordination is not None:
                 proofs += await asyncio.to_thread(coordination.proofs)
         report = _report(plan, before, ledger, [*proofs, evidence.proof], evidence, load, course)
         if report.verdict:
-            await ledger.clear(target.cluster, witnesses.keys)
+            await ledger.clear(target.cluster, recorded_clients.keys)
         return report
 
 
 @contextlib.asynccontextmanager
-async def _healed(target: Target) -> AsyncIterator[None]:
+async def _heal_on_exit(target: ClusterUnderTest) -> AsyncIterator[None]:
     try:
         yield
     finally:
@@ -123,45 +123,51 @@ async def _healed(target: Target) -> AsyncIterator[None]:
 
 
 def _ledger(
-    target: Target, plan: Plan, prefix: str
+    target: ClusterUnderTest, plan: ChaosPlan, prefix: str
 ) -> contextlib.AbstractAsyncContextManager[Ledger]:
     if plan.etcd:
-        from raycons.chaos.etcd_ledger import through_gateways  # it imports protobuf
+        from raycons.chaos.etcd_ledger import gateway_ledger  # it imports protobuf
 
-        return through_gateways(target, WRITERS, prefix)
+        return gateway_ledger(target, WRITERS, prefix)
     logged = target.charter.settings.protocol in WITH_A_LOG
     return contextlib.nullcontext((Ledger if logged else RegisterLedger)(WRITERS, prefix))
 
 
-class _Course(NamedTuple):
+class _RunRecord(NamedTuple):
     begin: float
     end: float
-    incidents: list[Incident]
+    incidents: list[FaultRound]
 
 
-async def _under_load(
-    target: Target, load: Load, plan: Plan, kinds: Sequence[str], progress: Progress
-) -> _Course:
+async def _run_rounds_under_load(
+    target: ClusterUnderTest,
+    load: Workload,
+    plan: ChaosPlan,
+    kinds: Sequence[str],
+    progress: Progress,
+) -> _RunRecord:
     """Carry out rounds until the end, or until the cluster does not recover."""
-    incidents: list[Incident] = []
-    async with load.at_work():
+    incidents: list[FaultRound] = []
+    async with load.running():
         begin = time.monotonic()
         size = target.charter.settings.size
-        carrier = Rounds(target, load.timeline, begin=begin, size=size)
+        carrier = Nemesis(target, load.timeline, begin=begin, size=size)
         await asyncio.sleep(WARM_UP_S)
-        for planned in rounds(plan.seed, kinds, ALONE):
+        for planned in rounds(plan.seed, kinds, EXCLUSIVE_KINDS):
             past = time.monotonic() - begin
             if past >= plan.seconds:
                 break
             progress(past, " and ".join(one.kind for one in planned.faults))
-            incidents.append(await carrier.carry_out(planned))
+            incidents.append(await carrier.run_round(planned))
             if incidents[-1].whole_s is None:
                 break
         end = time.monotonic()
-    return _Course(begin, end, incidents)
+    return _RunRecord(begin, end, incidents)
 
 
-async def _proofs(target: Target, ledger: Ledger, plan: Plan, progress: Progress) -> list[Proof]:
+async def _run_checks(
+    target: ClusterUnderTest, ledger: Ledger, plan: ChaosPlan, progress: Progress
+) -> list[Proof]:
     progress(plan.seconds, "accounting for every write")
     proofs = await ledger.proofs(target.cluster)
     progress(plan.seconds, "comparing the replicas")
@@ -170,13 +176,13 @@ async def _proofs(target: Target, ledger: Ledger, plan: Plan, progress: Progress
 
 
 def _report(
-    plan: Plan,
+    plan: ChaosPlan,
     status: ClusterStatus,
     ledger: Ledger,
     proofs: list[Proof],
-    evidence: Evidence,
-    load: Load,
-    course: _Course,
+    evidence: HistoryResult,
+    load: Workload,
+    course: _RunRecord,
 ) -> ChaosReport:
     acknowledged, unknown, refused = ledger.count()
     per_second = load.timeline.per_second(course.begin, course.end)

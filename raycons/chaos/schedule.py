@@ -13,11 +13,11 @@ import msgspec
 
 SHARE_OF_PAIRS = 0.25
 SHARE_AT_LEADER = 0.6
-HOLD_S = (0.5, 4.0)  # the range of a fault's duration
+FAULT_DURATION_S = (0.5, 4.0)  # the range of a fault's duration
 REST_S = (0.5, 2.0)
 
 
-class Planned(msgspec.Struct, frozen=True):
+class PlannedFault(msgspec.Struct, frozen=True):
     """One fault of a round."""
 
     kind: str
@@ -28,7 +28,7 @@ class Planned(msgspec.Struct, frozen=True):
 class Round(msgspec.Struct, frozen=True):
     """The faults of a round, with its timing."""
 
-    faults: tuple[Planned, ...]
+    faults: tuple[PlannedFault, ...]
     hold_s: float
     rest_s: float
 
@@ -42,7 +42,7 @@ def rounds(seed: int, kinds: Sequence[str], alone: frozenset[str] = frozenset())
         alone: the kinds that are never combined with another.
     """
     rng = Random(seed)
-    cards = _dealt(rng, kinds)
+    cards = _shuffled_cycle(rng, kinds)
     postponed: list[str] = []
     while True:
         chosen = [postponed.pop() if postponed else next(cards)]
@@ -51,18 +51,18 @@ def rounds(seed: int, kinds: Sequence[str], alone: frozenset[str] = frozenset())
             fits = second not in alone and second != chosen[0]
             (chosen if fits else postponed).append(second)
         yield Round(
-            tuple(_planned(rng, kind) for kind in chosen),
-            round(rng.uniform(*HOLD_S), 2),
+            tuple(_plan_fault(rng, kind) for kind in chosen),
+            round(rng.uniform(*FAULT_DURATION_S), 2),
             round(rng.uniform(*REST_S), 2),
         )
 
 
-def _dealt(rng: Random, kinds: Sequence[str]) -> Iterator[str]:
+def _shuffled_cycle(rng: Random, kinds: Sequence[str]) -> Iterator[str]:
     while True:
         deck = list(kinds)
         rng.shuffle(deck)
         yield from deck
 
 
-def _planned(rng: Random, kind: str) -> Planned:
-    return Planned(kind, rng.random() < SHARE_AT_LEADER, round(rng.random(), 6))
+def _plan_fault(rng: Random, kind: str) -> PlannedFault:
+    return PlannedFault(kind, rng.random() < SHARE_AT_LEADER, round(rng.random(), 6))

@@ -17,11 +17,11 @@ from raycons.member.runtime.naming import NAMESPACE, member_name
 if TYPE_CHECKING:
     from raycons.chaos.etcd_client import EtcdClient
 
-START_S = 60.0
-CALL_S = 5.0  # a member without an answer in this time is dead, stopped or restarting
+START_TIMEOUT_S = 60.0
+CALL_TIMEOUT_S = 5.0  # a member without an answer in this time is dead, stopped or restarting
 
 
-class Target:
+class ClusterUnderTest:
     """A cluster under test, with its current handle.
 
     Args:
@@ -49,15 +49,15 @@ class Target:
         """The store through the current handle; raises Closed while the cluster is stopped."""
         return self.cluster.kv()
 
-    def loaded_kv(self) -> Any:
+    def workload_kv(self) -> Any:
         """As `kv`, but through the gateways if the load uses them."""
         return self.etcd or self.kv()
 
-    async def gateway_trouble(self, status: ClusterStatus) -> str:
+    async def gateway_error(self, status: ClusterStatus) -> str:
         """Why a gateway does not serve; "" if all do, or if the load uses none."""
         if self.etcd is None:
             return ""
-        return await self.etcd.reach(status.etcd) if status.etcd else "it has no gateways"
+        return await self.etcd.add_gateways(status.etcd) if status.etcd else "it has no gateways"
 
     async def status(self) -> ClusterStatus:
         """The cluster's status through the current handle."""
@@ -77,7 +77,9 @@ class Target:
     async def start(self) -> None:
         """Start the members from their disks, if they do not run, and use a new handle."""
         before = self.cluster
-        self.cluster = await start_cluster(self.name, self.charter.settings, timeout_s=START_S)
+        self.cluster = await start_cluster(
+            self.name, self.charter.settings, timeout_s=START_TIMEOUT_S
+        )
         if before is not self._first:
             await before.close()
 
@@ -91,7 +93,7 @@ class Target:
             for replica in (await self.status()).replicas:
                 with contextlib.suppress(ValueError, TimeoutError, ray.exceptions.RayError):
                     member = await self.member(replica.id)
-                    async with asyncio.timeout(CALL_S):
+                    async with asyncio.timeout(CALL_TIMEOUT_S):
                         await member.fault.remote(False)
                         await member.slow_disk.remote(0.0)
 
@@ -101,16 +103,16 @@ class Target:
             await self.cluster.close()
 
 
-def present(status: ClusterStatus) -> list[ReplicaStatus]:
+def running_members(status: ClusterStatus) -> list[ReplicaStatus]:
     """The running members; the first is the leader or, without one, the member that clients use."""
     serving = [one for one in status.members if one.state == "serving"]
     return sorted(serving, key=lambda one: (one.id != status.server, one.id))
 
 
-def heirs(status: ClusterStatus, taken: frozenset[int] = frozenset()) -> list[int]:
+def transfer_candidates(status: ClusterStatus, taken: frozenset[int] = frozenset()) -> list[int]:
     """The members outside `taken` to which leadership can be transferred."""
     aside = {status.leader, *taken}
-    return [one.id for one in present(status) if one.id not in aside and may_lead(one)]
+    return [one.id for one in running_members(status) if one.id not in aside and may_lead(one)]
 
 
 def may_lead(member: ReplicaStatus) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from raycons.charts.events import Event
-from raycons.charts.layout import rows
+from raycons.charts.layout import lay_out
 from raycons.charts.svg import svg
 from raycons.charts.text import text
 from raycons.errors import BadArgument
@@ -35,7 +35,7 @@ class Chart:
     ) -> None:
         self.events = list(events)
         self.title = title
-        self._rows = rows(self.events, actors, since_s)
+        self._rows = lay_out(self.events, actors, since_s)
 
     def text(self) -> str:
         """The chart as text, with one line for each message."""

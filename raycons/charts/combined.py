@@ -19,12 +19,12 @@ def save(charts: Sequence[Chart], file: Path) -> None:
 
     Raises BadArgument for another ending, and OSError if the file cannot be written.
     """
-    check_ending(file)
+    check_extension(file)
     drawings = {".html": html, ".svg": svg, ".txt": text}
     file.write_text(drawings[file.suffix.lower()](charts), encoding="utf-8")
 
 
-def check_ending(file: Path) -> None:
+def check_extension(file: Path) -> None:
     """Raise BadArgument if `save` cannot write such a file."""
     if file.suffix.lower() not in (".html", ".svg", ".txt"):
         raise BadArgument(

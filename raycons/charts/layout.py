@@ -29,7 +29,7 @@ class Mark(NamedTuple):
     row: int
 
 
-class Rows(NamedTuple):
+class Layout(NamedTuple):
     """The layout of a whole chart."""
 
     actors: list[str]
@@ -38,7 +38,9 @@ class Rows(NamedTuple):
     times_s: list[float]  # the time of each row
 
 
-def rows(events: Sequence[Event], actors: Sequence[str] = (), since_s: float | None = None) -> Rows:
+def lay_out(
+    events: Sequence[Event], actors: Sequence[str] = (), since_s: float | None = None
+) -> Layout:
     """Lay out events, which must be in an order with every message sent before it is received.
 
     Args:
@@ -87,4 +89,4 @@ def rows(events: Sequence[Event], actors: Sequence[str] = (), since_s: float | N
             arrows.append(Arrow(sending.actor, event.actor, event.text, begins, row, lost=False))
         else:
             marks.append(Mark(event.actor, event.kind, event.words, row))
-    return Rows(list(names), arrows, marks, times_s)
+    return Layout(list(names), arrows, marks, times_s)

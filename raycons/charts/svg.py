@@ -7,12 +7,12 @@ import re
 from collections.abc import Iterator
 
 from raycons.charts.events import Kind
-from raycons.charts.layout import Arrow, Mark, Rows
+from raycons.charts.layout import Arrow, Layout, Mark
 from raycons.legible import printable
 
 LEFT, TOP, ROW, FOOT = 92, 74, 26, 26  # pixels: for the times, the names, a row, and the bottom
-LETTER = 6.3  # the approximate width of a letter in a message
-TITLE_LETTER = 8.0
+CHARACTER_WIDTH = 6.3  # the approximate width of a letter in a message
+TITLE_CHARACTER_WIDTH = 8.0
 MIN_LANE, MAX_LANE = 110.0, 230.0
 LOST_AT = 0.72  # the end of a lost message, as a share of its way
 NAME = "raycons-chart"
@@ -59,9 +59,9 @@ STYLE = f".{NAME}:root {{ color-scheme: light dark }}\n" + "".join(
 )
 
 
-def svg(rows: Rows, title: str = "") -> str:
+def svg(rows: Layout, title: str = "") -> str:
     """The chart as SVG."""
-    return _Drawing(rows, title).whole()
+    return _Drawing(rows, title).render()
 
 
 def escape(words: str) -> str:
@@ -70,22 +70,24 @@ def escape(words: str) -> str:
 
 
 class _Drawing:
-    def __init__(self, rows: Rows, title: str) -> None:
+    def __init__(self, rows: Layout, title: str) -> None:
         self.rows = rows
         self.title = title
         longest = max([0, *(len(arrow.text) for arrow in rows.arrows)])
-        self.lane = min(MAX_LANE, max(MIN_LANE, longest * LETTER / 1.5))
+        self.lane = min(MAX_LANE, max(MIN_LANE, longest * CHARACTER_WIDTH / 1.5))
         self.x = {name: LEFT + self.lane * (n + 0.5) for n, name in enumerate(rows.actors)}
-        self.width = max(LEFT + self.lane * len(rows.actors) + 12, 24 + len(title) * TITLE_LETTER)
+        self.width = max(
+            LEFT + self.lane * len(rows.actors) + 12, 24 + len(title) * TITLE_CHARACTER_WIDTH
+        )
         for arrow in rows.arrows:
-            x, anchor = self._beside(arrow)
+            x, anchor = self._label_position(arrow)
             if anchor == "start":
                 self.width = max(self.width, x + _width(arrow) + 8)
         for mark in rows.marks:
-            self.width = max(self.width, self.x[mark.actor] + len(mark.text) * LETTER + 24)
+            self.width = max(self.width, self.x[mark.actor] + len(mark.text) * CHARACTER_WIDTH + 24)
         self.bottom = TOP + ROW * len(rows.times_s)
 
-    def whole(self) -> str:
+    def render(self) -> str:
         """The whole picture, with the lifelines behind and the texts in front."""
         height = self.bottom + FOOT
         size = f'width="{self.width:.0f}" height="{height}"'
@@ -101,7 +103,7 @@ class _Drawing:
                 *self._times(),
                 *(line for arrow in self.rows.arrows for line in self._line(arrow)),
                 *(line for mark in self.rows.marks for line in self._mark(mark)),
-                *(self._words(arrow) for arrow in self.rows.arrows),
+                *(self._label(arrow) for arrow in self.rows.arrows),
                 "</svg>\n",
             ]
         )
@@ -120,11 +122,11 @@ class _Drawing:
             for mark in self.rows.marks:
                 changes = {Kind.CRASHED: "down", Kind.RESTARTED: "life"}
                 if mark.actor == name and mark.kind in changes:
-                    yield self._life(kind, x, begin, self._y(mark.row))
+                    yield self._lifeline_segment(kind, x, begin, self._y(mark.row))
                     begin, kind = self._y(mark.row), changes[mark.kind]
-            yield self._life(kind, x, begin, self.bottom + 12)
+            yield self._lifeline_segment(kind, x, begin, self.bottom + 12)
 
-    def _life(self, kind: str, x: float, begin: float, end: float) -> str:
+    def _lifeline_segment(self, kind: str, x: float, begin: float, end: float) -> str:
         return f'<line class="{kind}" x1="{x:.1f}" x2="{x:.1f}" y1="{begin:.1f}" y2="{end:.1f}"/>'
 
     def _times(self) -> Iterator[str]:
@@ -136,7 +138,7 @@ class _Drawing:
                 yield f'<text class="time" x="{LEFT - 16}" y="{y:.1f}">{shown}</text>'
             before = shown
 
-    def _ends(self, arrow: Arrow) -> tuple[float, float, float, float]:
+    def _arrow_ends(self, arrow: Arrow) -> tuple[float, float, float, float]:
         x1, x2 = self.x[arrow.source], self.x[arrow.target]
         y1, y2 = self._y(arrow.begins), self._y(arrow.ends)
         if arrow.lost:
@@ -144,7 +146,7 @@ class _Drawing:
         return x1, y1, x2, y2
 
     def _line(self, arrow: Arrow) -> Iterator[str]:
-        x1, y1, x2, y2 = self._ends(arrow)
+        x1, y1, x2, y2 = self._arrow_ends(arrow)
         hint = f"{arrow.source} to {arrow.target}: {arrow.text}"
         if arrow.lost:
             yield (
@@ -171,10 +173,10 @@ class _Drawing:
             f'<polygon class="point" points="{points}"/></g>'
         )
 
-    def _words(self, arrow: Arrow) -> str:
+    def _label(self, arrow: Arrow) -> str:
         """The text below the end of its arrow."""
-        _, _, _, y = self._ends(arrow)
-        x, anchor = self._beside(arrow)
+        _, _, _, y = self._arrow_ends(arrow)
+        x, anchor = self._label_position(arrow)
         kind = "words gone" if arrow.lost else "words"
         text = escape(f"{arrow.text} (lost)" if arrow.lost else arrow.text)
         return (
@@ -182,9 +184,9 @@ class _Drawing:
             f"{text}</text>"
         )
 
-    def _beside(self, arrow: Arrow) -> tuple[float, str]:
+    def _label_position(self, arrow: Arrow) -> tuple[float, str]:
         """The position of a text: towards the arrow's source, but never over the times."""
-        x1, _, x2, _ = self._ends(arrow)
+        x1, _, x2, _ = self._arrow_ends(arrow)
         if x2 < x1:
             return x2 + 6, "start"
         if x2 - 6 - _width(arrow) < LEFT:
@@ -194,7 +196,7 @@ class _Drawing:
     def _mark(self, mark: Mark) -> Iterator[str]:
         x, y = self.x[mark.actor], self._y(mark.row)
         if mark.kind is Kind.CHOSEN:
-            half = max(26.0, len(mark.text) * LETTER * 0.58 + 8)
+            half = max(26.0, len(mark.text) * CHARACTER_WIDTH * 0.58 + 8)
             yield (
                 f'<rect class="chosen" x="{x - half:.1f}" y="{y - 8.5:.1f}" width="{2 * half:.1f}"'
                 f' height="18" rx="9"/><text class="strong" x="{x:.1f}" y="{y + 4.5:.1f}">'
@@ -212,7 +214,7 @@ class _Drawing:
 
 
 def _width(arrow: Arrow) -> float:
-    return (len(arrow.text) + (7 if arrow.lost else 0)) * LETTER
+    return (len(arrow.text) + (7 if arrow.lost else 0)) * CHARACTER_WIDTH
 
 
 def _cross(x: float, y: float, size: int) -> str:

@@ -8,7 +8,7 @@
 from __future__ import annotations
 
 from raycons.charts.events import Kind
-from raycons.charts.layout import Arrow, Mark, Rows
+from raycons.charts.layout import Arrow, Layout, Mark
 from raycons.legible import printable
 
 MARGIN = 9  # characters for the times
@@ -22,7 +22,7 @@ MARKS = {
 }
 
 
-def text(rows: Rows) -> str:
+def text(rows: Layout) -> str:
     """The chart; lines end in newlines."""
     lane = max([MIN_LANE, *(len(name) + 2 for name in rows.actors)])
     columns = {name: MARGIN + lane * place for place, name in enumerate(rows.actors)}

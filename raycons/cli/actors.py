@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from raycons.actors.listing import DurableActorInfo
 
 
-class Shown(msgspec.Struct, frozen=True):
+class ActorJson(msgspec.Struct, frozen=True):
     """A durable actor, for JSON."""
 
     name: str
@@ -28,14 +28,14 @@ class Shown(msgspec.Struct, frozen=True):
     size_bytes: int
 
 
-class Deleted(msgspec.Struct, frozen=True):
+class DeleteResult(msgspec.Struct, frozen=True):
     """The result of a delete, for JSON."""
 
     name: str
     deleted: bool
 
 
-class Restarted(msgspec.Struct, frozen=True):
+class RestartResult(msgspec.Struct, frozen=True):
     """The result of a restart, for JSON."""
 
     name: str
@@ -55,7 +55,7 @@ def actors(context: click.Context, name: str | None, form: Format) -> None:
 
     with connected(name) as cluster:
         found = all_actors(cluster)
-    emit([Shown(**each._asdict()) for each in found], form, lambda: _table(found))
+    emit([ActorJson(**each._asdict()) for each in found], form, lambda: _table(found))
 
 
 @actors.command()
@@ -70,7 +70,7 @@ def delete(context: click.Context, actor: str, name: str | None, form: Format) -
     with connected(name or context.obj) as cluster:
         deleted = delete_actor(cluster, actor)
     said = "was deleted" if deleted else "does not exist"
-    emit(Deleted(actor, deleted), form, lambda: f"durable actor {actor!r} {said}")
+    emit(DeleteResult(actor, deleted), form, lambda: f"durable actor {actor!r} {said}")
     return 0 if deleted else 1
 
 
@@ -89,7 +89,7 @@ def restart(context: click.Context, actor: str, name: str | None, form: Format) 
     with connected(name or context.obj) as cluster:
         restarted = restart_actor(actor, cluster=cluster.name)
     said = "was restarted" if restarted else "does not exist"
-    emit(Restarted(actor, restarted), form, lambda: f"durable actor {actor!r} {said}")
+    emit(RestartResult(actor, restarted), form, lambda: f"durable actor {actor!r} {said}")
     return 0 if restarted else 1
 
 

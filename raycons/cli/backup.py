@@ -16,9 +16,9 @@ from rich.progress import (
     TransferSpeedColumn,
 )
 
-from raycons.cli.clusters import ray_for, status_table
+from raycons.cli.clusters import join_or_start_ray, status_table
 from raycons.cli.output import Format, check_directory, emit, format_option, stderr
-from raycons.cli.session import connected, prepare, running_option
+from raycons.cli.session import configure_ray, connected, running_option
 
 
 @click.command()
@@ -32,7 +32,7 @@ def backup(file: Path, name: str | None, form: Format) -> None:
     the keys. The cluster serves meanwhile.
     """
     check_directory(file)
-    with connected(name) as cluster, _bar("copied") as progress:
+    with connected(name) as cluster, _progress_bar("copied") as progress:
         made = cluster.backup(file, progress=progress)
     emit(
         made,
@@ -77,10 +77,10 @@ def restore(
     import raycons
     from raycons.backups.file import read_header
 
-    prepare()
+    configure_ray()
     original = read_header(file).cluster
     name = name or original
-    with ray_for(name), _bar("restored") as progress:
+    with join_or_start_ray(name), _progress_bar("restored") as progress:
         restored = raycons.restore(
             file,
             name,
@@ -102,7 +102,7 @@ def restore(
 
 
 @contextlib.contextmanager
-def _bar(doing: str) -> Iterator[Callable[[int, int], None]]:
+def _progress_bar(doing: str) -> Iterator[Callable[[int, int], None]]:
     """A progress bar at the terminal; yields the function that moves it."""
     columns = (
         TextColumn("{task.description}"),

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from raycons.batches.blocking import Batch
 
 
-class Shown(msgspec.Struct, frozen=True):
+class BatchJson(msgspec.Struct, frozen=True):
     """A batch and its progress, for JSON."""
 
     name: str
@@ -35,7 +35,7 @@ class Shown(msgspec.Struct, frozen=True):
     trouble: str  # why it is waiting
 
 
-class Failure(msgspec.Struct, frozen=True):
+class FailedUnitJson(msgspec.Struct, frozen=True):
     """A failed unit, for JSON."""
 
     number: int
@@ -44,7 +44,7 @@ class Failure(msgspec.Struct, frozen=True):
     traceback: str
 
 
-class Changed(msgspec.Struct, frozen=True, omit_defaults=True):
+class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """What was done to a batch, for JSON."""
 
     name: str
@@ -75,13 +75,13 @@ def command(batch_name: str | None, name: str | None, form: Format, **flags: boo
         raise click.UsageError(f"--{chosen[0]} needs the name of a batch; `raycons batch` has them")
     with connected(name) as cluster:
         if batch_name is None:
-            found = _all(cluster)
+            found = _list_batches(cluster)
             emit(found, form, lambda: _table(found))
             return 0
-        return _one(cluster.batch(batch_name), chosen[0] if chosen else "", form)
+        return _run_action(cluster.batch(batch_name), chosen[0] if chosen else "", form)
 
 
-def _one(batch: Batch[Any], action: str, form: Format) -> int:
+def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
     named = f"batch {batch.name!r}"
     match action:
         case "failed":
@@ -89,34 +89,34 @@ def _one(batch: Batch[Any], action: str, form: Format) -> int:
             emit(failures, form, lambda: _failure_list(failures))
         case "retry":
             count = batch.retry()
-            changed = Changed(batch.name, retried=count)
+            changed = ChangeResult(batch.name, retried=count)
             emit(changed, form, lambda: f"{named} goes on; failed units to run again: {count:,}")
         case "cancel":
             batch.cancel()
-            emit(Changed(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
+            emit(ChangeResult(batch.name, cancelled=True), form, lambda: f"{named} was cancelled")
         case "delete":
             batch.delete()
-            emit(Changed(batch.name, deleted=True), form, lambda: f"{named} was deleted")
+            emit(ChangeResult(batch.name, deleted=True), form, lambda: f"{named} was deleted")
         case _:
             has_failed = action == "watch" and batch.watch().failed > 0
-            shown = _shown(batch)
+            shown = _to_json(batch)
             emit(shown, form, lambda: _table([shown]))
             return int(has_failed)
     return 0
 
 
-def _all(cluster: Cluster) -> list[Shown]:
+def _list_batches(cluster: Cluster) -> list[BatchJson]:
     found = []
     for batch in cluster.batches():
         with suppress(BadArgument):  # it was deleted meanwhile
-            found.append(_shown(batch))
+            found.append(_to_json(batch))
     return found
 
 
-def _shown(batch: Batch[Any]) -> Shown:
+def _to_json(batch: Batch[Any]) -> BatchJson:
     progress = batch.progress()
     state = "waiting" if progress.trouble else "running"
-    return Shown(
+    return BatchJson(
         batch.name,
         "finished" if progress.finished else "cancelled" if progress.cancelled else state,
         progress.done,
@@ -128,7 +128,7 @@ def _shown(batch: Batch[Any]) -> Shown:
     )
 
 
-def _table(found: Sequence[Shown]) -> RenderableType:
+def _table(found: Sequence[BatchJson]) -> RenderableType:
     from raycons.batches.bar import format_duration, format_rate
 
     if not found:
@@ -150,18 +150,18 @@ def _table(found: Sequence[Shown]) -> RenderableType:
     return Group(table, *waiting)
 
 
-def _failures(batch: Batch[Any]) -> list[Failure]:
+def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:
     from raycons.batches.storage.outcomes import describe_failure
 
     short = reprlib.Repr()
     short.maxstring = short.maxother = 200
     return [
-        Failure(each.number, short.repr(each.input), *describe_failure(each.error))
+        FailedUnitJson(each.number, short.repr(each.input), *describe_failure(each.error))
         for each in batch.failed()
     ]
 
 
-def _failure_list(failures: Sequence[Failure]) -> RenderableType:
+def _failure_list(failures: Sequence[FailedUnitJson]) -> RenderableType:
     """All errors, and the traceback of the first one."""
     if not failures:
         return "no unit has failed"

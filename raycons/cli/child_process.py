@@ -12,9 +12,9 @@ from contextlib import contextmanager, suppress
 from raycons.errors import BadArgument
 from raycons.system import processes
 
-LOOK_S = 0.05  # how often to check the command and the lock
-ENDING_S = 2.0  # how long a command may take to end after SIGTERM
-TOKEN = "RAYCONS_TOKEN"
+POLL_INTERVAL_S = 0.05  # how often to check the command and the lock
+TERMINATE_TIMEOUT_S = 2.0  # how long a command may take to end after SIGTERM
+TOKEN_VARIABLE = "RAYCONS_TOKEN"
 
 
 def check_runnable(command: Sequence[str]) -> None:
@@ -23,7 +23,7 @@ def check_runnable(command: Sequence[str]) -> None:
         raise BadArgument(f"cannot run {command[0]!r}: there is no such program")
 
 
-def bound(command: Sequence[str]) -> list[str]:
+def tied_to_parent(command: Sequence[str]) -> list[str]:
     """The command, changed so that it ends with this process, as the lock or the item does."""
     return processes.bound(command)
 
@@ -32,16 +32,16 @@ def wait(process: subprocess.Popen[bytes], must_end: Callable[[], bool]) -> int 
     """The command's exit code; None: `must_end` was true before, and the command was ended."""
     while True:
         with suppress(subprocess.TimeoutExpired):
-            return process.wait(LOOK_S)
+            return process.wait(POLL_INTERVAL_S)
         if must_end():
-            _end(process)
+            _terminate(process)
             return None
 
 
-def _end(process: subprocess.Popen[bytes]) -> None:
+def _terminate(process: subprocess.Popen[bytes]) -> None:
     _signal_all(process, signal.SIGTERM)
     try:
-        process.wait(ENDING_S)
+        process.wait(TERMINATE_TIMEOUT_S)
     except subprocess.TimeoutExpired:
         _signal_all(process, signal.SIGKILL)
         process.wait()

@@ -19,11 +19,11 @@ from rich.table import Table
 from raycons.cli import local_ray, open_transactions
 from raycons.cli.etcd import gateway_options
 from raycons.cli.output import Format, Text, emit, format_option, note, stdout
-from raycons.cli.quorums import FORMS, quorums_of
+from raycons.cli.quorums import FORMS, parse_quorums
 from raycons.cli.session import (
+    configure_ray,
+    connected_read_only,
     name_option,
-    observed,
-    prepare,
     roles_option,
     running_option,
     timeout_option,
@@ -54,7 +54,7 @@ def _port_range(
     return int(first), int(last)
 
 
-class Stopped(msgspec.Struct, frozen=True):
+class StopResult(msgspec.Struct, frozen=True):
     """The result of `down`."""
 
     name: str
@@ -145,12 +145,12 @@ def up(
 
     if etcd is not None and no_etcd:
         raise click.UsageError("--etcd and --no-etcd contradict each other")
-    prepare()
+    configure_ray()
     asked: dict[str, Any] = {
         "replicas": replicas,
         "storage": storage,
         "protocol": protocol,
-        "quorums": quorums_of(quorums, replicas) if quorums else None,
+        "quorums": parse_quorums(quorums, replicas) if quorums else None,
         "roles": roles,
         "transport": transport,
         "reads": reads,
@@ -163,13 +163,16 @@ def up(
     asked["etcd"] = False if no_etcd else etcd
     check_start(timeout, None)
     check_machines(machines)
-    with ray_for(name), raycons.start(name, **asked, machines=machines, timeout=timeout) as cluster:
+    with (
+        join_or_start_ray(name),
+        raycons.start(name, **asked, machines=machines, timeout=timeout) as cluster,
+    ):
         status = cluster.status()
     emit(status, form, lambda: status_table(status))
 
 
 @contextlib.contextmanager
-def ray_for(name: str) -> Iterator[None]:
+def join_or_start_ray(name: str) -> Iterator[None]:
     """Join the running Ray, or start one that outlives this command, unless the block fails.
 
     Raises ClusterHeld if the cluster runs in the Ray of a program, and so would end with that.
@@ -236,9 +239,9 @@ def down(
 
     if destroy and not yes:
         _confirm(name)
-    prepare()
+    configure_ray()
     if destroy and not abandons:
-        open_transactions.check_abandoned(name, asks=not yes)
+        open_transactions.check_no_open_transactions(name, asks=not yes)
     try:
         raycons.stop(name, destroy=destroy, path=path, timeout=timeout)
     except ClusterNotFound:
@@ -246,7 +249,7 @@ def down(
             note("no cluster is left: the Ray that `raycons up` started has ended")
         raise
     stops_ray = _end_unused_ray()
-    done = Stopped(name, destroy, stops_ray)
+    done = StopResult(name, destroy, stops_ray)
     ending = "; the Ray that `raycons up` started has ended as well" if stops_ray else ""
     data = "its data is deleted" if destroy else "its data is kept"
     emit(done, form, lambda: f"{name} is stopped, {data}{ending}")
@@ -286,13 +289,13 @@ def _end_unused_ray(beside: str | None = None) -> bool:
     if any(cluster != beside for cluster in running_clusters()):
         return False
     if beside is not None:
-        _end_remains(beside)
+        _clean_up_failed_start(beside)
     ray.shutdown()
     local_ray.stop(record)
     return True
 
 
-def _end_remains(name: str) -> None:
+def _clean_up_failed_start(name: str) -> None:
     """End the remains of a failed start: Ray waits 20 s and more for actors before it ends."""
     import raycons
 
@@ -310,7 +313,7 @@ def status(name: str | None, watch: bool, timeout: float, form: Format) -> None:
 
     For a stopped cluster, show where its data is.
     """
-    with observed(name) as cluster:
+    with connected_read_only(name) as cluster:
         now = cluster.status(timeout=timeout)
         if not watch:
             emit(now, form, lambda: status_table(now))
@@ -336,7 +339,7 @@ def clusters(timeout: float, form: Format) -> None:
     """
     import raycons
 
-    prepare()
+    configure_ray()
     found = raycons.clusters(timeout=timeout)
     emit(found, form, lambda: _clusters_table(found) if found else "there are no clusters")
 

@@ -15,7 +15,7 @@ from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option
 from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 
-_USUAL = EtcdSettings()
+_DEFAULTS = EtcdSettings()
 
 # The flag of each field of `EtcdSettings` besides the address, and its arguments for click.
 _OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
@@ -32,13 +32,13 @@ _OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
     ),
     "max_txn_ops": (
         "max-txn-ops",
-        {"type": int, "help": f"The most operations in a txn.  [default: {_USUAL.max_txn_ops}]"},
+        {"type": int, "help": f"The most operations in a txn.  [default: {_DEFAULTS.max_txn_ops}]"},
     ),
     "progress_s": (
         "progress-interval",
         {
             "type": float,
-            "help": f"Seconds between progress notices.  [default: {_USUAL.progress_s:g}]",
+            "help": f"Seconds between progress notices.  [default: {_DEFAULTS.progress_s:g}]",
         },
     ),
 }
@@ -52,7 +52,7 @@ def _address(context: click.Context, option: click.Parameter, value: str | None)
     is_ambiguous = ":" in host and not (host.startswith("[") and host.endswith("]"))
     if not port.isdecimal() or is_ambiguous or value.startswith(":"):
         raise click.BadParameter(f"{value!r}: expected 2379, 0.0.0.0:2379 or [::1]:2379")
-    return {"host": host.strip("[]") or _USUAL.host, "port": int(port)}
+    return {"host": host.strip("[]") or _DEFAULTS.host, "port": int(port)}
 
 
 def gateway_options(
@@ -95,7 +95,7 @@ def gateway_options(
 @gateway_options(
     "--listen",
     "--",
-    default=f"{_USUAL.host}:{_USUAL.port}",
+    default=f"{_DEFAULTS.host}:{_DEFAULTS.port}",
     show_default=True,
     help="The address; port 0 is any free one.",
 )

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 
-class GuidingGroup(click.Group):
+class AliasGroup(click.Group):
     """A group that accepts aliases for its commands, and says where to find commands it lacks.
 
     Args:

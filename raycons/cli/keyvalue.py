@@ -10,7 +10,7 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.hints import GuidingGroup, TextCommand
+from raycons.cli.hints import AliasGroup, TextCommand
 from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option, timeout_option
 from raycons.legible import printable_lines
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raycons.kv.entries import Entry
 
 
-def typed(text: str) -> bytes:
+def argument_bytes(text: str) -> bytes:
     """The bytes of an argument as typed; Python marks invalid UTF-8 with surrogates."""
     return text.encode("utf-8", "surrogateescape")
 
@@ -36,7 +36,7 @@ stale_option = click.option(
 Lag = float | msgspec.UnsetType
 
 
-class Shown(msgspec.Struct, frozen=True, omit_defaults=True):
+class EntryJson(msgspec.Struct, frozen=True, omit_defaults=True):
     """A key for JSON, which has no bytes: text if the value is UTF-8, otherwise base64."""
 
     key: str
@@ -48,14 +48,14 @@ class Shown(msgspec.Struct, frozen=True, omit_defaults=True):
     lag_s: Lag = msgspec.UNSET
 
 
-class Changed(msgspec.Struct, frozen=True):
+class WriteResult(msgspec.Struct, frozen=True):
     """The result of a put or an append."""
 
     key: str
     revision: int
 
 
-class Absent(msgspec.Struct, frozen=True):
+class NotFoundResult(msgspec.Struct, frozen=True):
     """There is no such key."""
 
     key: str
@@ -63,31 +63,31 @@ class Absent(msgspec.Struct, frozen=True):
     lag_s: Lag = msgspec.UNSET
 
 
-class Deleted(msgspec.Struct, frozen=True):
+class DeleteResult(msgspec.Struct, frozen=True):
     """The result of a delete."""
 
     key: str
     deleted: int
 
 
-class Swapped(msgspec.Struct, frozen=True):
+class SwapResult(msgspec.Struct, frozen=True):
     """The result of a compare-and-swap."""
 
     key: str
     succeeded: bool
 
 
-class Listed(msgspec.Struct, frozen=True):
+class RangeResult(msgspec.Struct, frozen=True):
     """The result of a range."""
 
     revision: int
     count: int
     more: bool
-    entries: list[Shown]
+    entries: list[EntryJson]
     lag_s: Lag = msgspec.UNSET
 
 
-def shown(entry: Any) -> Shown:
+def to_json(entry: Any) -> EntryJson:
     """An entry of the store, in a form for JSON."""
     text: str | None = None
     coded: str | None = None
@@ -96,7 +96,9 @@ def shown(entry: Any) -> Shown:
             text = entry.value.decode("utf-8")
         except UnicodeDecodeError:
             coded = base64.b64encode(entry.value).decode("ascii")
-    return Shown(entry.name, entry.mod_revision, entry.version, entry.create_revision, text, coded)
+    return EntryJson(
+        entry.name, entry.mod_revision, entry.version, entry.create_revision, text, coded
+    )
 
 
 def value_bytes(value: str) -> bytes:
@@ -104,16 +106,16 @@ def value_bytes(value: str) -> bytes:
     from raycons.cluster.settings import MAX_FRAME_BYTES
 
     # No value is as long as a frame, so the client refuses one that is cut here.
-    return sys.stdin.buffer.read(MAX_FRAME_BYTES) if value == "-" else typed(value)
+    return sys.stdin.buffer.read(MAX_FRAME_BYTES) if value == "-" else argument_bytes(value)
 
 
 def key_name(key: str) -> str:
     """The key as text, as `Entry.name` shows it."""
-    return typed(key).decode("utf-8", "backslashreplace")
+    return argument_bytes(key).decode("utf-8", "backslashreplace")
 
 
 @click.group(
-    cls=GuidingGroup,
+    cls=AliasGroup,
     aliases={"set": "put", "del": "delete", "rm": "delete", "ls": "range", "list": "range"},
 )
 def kv() -> None:
@@ -145,11 +147,11 @@ def get(
         note(_age(lag_s))
     if entry is None:
         if form == "json":
-            emit(Absent(key_name(key), lag_s=lag_s), form, lambda: "")
+            emit(NotFoundResult(key_name(key), lag_s=lag_s), form, lambda: "")
         click.echo(f"raycons: there is no key {key_name(key)!r}", err=True)
         return 1
     if form == "json":
-        emit(msgspec.structs.replace(shown(entry), lag_s=lag_s), form, lambda: "")
+        emit(msgspec.structs.replace(to_json(entry), lag_s=lag_s), form, lambda: "")
     else:
         _write(entry.value or b"")
     return 0
@@ -190,7 +192,7 @@ def put(key: str, value: str, name: str | None, timeout: float, form: Format) ->
     """Set KEY to VALUE."""
     content = value_bytes(value)
     with connected(name) as cluster:
-        done = Changed(key_name(key), cluster.kv().put(key, content, timeout=timeout))
+        done = WriteResult(key_name(key), cluster.kv().put(key, content, timeout=timeout))
     emit(done, form, lambda: f"{done.key} at revision {done.revision}")
 
 
@@ -204,7 +206,7 @@ def append(key: str, value: str, name: str | None, timeout: float, form: Format)
     """Append VALUE to the value of KEY, or set it if there is no KEY."""
     content = value_bytes(value)
     with connected(name) as cluster:
-        done = Changed(key_name(key), cluster.kv().append(key, content, timeout=timeout))
+        done = WriteResult(key_name(key), cluster.kv().append(key, content, timeout=timeout))
     emit(done, form, lambda: f"{done.key} at revision {done.revision}")
 
 
@@ -222,7 +224,7 @@ def delete(key: str, name: str | None, timeout: float, prefix: bool, form: Forma
             count = store.delete_range(prefix=key, timeout=timeout)
         else:
             count = store.delete(key, timeout=timeout)
-    emit(Deleted(key_name(key), count), form, lambda: f"{count} removed")
+    emit(DeleteResult(key_name(key), count), form, lambda: f"{count} removed")
 
 
 @kv.command(cls=TextCommand)
@@ -266,17 +268,17 @@ def range(
             level="stale" if stale else "linearizable",
             timeout=timeout,
         )
-    listed = Listed(
+    listed = RangeResult(
         found.revision,
         found.count,
         found.more,
-        [shown(one) for one in found],
+        [to_json(one) for one in found],
         found.lag_s if stale else msgspec.UNSET,
     )
     emit(listed, form, lambda: _table(listed))
 
 
-def _table(listed: Listed) -> Table:
+def _table(listed: RangeResult) -> Table:
     more = f" of {listed.count:,}" if listed.more else ""
     age = "" if isinstance(listed.lag_s, msgspec.UnsetType) else f", {_age(listed.lag_s)}"
     table = Table(
@@ -314,13 +316,13 @@ def cas(
     if (expect is None) is not expect_absent:
         raise click.UsageError("give one of --expect VALUE and --expect-absent")
     content = value_bytes(value)
-    expected = None if expect is None else typed(expect)
+    expected = None if expect is None else argument_bytes(expect)
     with connected(name) as cluster:
         succeeded = cluster.kv().compare_and_swap(
             key, expect=expected, value=content, timeout=timeout
         )
     unexpected = "is not absent" if expected is None else "is absent or has another value"
     what = "is set" if succeeded else f"{unexpected}; nothing was changed"
-    done = Swapped(key_name(key), succeeded)
+    done = SwapResult(key_name(key), succeeded)
     emit(done, form, lambda: f"{done.key} {what}")
     return 0 if succeeded else 1

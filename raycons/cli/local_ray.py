@@ -33,7 +33,7 @@ from raycons.transport.contract import Address
 LOG = "local-ray.log"
 START_TIMEOUT_S = 90.0  # Ray itself gives up after some 60 s
 STOP_TIMEOUT_S = 20.0
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _ERROR = re.compile(r"^(\S*Error|\S*Exception)\b|unexpectedly")
@@ -47,7 +47,7 @@ def start() -> LocalRay:
     import ray
     from ray._common.utils import get_ray_address_file
 
-    log = writable(default_root()) / LOG
+    log = writable_data_root(default_root()) / LOG
     host: str = ray.util.get_node_ip_address()  # type: ignore[no-untyped-call]
     port = _free_port()
     environment = head_environment()
@@ -73,18 +73,18 @@ def start() -> LocalRay:
     record = LocalRay(process.pid, started or 0, address, note)
     replace_file(log.parent / RECORD, msgspec.json.encode(record))
     try:
-        up = _wait(lambda: process.poll() is not None or _noted(record), START_TIMEOUT_S)
+        up = _wait(lambda: process.poll() is not None or _address_recorded(record), START_TIMEOUT_S)
     except BaseException:
         stop(record)
         raise
     if not up or process.poll() is not None:
-        why = reason(log.read_text(errors="replace"))
+        why = last_error(log.read_text(errors="replace"))
         stop(record)
         raise ClusterError(f"Ray did not start on this host: {why} (all of its output is in {log})")
     return record
 
 
-def writable(root: Path) -> Path:
+def writable_data_root(root: Path) -> Path:
     """The data root, if this user can write to it. Raises ClusterError."""
     try:
         make_directory(root)
@@ -110,10 +110,10 @@ def head_environment() -> dict[str, str]:
     return environment
 
 
-def reason(output: str) -> str:
+def last_error(output: str) -> str:
     r"""The last error that `ray start` wrote, without colours.
 
-    >>> reason("Local node IP: 1.2.3.4\nError: no token\n\n")
+    >>> last_error("Local node IP: 1.2.3.4\nError: no token\n\n")
     'Error: no token'
     """
     lines = [line.strip() for line in _COLOUR.sub("", output).splitlines() if line.strip()]
@@ -140,7 +140,7 @@ def _free_port() -> int:
         return port
 
 
-def _noted(record: LocalRay) -> bool:
+def _address_recorded(record: LocalRay) -> bool:
     """Whether `ray start` has recorded the address for `ray.init()`: its node is up by then."""
     try:
         return Path(record.note).read_text().strip() == record.address
@@ -153,5 +153,5 @@ def _wait(condition: Callable[[], bool], timeout_s: float) -> bool:
     while not condition():
         if time.monotonic() >= deadline:
             return False
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
     return True

@@ -74,10 +74,10 @@ def locks(prefix: str, name: str | None, form: Format) -> None:
     """
     with connected(name) as cluster:
         found = cluster.locks(prefix)
-    emit([_shown(each) for each in found], form, lambda: _table(found))
+    emit([_to_json(each) for each in found], form, lambda: _table(found))
 
 
-class Shown(msgspec.Struct, frozen=True):
+class ClaimantJson(msgspec.Struct, frozen=True):
     """One row of the list."""
 
     kind: str
@@ -92,8 +92,8 @@ class Shown(msgspec.Struct, frozen=True):
     capacity: int
 
 
-def _shown(each: Claimant) -> Shown:
-    return Shown(holds=each.holds, **each._asdict())
+def _to_json(each: Claimant) -> ClaimantJson:
+    return ClaimantJson(holds=each.holds, **each._asdict())
 
 
 def _table(found: Sequence[Claimant]) -> Table:
@@ -120,7 +120,7 @@ def _run_while_held(lock: Lock, command: Sequence[str], timeout: float | None) -
     if not lock.acquire(timeout=timeout):
         click.echo(f"raycons: {lock.name!r} was not free within {timeout:g} s", err=True)
         return 1
-    environment = {**os.environ, child_process.TOKEN: str(lock.token)}
+    environment = {**os.environ, child_process.TOKEN_VARIABLE: str(lock.token)}
     process: subprocess.Popen[bytes] | None = None
 
     def pass_on(number: int) -> None:
@@ -128,7 +128,7 @@ def _run_while_held(lock: Lock, command: Sequence[str], timeout: float | None) -
             process.send_signal(number)
 
     with child_process.handling_signals(pass_on):
-        process = subprocess.Popen(child_process.bound(command), env=environment)
+        process = subprocess.Popen(child_process.tied_to_parent(command), env=environment)
         code = child_process.wait(process, lock.lost.is_set)
     if code is None:
         click.echo(f"raycons: {lock.name!r} was lost, and the command ended", err=True)

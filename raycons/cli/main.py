@@ -20,7 +20,7 @@ from typing import Any
 
 import click
 
-from raycons.cli.hints import GuidingGroup
+from raycons.cli.hints import AliasGroup
 from raycons.errors import BadArgument, RayconsError
 from raycons.legible import printable, printable_lines
 from raycons.version import __version__
@@ -60,7 +60,7 @@ COMMANDS = {
 
 
 # Names that users type at this level, with the command that does it.
-ELSEWHERE = {
+COMMAND_HINTS = {
     **{name: f"raycons kv {name}" for name in ("get", "put", "append", "delete", "range", "cas")},
     "set": "raycons kv put",
     "start": "raycons up",
@@ -74,7 +74,7 @@ ELSEWHERE = {
 }
 
 
-class LazyGroup(GuidingGroup):
+class LazyGroup(AliasGroup):
     """A group whose commands are imported when they are first used."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -93,7 +93,7 @@ class LazyGroup(GuidingGroup):
 
 @click.group(
     cls=LazyGroup,
-    elsewhere=ELSEWHERE,
+    elsewhere=COMMAND_HINTS,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(__version__)
@@ -118,7 +118,7 @@ def main(arguments: list[str] | None = None) -> None:
     sys.exit(code)
 
 
-class Printable(logging.Formatter):
+class EscapingFormatter(logging.Formatter):
     """Log messages with escapes for control characters, which the data of clusters may contain."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -129,7 +129,7 @@ class Printable(logging.Formatter):
 def keep_terminal_safe() -> None:
     """Escape control characters in tracebacks and log messages of this process."""
     if logging.lastResort is not None:
-        logging.lastResort.setFormatter(Printable())
+        logging.lastResort.setFormatter(EscapingFormatter())
 
     def show(kind: type[BaseException], error: BaseException, trace: Any) -> None:
         text = "".join(traceback.format_exception(kind, error, trace))
@@ -156,7 +156,7 @@ def run(arguments: list[str] | None = None) -> int:
     """Run the command line; returns the exit code, after reporting errors on stderr."""
     debugging = os.environ.get(DEBUG_VARIABLE, "") not in ("", "0")
     try:
-        with advice_as_notes():
+        with show_warnings_as_notes():
             code = cli.main(arguments, prog_name="raycons", standalone_mode=False)
     except click.exceptions.Exit as exit_:
         return exit_.exit_code
@@ -181,7 +181,7 @@ def run(arguments: list[str] | None = None) -> int:
 
 
 @contextlib.contextmanager
-def advice_as_notes() -> Iterator[None]:
+def show_warnings_as_notes() -> Iterator[None]:
     """Show warnings of the API without the line of code that issued them."""
     usual = warnings.showwarning
 
@@ -189,7 +189,7 @@ def advice_as_notes() -> Iterator[None]:
         from raycons.cli.output import note
 
         if issubclass(category, UserWarning):
-            note(as_commands(str(message)))
+            note(rewrite_for_cli(str(message)))
         else:
             usual(message, category, *place, **more)
 
@@ -201,7 +201,7 @@ def advice_as_notes() -> Iterator[None]:
 def explain(error: BaseException) -> str:
     """One line that says what went wrong, and what to do next if the error does not say so."""
     if isinstance(error, RayconsError):
-        message = as_commands(printable(" ".join(str(error).split())))
+        message = rewrite_for_cli(printable(" ".join(str(error).split())))
         return message or type(error).__name__
     if isinstance(error, ExceptionGroup):
         return explain(error.exceptions[0])
@@ -223,12 +223,12 @@ _ADVICE = (
 )
 
 
-def as_commands(message: str) -> str:
+def rewrite_for_cli(message: str) -> str:
     """A message of the API whose advice can be followed at a terminal.
 
-    >>> as_commands("no cluster 'a' runs; raycons.start('a') creates it")
+    >>> rewrite_for_cli("no cluster 'a' runs; raycons.start('a') creates it")
     "no cluster 'a' runs; `raycons up --name a` creates it"
-    >>> as_commands("start it with path='/data', or without path=, or use another name")
+    >>> rewrite_for_cli("start it with path='/data', or without path=, or use another name")
     "start it with --path '/data', or without --path, or use another name"
     """
     for call, command in _ADVICE:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import click
 import msgspec
 
-from raycons.cli.hints import GuidingGroup
+from raycons.cli.hints import AliasGroup
 from raycons.cli.output import Format, emit, format_option
 from raycons.cli.session import connected, running_option, timeout_option
 
 
-class Changed(msgspec.Struct, frozen=True):
+class MembershipResult(msgspec.Struct, frozen=True):
     """The members after a change."""
 
     voters: tuple[int, ...]
@@ -19,7 +19,7 @@ class Changed(msgspec.Struct, frozen=True):
     removed: int | None = None
 
 
-@click.group(cls=GuidingGroup, elsewhere={"list": "raycons status", "ls": "raycons status"})
+@click.group(cls=AliasGroup, elsewhere={"list": "raycons status", "ls": "raycons status"})
 def members() -> None:
     """Add and remove replicas, and transfer leadership."""
 
@@ -33,8 +33,8 @@ def add(name: str | None, timeout: float, form: Format) -> None:
     with connected(name) as cluster:
         added = cluster.add_member(timeout=timeout)
         status = cluster.status()
-    changed = Changed(status.voters, status.leader, added=added)
-    emit(changed, form, lambda: f"replica {added} votes; voters: {_listed(status.voters)}")
+    changed = MembershipResult(status.voters, status.leader, added=added)
+    emit(changed, form, lambda: f"replica {added} votes; voters: {_join_ids(status.voters)}")
 
 
 @members.command()
@@ -47,8 +47,8 @@ def remove(replica: int, name: str | None, timeout: float, form: Format) -> None
     with connected(name) as cluster:
         cluster.remove_member(replica, timeout=timeout)
         status = cluster.status()
-    changed = Changed(status.voters, status.leader, removed=replica)
-    emit(changed, form, lambda: f"replica {replica} is out; voters: {_listed(status.voters)}")
+    changed = MembershipResult(status.voters, status.leader, removed=replica)
+    emit(changed, form, lambda: f"replica {replica} is out; voters: {_join_ids(status.voters)}")
 
 
 @members.command()
@@ -61,8 +61,8 @@ def transfer(replica: int, name: str | None, timeout: float, form: Format) -> No
     with connected(name) as cluster:
         leader = cluster.transfer_leader(replica, timeout=timeout)
         voters = cluster.members()
-    emit(Changed(voters, leader), form, lambda: f"replica {leader} leads")
+    emit(MembershipResult(voters, leader), form, lambda: f"replica {leader} leads")
 
 
-def _listed(ids: tuple[int, ...]) -> str:
+def _join_ids(ids: tuple[int, ...]) -> str:
     return ", ".join(map(str, ids))

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
     from raycons.databases.listing import TransactionInfo
 
-ANSWER_S = 10.0
-WORD = "abandon"
+ANSWER_TIMEOUT_S = 10.0
+CONFIRMATION_WORD = "abandon"
 OPTION = "--abandon-transactions"
 
 
-def check_abandoned(name: str, *, asks: bool) -> None:
+def check_no_open_transactions(name: str, *, asks: bool) -> None:
     """End the command if transactions of the cluster are open, unless the user abandons them.
 
     `asks`: there is a user to ask.
@@ -34,8 +34,10 @@ def check_abandoned(name: str, *, asks: bool) -> None:
     for each in left:
         note(f"  {each.id}  decision: {each.decision}, waits for {', '.join(each.waits_for)}")
     if asks:
-        said = click.prompt(f"Type {WORD!r} to delete the decisions", default="", err=True)
-        if said.strip() == WORD:
+        said = click.prompt(
+            f"Type {CONFIRMATION_WORD!r} to delete the decisions", default="", err=True
+        )
+        if said.strip() == CONFIRMATION_WORD:
             return
     note(
         "nothing was stopped or removed. `raycons transactions resolve` finishes them once the "
@@ -50,7 +52,7 @@ def _open_transactions(name: str) -> Sequence[TransactionInfo]:
     from raycons.databases.listing import last_known_transactions, transactions
 
     try:
-        with raycons.connect(name, timeout=ANSWER_S) as cluster:
+        with raycons.connect(name, timeout=ANSWER_TIMEOUT_S) as cluster:
             try:
                 return transactions(cluster, resolve=True).transactions
             except (Unavailable, OutcomeUnknown):  # a cluster without a majority is often destroyed

@@ -24,7 +24,7 @@ from raycons.legible import printable_lines
 Format = Literal["table", "json"]
 F = TypeVar("F", bound=Callable[..., Any])
 
-WIDEST = 10_000
+MAX_WIDTH = 10_000
 
 
 class Text(rich.text.Text):
@@ -50,7 +50,7 @@ class Terminal(Console):
 
 stdout = Terminal(soft_wrap=True)
 if not stdout.is_terminal and "COLUMNS" not in os.environ:
-    stdout.width = WIDEST  # piped output is never folded or cut
+    stdout.width = MAX_WIDTH  # piped output is never folded or cut
 stderr = Terminal(stderr=True)
 
 format_option = click.option(

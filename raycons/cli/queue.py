@@ -12,7 +12,7 @@ from rich.table import Table
 
 from raycons.cli.keyvalue import value_bytes
 from raycons.cli.output import Format, Text, emit, format_option
-from raycons.cli.queue_work import CODECS, as_bytes, stored, work_off
+from raycons.cli.queue_work import CODECS, as_bytes, encode_text, run_worker
 from raycons.cli.session import connected, running_option
 from raycons.legible import printable, shortened
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from raycons.api.blocking import Cluster
     from raycons.queues.blocking import Queue
 
-SHOWN_LENGTH = 200  # characters of a value in a table
+MAX_VALUE_CHARACTERS = 200  # characters of a value in a table
 
 # The options that belong to one action.
 _OPTIONS = {
@@ -29,7 +29,7 @@ _OPTIONS = {
 }
 
 
-class Counted(msgspec.Struct, frozen=True):
+class QueueLengthJson(msgspec.Struct, frozen=True):
     """The length of a queue, for JSON."""
 
     name: str
@@ -40,7 +40,7 @@ class Counted(msgspec.Struct, frozen=True):
     aside: int  # the former name of `failed`
 
 
-class Planned(msgspec.Struct, frozen=True):
+class ScheduleJson(msgspec.Struct, frozen=True):
     """A schedule, for JSON."""
 
     queue: str
@@ -55,11 +55,11 @@ class Planned(msgspec.Struct, frozen=True):
 class Overview(msgspec.Struct, frozen=True):
     """All queues that have items, and all schedules."""
 
-    queues: list[Counted]
-    schedules: list[Planned]
+    queues: list[QueueLengthJson]
+    schedules: list[ScheduleJson]
 
 
-class Shown(msgspec.Struct, frozen=True):
+class ItemJson(msgspec.Struct, frozen=True):
     """An item, for JSON."""
 
     id: int
@@ -71,7 +71,7 @@ class Shown(msgspec.Struct, frozen=True):
     key: str | msgspec.UnsetType | None = msgspec.UNSET
 
 
-class _Dashed(click.Command):
+class _DoubleDashCommand(click.Command):
     """Takes a program only after `--`: a mistaken `raycons queue mail ls` would empty the queue."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -83,7 +83,7 @@ class _Dashed(click.Command):
         return rest
 
 
-@click.command(name="queue", cls=_Dashed)
+@click.command(name="queue", cls=_DoubleDashCommand)
 @click.argument("queue_name", metavar="[QUEUE]", required=False)
 @click.argument("program", metavar="[-- COMMAND]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--failed", is_flag=True, help="List the failed items (dead letters), with errors.")
@@ -135,7 +135,7 @@ def command(
         elif program:
             timeout = options.pop("timeout", None)
             queue = cluster.queue(queue_name, "bytes", **options)
-            return work_off(queue, given["codec"], program, timeout)
+            return run_worker(queue, given["codec"], program, timeout)
         elif action in ("", "--failed"):
             items = _items(cluster.queue(queue_name, "bytes"), action, given)
             emit(items, form, lambda: _items_table(items))
@@ -170,7 +170,7 @@ def _change(
 ) -> tuple[dict[str, Any], str]:
     """Change a queue; returns the report for JSON, and in words."""
     if action == "--put":
-        id = queue.put(stored(value_bytes(given["put"]), given["codec"]), **options).id
+        id = queue.put(encode_text(value_bytes(given["put"]), given["codec"]), **options).id
         return {"id": id}, str(id)
     if action == "--unschedule":
         schedule = given["unschedule"]
@@ -191,14 +191,15 @@ def _overview(cluster: Cluster) -> Overview:
     from raycons.errors import Unsupported
 
     queues = [
-        Counted(q.name, q.free, q.delayed, q.taken, q.failed, q.failed) for q in cluster.queues()
+        QueueLengthJson(q.name, q.free, q.delayed, q.taken, q.failed, q.failed)
+        for q in cluster.queues()
     ]
     try:
         schedules = cluster.schedules()
     except Unsupported:  # by a member of an earlier release, so there are none
         schedules = []
     planned = [
-        Planned(*each[:-1], each.next.isoformat() if each.next else None, each.paused)
+        ScheduleJson(*each[:-1], each.next.isoformat() if each.next else None, each.paused)
         for each in schedules
     ]
     return Overview(queues, planned)
@@ -222,7 +223,7 @@ def _overview_tables(overview: Overview) -> RenderableType:
     return Group(queues, schedules) if overview.schedules else queues
 
 
-def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Shown]:
+def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[ItemJson]:
     def text(value: bytes) -> str:
         try:
             return as_bytes(value, given["codec"]).decode("utf-8", "backslashreplace")
@@ -231,14 +232,14 @@ def _items(queue: Queue[bytes], action: str, given: dict[str, Any]) -> list[Show
 
     if action == "--failed":
         failed = queue.failed()[: given["limit"] or None]
-        return [Shown(i.id, "aside", text(i.value), i.deliveries, i.error) for i in failed]
+        return [ItemJson(i.id, "aside", text(i.value), i.deliveries, i.error) for i in failed]
     return [
-        Shown(i.id, i.state, text(i.value), i.deliveries, i.error, i.priority, i.key)
+        ItemJson(i.id, i.state, text(i.value), i.deliveries, i.error, i.priority, i.key)
         for i in queue.items(given["limit"])
     ]
 
 
-def _items_table(items: Sequence[Shown]) -> Table:
+def _items_table(items: Sequence[ItemJson]) -> Table:
     table = Table(caption=f"{len(items):,} items, the oldest first", caption_justify="left")
     table.add_column("id", justify="right", no_wrap=True)
     for column in ("state", "priority", "key", "returns", "value", "last error"):
@@ -250,7 +251,7 @@ def _items_table(items: Sequence[Shown]) -> Table:
             str(item.priority or ""),
             printable(item.key or ""),
             str(item.deliveries or ""),
-            printable(shortened(item.value, SHOWN_LENGTH)),
+            printable(shortened(item.value, MAX_VALUE_CHARACTERS)),
             item.error,
         )
     return table

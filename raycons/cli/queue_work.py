@@ -35,7 +35,7 @@ ERROR_BYTES = 1500
 MAX_SAMPLED = 100  # items that are decoded to learn whether the codec is wrong
 
 
-class _PlainData(pickle.Unpickler):
+class _RestrictedUnpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> NoReturn:
         raise ValueError(f"it contains a {module}.{name}, which only a Python program can read")
 
@@ -49,7 +49,7 @@ def as_bytes(data: bytes, codec: str) -> bytes:
     value: Any = data
     try:
         if codec == "cloudpickle":
-            value = _PlainData(io.BytesIO(data)).load()
+            value = _RestrictedUnpickler(io.BytesIO(data)).load()
         elif codec != "bytes":
             value = (msgspec.json.decode if codec == "json" else msgspec.msgpack.decode)(data)
         if isinstance(value, bytes | bytearray):
@@ -76,7 +76,7 @@ def _for_json(value: Any) -> Any:
             return msgspec.to_builtins(value)
 
 
-def stored(data: bytes, codec: str) -> bytes:
+def encode_text(data: bytes, codec: str) -> bytes:
     """The stored form of text from the command line; programs get a `str`, except with "bytes"."""
     from raycons.serialization.codecs import codec_named
 
@@ -116,7 +116,9 @@ class _Signals:
         return 0 if self.numbers in ([], [signal.SIGTERM]) else 128 + self.numbers[-1]
 
 
-def work_off(queue: Queue[bytes], codec: str, command: Sequence[str], timeout: float | None) -> int:
+def run_worker(
+    queue: Queue[bytes], codec: str, command: Sequence[str], timeout: float | None
+) -> int:
     """Work until no item has come for `timeout` seconds, or a signal; returns the exit code.
 
     Raises BadArgument if the codec can decode no item.
@@ -132,9 +134,9 @@ def work_off(queue: Queue[bytes], codec: str, command: Sequence[str], timeout: f
                     except ValueError as error:
                         if not has_decoded:
                             _check_codec(queue, codec, item, error)
-                        _failed(item, str(error))
+                        _report_failure(item, str(error))
                     else:
-                        _work_on(item, value, codec, command, signals)
+                        _process_item(item, value, codec, command, signals)
                     has_decoded = True
             except LockLost as error:
                 note(f"raycons: {error}")
@@ -167,13 +169,13 @@ def _check_codec(queue: Queue[bytes], codec: str, item: Item[bytes], error: Valu
     )
 
 
-def _work_on(
+def _process_item(
     item: Item[bytes], value: bytes, codec: str, command: Sequence[str], signals: _Signals
 ) -> None:
     """Run the command, and finish the item."""
     environment = {
         **os.environ,
-        child_process.TOKEN: str(item.token),
+        child_process.TOKEN_VARIABLE: str(item.token),
         "RAYCONS_ITEM": str(item.id),
         "RAYCONS_DELIVERIES": str(item.deliveries),
     }
@@ -182,12 +184,16 @@ def _work_on(
         stdin.seek(0)
         pipe = subprocess.PIPE
         process = subprocess.Popen(
-            child_process.bound(command), env=environment, stdin=stdin, stdout=pipe, stderr=pipe
+            child_process.tied_to_parent(command),
+            env=environment,
+            stdin=stdin,
+            stdout=pipe,
+            stderr=pipe,
         )
-        output = _Copy(process.stdout, sys.stdout.buffer, RESULT_BYTES)
-        errors = _Copy(process.stderr, sys.stderr.buffer, ERROR_BYTES)
+        output = _OutputTee(process.stdout, sys.stdout.buffer, RESULT_BYTES)
+        errors = _OutputTee(process.stderr, sys.stderr.buffer, ERROR_BYTES)
         code = child_process.wait(process, lambda: item.lost.is_set() or len(signals.numbers) > 1)
-        result, said = output.end(), errors.end().decode("utf-8", "backslashreplace").strip()
+        result, said = output.tail(), errors.tail().decode("utf-8", "backslashreplace").strip()
     if signals.interrupted(code):
         note(f"raycons: item {item.id} returns without counting an attempt")
         item.decline()
@@ -196,17 +202,17 @@ def _work_on(
         item.give_back()
     elif code:
         how = f"exit code {code}" if code > 0 else f"signal {-code} ({signal.strsignal(-code)})"
-        _failed(item, f"{how}: {said}" if said else how)
+        _report_failure(item, f"{how}: {said}" if said else how)
     else:
-        item.done(stored(result, codec) if result else None)
+        item.done(encode_text(result, codec) if result else None)
 
 
-def _failed(item: Item[bytes], error: str) -> None:
+def _report_failure(item: Item[bytes], error: str) -> None:
     note(f"raycons: item {item.id} failed: {error.splitlines()[0]}")
     item.give_back(error)
 
 
-class _Copy(threading.Thread):
+class _OutputTee(threading.Thread):
     """Passes a command's output on, and keeps its last bytes."""
 
     def __init__(self, source: IO[bytes] | None, target: IO[bytes], most_bytes: int) -> None:
@@ -225,9 +231,9 @@ class _Copy(threading.Thread):
                     self._sink.write(data)
                     self._sink.flush()
 
-    def end(self) -> bytes:
+    def tail(self) -> bytes:
         """The last bytes; a process that the command has left behind may keep the pipe open."""
-        self.join(child_process.ENDING_S)
+        self.join(child_process.TERMINATE_TIMEOUT_S)
         kept = self._kept
         if self._size_bytes > len(kept):  # the cut may be inside a character of UTF-8
             kept = re.sub(rb"\A[\x80-\xbf]{1,3}", b"", kept)

@@ -9,27 +9,27 @@ import click
 from raycons.consensus.quorum import Flexible, Grid, Majority, QuorumSystem, Weighted
 
 FORMS = "majority; prepare=3,accept=2; grid=2x3 (rows x columns); weights=3,1,1"
-USUAL = 3  # replicas of a new cluster
+DEFAULT_REPLICAS = 3  # replicas of a new cluster
 
 
-def quorums_of(text: str, replicas: int | None) -> QuorumSystem:
+def parse_quorums(text: str, replicas: int | None) -> QuorumSystem:
     """The quorum system of `text` for replicas 1 to `replicas`; None: as many as it needs.
 
     Raises click.BadParameter for an unknown form, BadArgument for an unsafe system.
 
-    >>> quorums_of("prepare=3,accept=2", 4) == Flexible(range(1, 5), prepare=3, accept=2)
+    >>> parse_quorums("prepare=3,accept=2", 4) == Flexible(range(1, 5), prepare=3, accept=2)
     True
-    >>> quorums_of("grid=2x3", 6) == Grid([[1, 2, 3], [4, 5, 6]])
+    >>> parse_quorums("grid=2x3", 6) == Grid([[1, 2, 3], [4, 5, 6]])
     True
-    >>> quorums_of("prepare=4,accept=2", None) == Flexible(range(1, 6), prepare=4, accept=2)
+    >>> parse_quorums("prepare=4,accept=2", None) == Flexible(range(1, 6), prepare=4, accept=2)
     True
     """
-    ids = range(1, (replicas or USUAL) + 1)
+    ids = range(1, (replicas or DEFAULT_REPLICAS) + 1)
     if text == "majority":
         return Majority(ids)
     if sizes := re.fullmatch(r"prepare=(\d+),accept=(\d+)", text):
         prepare, accept = int(sizes[1]), int(sizes[2])
-        if replicas is None and max(prepare, accept) > USUAL:
+        if replicas is None and max(prepare, accept) > DEFAULT_REPLICAS:
             # the largest number for which such quorums always intersect
             ids = range(1, prepare + accept)
         return Flexible(ids, prepare=prepare, accept=accept)

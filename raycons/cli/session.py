@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 DEFAULT_NAME = "default"
-CONNECT_S = 60.0  # for a member to answer, in commands without `timeout_option`
-MIN_CONNECT_S = 10.0  # with a shorter `--timeout`: connecting takes longer than a request
-SEARCH_S = 10.0  # for the data of a cluster that does not run
+CONNECT_TIMEOUT_S = 60.0  # for a member to answer, in commands without `timeout_option`
+MIN_CONNECT_TIMEOUT_S = 10.0  # with a shorter `--timeout`: connecting takes longer than a request
+SEARCH_TIMEOUT_S = 10.0  # for the data of a cluster that does not run
 _TIMEOUT = f"{__name__}.timeout"  # a key in the context of a command
 
 name_option = click.option(
@@ -36,7 +36,7 @@ def timeout_option(default_s: float) -> Callable[[F], F]:
     """The option for how long a command may wait; also for its connection, see `connected`."""
 
     def remember(context: click.Context, option: click.Parameter, seconds: float) -> float:
-        context.meta[_TIMEOUT] = max(MIN_CONNECT_S, seconds)
+        context.meta[_TIMEOUT] = max(MIN_CONNECT_TIMEOUT_S, seconds)
         return seconds
 
     return click.option(
@@ -49,7 +49,9 @@ def timeout_option(default_s: float) -> Callable[[F], F]:
     )
 
 
-def _roles(context: click.Context, option: click.Parameter, value: str | None) -> Roles | None:
+def _parse_roles(
+    context: click.Context, option: click.Parameter, value: str | None
+) -> Roles | None:
     """P,A,R or P,A,R,X as numbers of actors; `start` checks whether they are valid."""
     if value is None:
         return None
@@ -66,12 +68,12 @@ def _roles(context: click.Context, option: click.Parameter, value: str | None) -
 roles_option = click.option(
     "--roles",
     metavar="P,A,R[,X]",
-    callback=_roles,
+    callback=_parse_roles,
     help="With multipaxos: separate proposers, acceptors, replicas and proxy leaders.",
 )
 
 
-def prepare() -> None:
+def configure_ray() -> None:
     """Before a command connects to Ray: without the output of workers, and without statistics.
 
     Ray sends usage statistics only if the user wants them.
@@ -91,15 +93,17 @@ def connected(name: str | None) -> Iterator[Cluster]:
     """
     import raycons
 
-    prepare()
+    configure_ray()
     context = click.get_current_context(silent=True)
-    timeout = CONNECT_S if context is None else context.meta.get(_TIMEOUT, CONNECT_S)
+    timeout = (
+        CONNECT_TIMEOUT_S if context is None else context.meta.get(_TIMEOUT, CONNECT_TIMEOUT_S)
+    )
     try:
         cluster = raycons.connect(DEFAULT_NAME if name is None else name, timeout=timeout)
     except ClusterNotFound as error:
-        others = _running() if name is None else []
+        others = _running_clusters() if name is None else []
         if not others:
-            raise _stopped(name) or error from None
+            raise _not_running_error(name) or error from None
         if len(others) > 1:
             names = ", ".join(map(repr, others))
             raise ClusterNotFound(f"several clusters run: {names}; choose with --name") from None
@@ -111,7 +115,7 @@ def connected(name: str | None) -> Iterator[Cluster]:
 
 
 @contextlib.contextmanager
-def observed(name: str | None) -> Iterator[Cluster | Neighbour]:
+def connected_read_only(name: str | None) -> Iterator[Cluster | Neighbour]:
     """As `connected`, but on a host with a member this also works while Ray's head is away."""
     from raycons.api.without_ray import neighbours
 
@@ -125,7 +129,7 @@ def observed(name: str | None) -> Iterator[Cluster | Neighbour]:
             yield cluster
 
 
-def _running() -> list[str]:
+def _running_clusters() -> list[str]:
     """The clusters in the Ray that this process joined; without one, those that programs on this
     host run in their own Rays.
     """
@@ -139,12 +143,12 @@ def _running() -> list[str]:
     return [each.name for each in summaries(local_clusters(), {}) if each.state == "elsewhere"]
 
 
-def _stopped(name: str | None) -> ClusterNotFound | None:
+def _not_running_error(name: str | None) -> ClusterNotFound | None:
     """The error for a cluster that has data but does not run here; None if there is no such one."""
     import raycons
 
     try:
-        known = {each.name: each for each in raycons.clusters(timeout=SEARCH_S)}
+        known = {each.name: each for each in raycons.clusters(timeout=SEARCH_TIMEOUT_S)}
     except Unavailable:
         return None
     wanted = DEFAULT_NAME if name is None else name

@@ -13,7 +13,7 @@ from raycons.cli.output import Format, emit, format_option, note
 from raycons.cli.session import connected, running_option
 
 
-class Shown(msgspec.Struct, frozen=True):
+class TransactionJson(msgspec.Struct, frozen=True):
     """An open transaction, for JSON."""
 
     id: str
@@ -22,7 +22,7 @@ class Shown(msgspec.Struct, frozen=True):
     waits_for: tuple[str, ...]
 
 
-class ShownDatabase(msgspec.Struct, frozen=True):
+class DatabaseJson(msgspec.Struct, frozen=True):
     """A database, for JSON."""
 
     address: str
@@ -33,11 +33,11 @@ class ShownDatabase(msgspec.Struct, frozen=True):
 class Report(msgspec.Struct, frozen=True):
     """Everything that is open, for JSON."""
 
-    transactions: list[Shown]
-    databases: list[ShownDatabase]
+    transactions: list[TransactionJson]
+    databases: list[DatabaseJson]
 
 
-class Forgotten(msgspec.Struct, frozen=True):
+class ForgetResult(msgspec.Struct, frozen=True):
     """What became of a database, for JSON."""
 
     address: str
@@ -76,7 +76,7 @@ def forget(context: click.Context, database: str, name: str | None, form: Format
     with connected(name or context.obj) as cluster:
         known = forget_database(cluster, database)
     said = "is forgotten" if known else "is not known"
-    emit(Forgotten(database, known), form, lambda: f"database {database!r} {said}")
+    emit(ForgetResult(database, known), form, lambda: f"database {database!r} {said}")
     return 0 if known else 1
 
 
@@ -89,10 +89,12 @@ def _show(name: str | None, form: Format, *, resolve: bool) -> None:
     now = time.time()
     report = Report(
         [
-            Shown(each.id, round(max(now - each.began_at, 0.0), 1), each.decision, each.waits_for)
+            TransactionJson(
+                each.id, round(max(now - each.began_at, 0.0), 1), each.decision, each.waits_for
+            )
             for each in found.transactions
         ],
-        [ShownDatabase(*each) for each in found.databases],
+        [DatabaseJson(*each) for each in found.databases],
     )
     emit(report, form, lambda: _tables(report))
     for database in found.databases:

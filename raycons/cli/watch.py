@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from raycons.kv.watch import Change
 
 
-class Shown(msgspec.Struct, frozen=True, omit_defaults=True):
+class ChangeJson(msgspec.Struct, frozen=True, omit_defaults=True):
     """A change for JSON, with the value as text if it is UTF-8, and otherwise as base64."""
 
     key: str
@@ -28,7 +28,7 @@ class Shown(msgspec.Struct, frozen=True, omit_defaults=True):
     value_base64: str | None = None
 
 
-def shown(change: Change[bytes]) -> Shown:
+def to_json(change: Change[bytes]) -> ChangeJson:
     """A change for JSON."""
     told: dict[str, Any] = {}
     if change.value is None:
@@ -38,14 +38,16 @@ def shown(change: Change[bytes]) -> Shown:
             told["value"] = change.value.decode()
         except UnicodeDecodeError:
             told["value_base64"] = base64.b64encode(change.value).decode()
-    return Shown(change.name, change.revision, change.last, **told)
+    return ChangeJson(change.name, change.revision, change.last, **told)
 
 
-def line(one: Shown) -> str:
+def format_change(one: ChangeJson) -> str:
     r"""A change as a readable line.
 
-    >>> line(Shown("jobs/1", 7, True, value="two\nlines")), line(Shown("jobs/1", 8, True, True))
-    ('7  jobs/1 = two\\nlines', '8  jobs/1 deleted')
+    >>> format_change(ChangeJson("jobs/1", 7, True, value="two\nlines"))
+    '7  jobs/1 = two\\nlines'
+    >>> format_change(ChangeJson("jobs/1", 8, True, True))
+    '8  jobs/1 deleted'
     """
     if one.deleted:
         what = "deleted"
@@ -71,5 +73,5 @@ def watch(
     """
     with connected(name) as cluster:
         for change in cluster.kv().watch(prefix, after=after, timeout=timeout):
-            one = shown(change)
-            click.echo(json_line(one) if form == "json" else line(one))
+            one = to_json(change)
+            click.echo(json_line(one) if form == "json" else format_change(one))

@@ -18,7 +18,7 @@ from raycons.consensus.contract import Send
 from raycons.consensus.paxos.messages import NO_BALLOT
 from raycons.consensus.paxos.synod import Acceptor, AcceptorState, Keep, LearnerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.messaging import Post, synod_directory
+from raycons.decree.messaging import Messenger, synod_directory
 from raycons.decree.spec import AcceptorStatus, Letter, SynodSpec, acceptor_name
 from raycons.errors import StoreCorrupt, StoreError, StoreLocked
 from raycons.member.storage.kernel_syncer import make_syncer
@@ -39,7 +39,7 @@ class AcceptorProcess:
         self._spec = spec
         self._id = id
         self._learners = tuple(spec.learner_ids())
-        self._post = Post(spec, id, acceptor_name(id))
+        self._post = Messenger(spec, id, acceptor_name(id))
         self._held: directory.MemberDirectory | None = None
         self._store: Any = None
         self._role = Acceptor(self._learners, AcceptorState())
@@ -60,12 +60,12 @@ class AcceptorProcess:
             directory.create(root, cluster_name=name, cluster_id=self._spec.uuid, replica=self._id)
 
         await asyncio.get_running_loop().run_in_executor(None, create)
-        await self._opened()
+        await self._ensure_open()
         if self._held is None:
             raise StoreError(f"acceptor {self._id} cannot open what it made: {self._reason}")
         return self._held.identity.nonce
 
-    async def _opened(self) -> bool:
+    async def _ensure_open(self) -> bool:
         """Open the store if necessary; returns whether it is open."""
         if self._store is None:
             if self._opening is None:
@@ -108,45 +108,45 @@ class AcceptorProcess:
 
     async def receive(self, nonce: int, letter: Letter) -> Letter | None:
         """Answer a proposer's request; None if there is no answer, or it was lost on purpose."""
-        if not await self._serves(nonce):
+        if not await self._has_nonce(nonce):
             return None
         proposer = self._spec.asker_name(letter.sender)
-        what = self._post.read(letter, proposer)
-        sends = await self._carry_out(self._role.receive(letter.sender, what))
+        what = self._post.unwrap(letter, proposer)
+        sends = await self._apply_effects(self._role.receive(letter.sender, what))
         answer: Letter | None = None
         for send in sends:
             if send.to in self._learners:
-                task = asyncio.ensure_future(self._tell(send.to, send.message))
+                task = asyncio.ensure_future(self._notify_learner(send.to, send.message))
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
             else:
-                answer = self._post.write(send.message, proposer)
-        return answer if await self._post.arrives() else None
+                answer = self._post.wrap(send.message, proposer)
+        return answer if await self._post.simulate_delivery() else None
 
     async def remind(self, nonce: int, learner: LearnerId) -> Letter | None:
         """Answer a learner with the accepted value, if any."""
-        if not await self._serves(nonce):
+        if not await self._has_nonce(nonce):
             return None
-        sends = await self._carry_out(self._role.remind(learner))
-        letters = [self._post.write(each.message, self._spec.asker_name(learner)) for each in sends]
-        return letters[0] if letters and await self._post.arrives() else None
+        sends = await self._apply_effects(self._role.remind(learner))
+        letters = [self._post.wrap(each.message, self._spec.asker_name(learner)) for each in sends]
+        return letters[0] if letters and await self._post.simulate_delivery() else None
 
-    async def _serves(self, nonce: int) -> bool:
-        if not await self._opened():
+    async def _has_nonce(self, nonce: int) -> bool:
+        if not await self._ensure_open():
             return False
         assert self._held is not None
         return self._held.identity.nonce == nonce
 
-    async def _carry_out(self, effects: list[Any]) -> list[Send]:
+    async def _apply_effects(self, effects: list[Any]) -> list[Send]:
         """Write state changes to disk; returns the messages to send afterwards."""
         for effect in effects:
             if isinstance(effect, Keep):
-                self._keep(effect)
+                self._persist(effect)
         sends = [effect for effect in effects if isinstance(effect, Send)]
         await self._until_on_disk(max((send.after for send in sends), default=0))
         return sends
 
-    def _keep(self, what: Keep) -> None:
+    def _persist(self, what: Keep) -> None:
         batch = Batch()
         batch.put(Space.META, STATE_KEY, msgspec.msgpack.encode(what.state))
         try:
@@ -170,12 +170,12 @@ class AcceptorProcess:
                 waiter.set_result(None)
         self._waiters = [each for each in self._waiters if each[0] > number]
 
-    async def _tell(self, learner: LearnerId, what: Any) -> None:
+    async def _notify_learner(self, learner: LearnerId, what: Any) -> None:
         import ray
 
         name = self._spec.asker_name(learner)
-        letter = self._post.write(what, name)
-        actor = await self._post.actor(name) if await self._post.arrives() else None
+        letter = self._post.wrap(what, name)
+        actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
         if actor is not None:
             try:
                 await actor.hear.remote(letter)
@@ -188,7 +188,7 @@ class AcceptorProcess:
         """The acceptor's status, for callers that expect the store with this nonce."""
         import ray
 
-        serving = await self._serves(nonce)
+        serving = await self._has_nonce(nonce)
         if not serving and self._store is not None:
             self._reason = "its store is not the one that was made when the synod was started"
         state = self._role.state

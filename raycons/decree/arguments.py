@@ -24,7 +24,7 @@ from raycons.numeric import real_number, whole_number
 
 MAX_ROLES = 64  # of each kind
 MAX_SEARCHED = 16  # the most acceptors for which all quorums can be checked
-SOUND = (Flexible, Grid, Majority, Weighted)  # these check themselves
+BUILT_IN_QUORUMS = (Flexible, Grid, Majority, Weighted)  # these check themselves
 
 
 class SynodSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,9 +50,9 @@ def settings_of_synod(
     delay: tuple[float, float],
 ) -> SynodSettings:
     """The settings from the arguments; raises BadArgument with the name of an invalid one."""
-    acceptors = _count("acceptors", acceptors, 1)
-    proposers = _count("proposers", proposers, 1)
-    learners = _count("learners", learners, 0)
+    acceptors = _check_count("acceptors", acceptors, 1)
+    proposers = _check_count("proposers", proposers, 1)
+    learners = _check_count("learners", learners, 0)
     if quorums is None:
         if acceptors % 2 == 0:
             warnings.warn(
@@ -69,8 +69,8 @@ def settings_of_synod(
         learners=learners,
         quorums=quorums,
         path=absolute_root(path),
-        loss=_share(loss),
-        delay_s=_delay(delay),
+        loss=_check_loss(loss),
+        delay_s=_check_delay(delay),
     )
 
 
@@ -94,7 +94,7 @@ def check_quorums(quorums: Any, acceptors: int) -> None:
             "each phase, so that nothing would ever be chosen"
         )
     if acceptors > MAX_SEARCHED:
-        if type(quorums) in SOUND:
+        if type(quorums) in BUILT_IN_QUORUMS:
             return
         raise BadArgument(
             f"quorums={type(quorums).__name__}: a quorum system of your own can be checked for at "
@@ -113,21 +113,21 @@ def check_timeout(timeout: float) -> float:
     return check_seconds("timeout", timeout)
 
 
-def _count(name: str, value: object, least: int) -> int:
+def _check_count(name: str, value: object, least: int) -> int:
     count = whole_number(value)
     if count is None or not least <= count <= MAX_ROLES:
         raise BadArgument(f"{name}={value!r}: expected a whole number from {least} to {MAX_ROLES}")
     return count
 
 
-def _share(loss: object) -> float:
+def _check_loss(loss: object) -> float:
     share = real_number(loss)
     if share is None or not 0 <= share < 1:
         raise BadArgument(f"loss={loss!r}: expected a share of all messages, from 0 to below 1")
     return share
 
 
-def _delay(delay: object) -> tuple[float, float]:
+def _check_delay(delay: object) -> tuple[float, float]:
     if isinstance(delay, tuple | list) and len(delay) == 2:
         least, most = map(real_number, delay)
         if least is not None and most is not None and 0 <= least <= most < math.inf:

@@ -18,7 +18,7 @@ from raycons.cluster.runtime.connecting import check_not_in_worker, join_or_star
 from raycons.consensus.quorum import QuorumSystem
 from raycons.decree.arguments import check_timeout, settings_of_synod
 from raycons.decree.handle import (
-    NAMED,
+    PICKLE_ADVICE,
     AsyncAcceptor,
     AsyncHandle,
     AsyncLearner,
@@ -47,7 +47,7 @@ class _Handle(NotPicklable):
         return background().run(call(self._handle))
 
     def _named(self) -> str:
-        return NAMED
+        return PICKLE_ADVICE
 
     def __repr__(self) -> str:
         return repr(self._handle)
@@ -106,7 +106,7 @@ class Synod(NotPicklable, Generic[V]):
         return repr(self._synod)
 
     def _named(self) -> str:
-        return NAMED
+        return PICKLE_ADVICE
 
 
 @overload

@@ -31,9 +31,9 @@ V = TypeVar("V")
 T = TypeVar("T")
 
 # Completes the error of NotPicklable, "give the task or actor ...".
-NAMED = "the value that it needs, and use the synod where it was made"
-STATUS_S = 10.0  # enough for an actor that Ray restarts
-STOP_S = 60.0  # enough for all hosts to answer a `stop` or a `chart`
+PICKLE_ADVICE = "the value that it needs, and use the synod where it was made"
+STATUS_TIMEOUT_S = 10.0  # enough for an actor that Ray restarts
+STOP_TIMEOUT_S = 60.0  # enough for all hosts to answer a `stop` or a `chart`
 MAX_VALUE_BYTES = MemberSettings().max_value_bytes
 
 
@@ -47,15 +47,15 @@ class AsyncHandle(NotPicklable):
         self._actor = actor
         self._ended = False
 
-    async def crash(self, *, timeout: float = STATUS_S) -> None:
+    async def crash(self, *, timeout: float = STATUS_TIMEOUT_S) -> None:
         """Kill the actor's process; Ray starts a new one.
 
         Raises Closed, or Unavailable if Ray does not answer within `timeout` seconds.
         """
-        self._check_there()
+        self._check_alive()
         await self._kill(timeout, no_restart=False)
 
-    async def end(self, *, timeout: float = STATUS_S) -> None:
+    async def end(self, *, timeout: float = STATUS_TIMEOUT_S) -> None:
         """Kill the actor's process for good, if it still runs.
 
         Raises Closed, or Unavailable if Ray does not answer within `timeout` seconds.
@@ -65,7 +65,7 @@ class AsyncHandle(NotPicklable):
             await self._kill(timeout, no_restart=True)
             self._ended = True
 
-    def _check_there(self) -> None:
+    def _check_alive(self) -> None:
         self._synod.check_open()
         if self._ended:
             raise Closed(f"{self!r} was ended; nothing was sent: use another")
@@ -80,7 +80,7 @@ class AsyncHandle(NotPicklable):
             await call_in_thread(ray.kill, self._actor, no_restart=no_restart)
 
     def _named(self) -> str:
-        return NAMED
+        return PICKLE_ADVICE
 
     def __repr__(self) -> str:
         return f"{type(self).__name__.removeprefix('Async')}({self.id} of {self._synod.name})"
@@ -92,7 +92,7 @@ class AsyncAcceptor(AsyncHandle):
     def __init__(self, synod: AsyncSynod[Any], id: AcceptorId, actor: Any) -> None:
         super().__init__(synod, id, acceptor_name(id), actor)
 
-    async def status(self, *, timeout: float = STATUS_S) -> AcceptorStatus:
+    async def status(self, *, timeout: float = STATUS_TIMEOUT_S) -> AcceptorStatus:
         """The acceptor's status; `state` is "unreachable" without an answer within `timeout`
         seconds.
         """
@@ -102,7 +102,7 @@ class AsyncAcceptor(AsyncHandle):
         timeout = check_timeout(timeout)
         try:
             asked = self._actor.status.remote(self._synod.nonces[self.id])
-            status: AcceptorStatus = await _within(asked, timeout)
+            status: AcceptorStatus = await _await_with_timeout(asked, timeout)
         except (TimeoutError, ray.exceptions.RayError) as error:
             reason = str(error).partition("\n")[0] or f"no answer within {timeout:g} s"
             return AcceptorStatus(self.id, "unreachable", reason, 0, "", "", None)
@@ -131,13 +131,13 @@ class AsyncProposer(AsyncHandle, Generic[V]):
         """
         import ray
 
-        self._check_there()
+        self._check_alive()
         timeout = check_timeout(timeout)
         data = self._codec.encode(value)
         if len(data) > MAX_VALUE_BYTES:
             raise BadArgument(f"the value has {len(data)} bytes, at most {MAX_VALUE_BYTES} fit")
         try:
-            chosen: bytes = await _within(
+            chosen: bytes = await _await_with_timeout(
                 self._actor.propose.remote(data, timeout), timeout + MARGIN_S
             )
         except ray.exceptions.RayTaskError as error:
@@ -165,11 +165,11 @@ class AsyncLearner(AsyncHandle, Generic[V]):
         """
         import ray
 
-        self._check_there()
+        self._check_alive()
         timeout = check_timeout(timeout)
         asked = self._actor.learn.remote(self._synod.nonces, timeout)
         try:
-            chosen: bytes = await _within(asked, timeout + MARGIN_S)
+            chosen: bytes = await _await_with_timeout(asked, timeout + MARGIN_S)
         except ray.exceptions.RayTaskError as error:
             raise unwrap_ray_error(error) from None
         except (TimeoutError, ray.exceptions.RayError) as error:
@@ -222,7 +222,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
                 "and stop it before Ray"
             )
 
-    async def chart(self, *, timeout: float = STOP_S) -> Chart:
+    async def chart(self, *, timeout: float = STOP_TIMEOUT_S) -> Chart:
         """A message-sequence chart of all messages so far.
 
         Times are from each host's clock, so with several hosts only the order is reliable. Messages
@@ -238,7 +238,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
     def _handles(self) -> tuple[AsyncHandle, ...]:
         return (*self.proposers, *self.acceptors, *self.learners)
 
-    async def stop(self, *, timeout: float = STOP_S) -> None:
+    async def stop(self, *, timeout: float = STOP_TIMEOUT_S) -> None:
         """Stop all actors and delete their data, if this was not done before.
 
         Raises StoreError, StoreLocked or Unavailable if anything remains after `timeout` seconds;
@@ -270,7 +270,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
         return f"Synod({self.name}: {counts}, {len(self.learners)} learners)"
 
     def _named(self) -> str:
-        return NAMED
+        return PICKLE_ADVICE
 
 
 def _connection() -> str | None:
@@ -291,6 +291,6 @@ async def end_actors(actors: list[Any]) -> None:
     await call_in_thread(end)
 
 
-async def _within(reference: Awaitable[T], seconds: float) -> T:
+async def _await_with_timeout(reference: Awaitable[T], seconds: float) -> T:
     async with asyncio.timeout(seconds):
         return await reference

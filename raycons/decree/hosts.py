@@ -18,7 +18,7 @@ async def recordings_everywhere(spec: SynodSpec) -> dict[str, bytes]:
 
     Raises Unavailable if Ray does not list the hosts.
     """
-    answers = await _everywhere(_read_here, spec)
+    answers = await _on_all_hosts(_read_here, spec)
     return {name: content for files in answers.values() for name, content in (files or {}).items()}
 
 
@@ -28,10 +28,12 @@ async def remove_everywhere(spec: SynodSpec) -> None:
     Raises StoreError if a disk fails, StoreLocked if an actor does not end, and Unavailable if Ray
     does not list the hosts.
     """
-    await _everywhere(_remove_here, spec)
+    await _on_all_hosts(_remove_here, spec)
 
 
-async def _everywhere(function: Callable[[SynodSpec, str], Any], spec: SynodSpec) -> dict[str, Any]:
+async def _on_all_hosts(
+    function: Callable[[SynodSpec, str], Any], spec: SynodSpec
+) -> dict[str, Any]:
     import ray
 
     try:

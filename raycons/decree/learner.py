@@ -6,7 +6,7 @@ import asyncio
 
 from raycons.consensus.paxos.synod import Chosen, Learner, LearnerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.messaging import Post
+from raycons.decree.messaging import Messenger
 from raycons.decree.spec import Letter, Nonces, SynodSpec, acceptor_name
 from raycons.errors import Unavailable
 
@@ -19,17 +19,17 @@ class LearnerProcess:
     def __init__(self, spec: SynodSpec, id: LearnerId) -> None:
         self._spec = spec
         self._id = id
-        self._post = Post(spec, id, spec.asker_name(id))
+        self._post = Messenger(spec, id, spec.asker_name(id))
         self._role = Learner(spec.settings.quorums)
         self._known = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def hear(self, letter: Letter) -> None:
         """Receive an acceptance."""
-        what = self._post.read(letter, acceptor_name(letter.sender))
+        what = self._post.unwrap(letter, acceptor_name(letter.sender))
         for effect in self._role.receive(letter.sender, what):
             if isinstance(effect, Chosen):
-                self._post.knows(effect.value)
+                self._post.record_learned(effect.value)
                 self._known.set()
 
     async def learn(self, nonces: Nonces, timeout_s: float) -> bytes:

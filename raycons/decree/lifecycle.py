@@ -22,7 +22,7 @@ from raycons.errors import ClusterError
 from raycons.member.runtime.lookup import call_in_thread
 from raycons.serialization.codecs import ValueCodec
 
-CLEAR_S = 10.0  # additional time to clean up after a failed start
+CLEANUP_TIMEOUT_S = 10.0  # additional time to clean up after a failed start
 
 V = TypeVar("V")
 T = TypeVar("T")
@@ -40,21 +40,21 @@ async def start_synod(
             return await _start(spec, codec, made)
     except BaseException as error:  # noqa: BLE001  whatever it was, nothing is left behind
         with contextlib.suppress(TimeoutError):  # the actors will end with this program
-            async with asyncio.timeout(CLEAR_S):
+            async with asyncio.timeout(CLEANUP_TIMEOUT_S):
                 await end_actors(made)
                 await remove_everywhere(spec)
         if sent is not None or not lacks_raycons(error):
-            raise _explained(error, timeout_s) from None
+            raise _explain_error(error, timeout_s) from None
     await install_raycons()
     return await start_synod(settings, codec, timeout_s)
 
 
 async def _start(spec: SynodSpec, codec: ValueCodec[V], made: list[Any]) -> AsyncSynod[V]:
     acceptors, learners = await _in_thread(_start_acceptors_and_learners, spec, made)
-    nonces = await _all({id: actor.make.remote() for id, actor in acceptors.items()})
+    nonces = await _gather({id: actor.make.remote() for id, actor in acceptors.items()})
     proposers = await _in_thread(_start_proposers, spec, nonces, made)
     askers = {**proposers, **learners}
-    await _all({id: actor.__ray_ready__.remote() for id, actor in askers.items()})
+    await _gather({id: actor.__ray_ready__.remote() for id, actor in askers.items()})
     return AsyncSynod(spec, codec, nonces, acceptors, proposers, learners)
 
 
@@ -67,7 +67,7 @@ async def _in_thread(make: Callable[..., T], *arguments: Any) -> T:
     try:
         return await asyncio.shield(made)
     except asyncio.CancelledError:
-        await asyncio.wait((made,), timeout=CLEAR_S)
+        await asyncio.wait((made,), timeout=CLEANUP_TIMEOUT_S)
         raise
 
 
@@ -99,7 +99,7 @@ def _start_proposers(spec: SynodSpec, nonces: dict[int, int], made: list[Any]) -
     return proposers
 
 
-async def _all(references: dict[int, Any]) -> dict[int, Any]:
+async def _gather(references: dict[int, Any]) -> dict[int, Any]:
     async def answer(reference: Any) -> Any:
         return await reference
 
@@ -107,7 +107,7 @@ async def _all(references: dict[int, Any]) -> dict[int, Any]:
     return dict(zip(references, answers, strict=True))
 
 
-def _explained(error: BaseException, timeout_s: float) -> BaseException:
+def _explain_error(error: BaseException, timeout_s: float) -> BaseException:
     import ray
 
     if isinstance(error, TimeoutError):

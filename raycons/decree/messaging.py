@@ -22,7 +22,7 @@ def synod_directory(spec: SynodSpec) -> Path:
     return root / spec.name
 
 
-class Post:
+class Messenger:
     """Sends and receives the messages of one actor.
 
     Args:
@@ -39,20 +39,20 @@ class Post:
         self._actors: dict[str, Any] = {}
         self._random = SystemRandom()
 
-    def write(self, what: Any, to: str) -> Letter:
+    def wrap(self, what: Any, to: str) -> Letter:
         """Create and record a message to send now."""
         letter = Letter(self.recording.next_message(), self._id, what)
         self.recording.write(Kind.SENT, describe(what), letter.id, to)
         return letter
 
-    async def arrives(self) -> bool:
+    async def simulate_delivery(self) -> bool:
         """Wait for the delay of a message; returns whether it arrives."""
         least, most = self._settings.delay_s
         if most:
             await asyncio.sleep(self._random.uniform(least, most))
         return self._random.random() >= self._settings.loss
 
-    def read(self, letter: Letter, sender: str) -> Any:
+    def unwrap(self, letter: Letter, sender: str) -> Any:
         """Record and decode a received message."""
         self.recording.write(Kind.RECEIVED, describe(letter.what), letter.id, sender)
         return letter.what
@@ -70,6 +70,6 @@ class Post:
             self._actors[name] = found  # the handle stays valid after a restart
         return self._actors[name]
 
-    def knows(self, chosen: bytes) -> None:
+    def record_learned(self, chosen: bytes) -> None:
         """Record that the actor learned the chosen value."""
         self.recording.write(Kind.CHOSEN, f"chosen {shortened(chosen)}")

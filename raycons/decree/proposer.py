@@ -11,7 +11,7 @@ from raycons.consensus.contract import Send
 from raycons.consensus.paxos.messages import Accept
 from raycons.consensus.paxos.synod import Chosen, Proposer, ProposerId
 from raycons.consensus.quorum import AcceptorId
-from raycons.decree.messaging import Post
+from raycons.decree.messaging import Messenger
 from raycons.decree.spec import Nonces, SynodSpec, acceptor_name
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.member.clock import boottime
@@ -23,7 +23,7 @@ class ProposerProcess:
     def __init__(self, spec: SynodSpec, id: ProposerId, nonces: Nonces) -> None:
         self._spec = spec
         self._nonces = nonces
-        self._post = Post(spec, id, spec.asker_name(id))
+        self._post = Messenger(spec, id, spec.asker_name(id))
         self._role = Proposer(id, secrets.randbits(63), spec.settings.quorums, SystemRandom())
         self._turn = asyncio.Lock()
         self._news = asyncio.Event()
@@ -56,24 +56,24 @@ class ProposerProcess:
         if role.state.chosen is not None:
             return role.state.chosen
         self._answered.clear()
-        self._carry_out(role.propose(value, boottime()))
+        self._apply_effects(role.propose(value, boottime()))
         while (chosen := self._chosen()) is None:
             now = boottime()
             if now >= deadline:
                 role.abandon()
-                raise self._error(value, timeout_s)
+                raise self._timeout_error(value, timeout_s)
             self._news.clear()
             try:
                 async with asyncio.timeout(min(deadline, role.next_deadline()) - now):
                     await self._news.wait()
             except TimeoutError:
-                self._carry_out(role.tick(boottime()))
+                self._apply_effects(role.tick(boottime()))
         return chosen
 
     def _chosen(self) -> bytes | None:
         return self._role.state.chosen
 
-    def _error(self, value: bytes, timeout_s: float) -> Exception:
+    def _timeout_error(self, value: bytes, timeout_s: float) -> Exception:
         heard = f"{len(self._answered)} of {len(self._nonces)} acceptors answered"
         if value in self._asked:
             return OutcomeUnknown.timed_out(
@@ -85,7 +85,7 @@ class ProposerProcess:
             "proposed: make sure that a quorum of the acceptors runs, and try again"
         )
 
-    def _carry_out(self, effects: list[Any]) -> None:
+    def _apply_effects(self, effects: list[Any]) -> None:
         for effect in effects:
             if isinstance(effect, Send):
                 if isinstance(effect.message, Accept):
@@ -94,15 +94,15 @@ class ProposerProcess:
                 self._tasks.add(task)
                 task.add_done_callback(self._tasks.discard)
             elif isinstance(effect, Chosen):
-                self._post.knows(effect.value)
+                self._post.record_learned(effect.value)
         self._news.set()
 
     async def _ask(self, acceptor: AcceptorId, message: Any) -> None:
         import ray
 
         name = acceptor_name(acceptor)
-        letter = self._post.write(message, name)
-        actor = await self._post.actor(name) if await self._post.arrives() else None
+        letter = self._post.wrap(message, name)
+        actor = await self._post.actor(name) if await self._post.simulate_delivery() else None
         if actor is None:
             return
         try:
@@ -111,5 +111,5 @@ class ProposerProcess:
             return  # it is unreachable, which is the same as a lost message
         if answer is not None:
             self._answered.add(acceptor)
-            what = self._post.read(answer, name)
-            self._carry_out(self._role.receive(acceptor, what, boottime()))
+            what = self._post.unwrap(answer, name)
+            self._apply_effects(self._role.receive(acceptor, what, boottime()))

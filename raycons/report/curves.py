@@ -11,14 +11,14 @@ import numpy as np
 from raycons.bench.suite.records import Case, Result, Samples
 from raycons.report.formatting import (
     Value,
-    distinguished,
+    common_and_distinct,
+    format_figure,
+    format_parameter,
     heading,
-    measured,
-    parameter,
-    spoken,
+    title_text,
 )
 from raycons.report.noise import spread
-from raycons.report.parts import Key, Picture
+from raycons.report.parts import LegendEntry, Picture
 from raycons.report.plot import MAX_SERIES, Line, Point, bars, legend_mark, plot
 
 CDF_STEPS = 120  # the points of a line; more would be invisible
@@ -32,7 +32,7 @@ class Sweep(NamedTuple):
     results: list[Result]  # at least two, in the order of that number
 
 
-def numeric(results: Iterable[Result]) -> list[str]:
+def numeric_parameters(results: Iterable[Result]) -> list[str]:
     """The parameters with numbers, in the order of their appearance."""
     names: dict[str, None] = {}
     for result in results:
@@ -82,7 +82,7 @@ def panels(cases: Sequence[Case], without: str = "", limit: int = MAX_SERIES) ->
     return dealt
 
 
-def against_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
+def plot_by_parameter(results: Sequence[Result], along: str, figure: str) -> Iterator[Picture]:
     """A figure over a parameter, with one line for each group of otherwise equal cases."""
     lines = []
     for sweep in sweeps([result for result in results if result.values(figure)], along):
@@ -90,11 +90,11 @@ def against_parameter(results: Sequence[Result], along: str, figure: str) -> Ite
         for result in sweep.results:
             x = float(result.case.parameters[along])
             y = spread(result.values(figure))
-            place = parameter(along, result.case.parameters[along])
+            place = format_parameter(along, result.case.parameters[along])
             hint = f"{place}: {median_text(figure, result)}"
             points.append(Point(x, y.median, y.min, y.max, hint))
         lines.append((sweep.case, points))
-    title = f"{spoken(figure)} against {spoken(along)}"
+    title = f"{title_text(figure)} against {title_text(along)}"
     yield from _pictures(title, along, figure, lines, along)
 
 
@@ -108,11 +108,11 @@ def throughput_latency(results: Sequence[Result], figure: str) -> Iterator[Pictu
         for result in sweep.results:
             y = spread(result.values(figure))
             x = spread(result.values(throughput)).median
-            clients = parameter("clients", result.case.parameters["clients"])
+            clients = format_parameter("clients", result.case.parameters["clients"])
             hint = f"{clients}: {median_text(throughput, result)}, {median_text(figure, result)}"
             points.append(Point(x, y.median, y.min, y.max, hint))
         lines.append((sweep.case, points))
-    title = f"{spoken(figure)} against throughput"
+    title = f"{title_text(figure)} against throughput"
     yield from _pictures(title, throughput, figure, lines, "clients")
 
 
@@ -122,7 +122,7 @@ def distributions(
     """For each case, the share of its trials that ended within a given time."""
     lines = []
     for result in results:
-        values = pooled(samples.get(result.case.name, {}))
+        values = pooled_samples(samples.get(result.case.name, {}))
         if len(values) > 1:
             shares = np.linspace(0, 1, min(len(values), CDF_STEPS) + 1)
             times_ms = 1e3 * np.quantile(values, shares[1:], method="inverted_cdf")
@@ -133,7 +133,7 @@ def distributions(
     yield from _pictures(title, "time_ms", "share_percent", lines, marked=False)
 
 
-def usual(results: Sequence[Result]) -> dict[str, Value | None]:
+def most_common_values(results: Sequence[Result]) -> dict[str, Value | None]:
     """The most frequent value of each parameter; None: it is absent.
 
     A suite varies one thing at a time; these are the values of everything else.
@@ -143,9 +143,11 @@ def usual(results: Sequence[Result]) -> dict[str, Value | None]:
     return {name: values.most_common(1)[0][0] for name, values in counts.items()}
 
 
-def otherwise_usual(results: Sequence[Result], varied: Collection[str]) -> list[Result]:
+def varying_only(results: Sequence[Result], varied: Collection[str]) -> list[Result]:
     """The cases in which only `varied` differs from the usual values."""
-    common = {name: value for name, value in usual(results).items() if name not in varied}
+    common = {
+        name: value for name, value in most_common_values(results).items() if name not in varied
+    }
     return [
         result
         for result in results
@@ -153,12 +155,12 @@ def otherwise_usual(results: Sequence[Result], varied: Collection[str]) -> list[
     ]
 
 
-def compared(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
+def bar_chart(results: Sequence[Result], figure: str, title: str) -> Iterator[Picture]:
     """One bar for each case, for cases without a common numeric parameter."""
     whole = [result for result in results if result.values(figure)]
     cases = [result.case for result in whole]
     for panel in panels(cases, limit=MAX_BARS) if cases else ():
-        common, names = distinguished([cases[number] for number in panel])
+        common, names = common_and_distinct([cases[number] for number in panel])
         rows = []
         for number in panel:
             x = spread(whole[number].values(figure))
@@ -166,7 +168,7 @@ def compared(results: Sequence[Result], figure: str, title: str) -> Iterator[Pic
         yield Picture(title, bars(title, heading(figure), rows, names), note=common)
 
 
-def pooled(rounds: Mapping[str, Samples]) -> Samples:
+def pooled_samples(rounds: Mapping[str, Samples]) -> Samples:
     """The samples of all rounds, without those that are not numbers."""
     arrays = [np.ravel(array) for array in rounds.values()]
     together = np.concatenate(arrays) if arrays else np.empty(0)
@@ -175,7 +177,7 @@ def pooled(rounds: Mapping[str, Samples]) -> Samples:
 
 def median_text(figure: str, result: Result) -> str:
     """A figure's median in words."""
-    return f"{heading(figure)} {measured(figure, spread(result.values(figure)).median)}"
+    return f"{heading(figure)} {format_figure(figure, spread(result.values(figure)).median)}"
 
 
 def _pictures(
@@ -189,12 +191,12 @@ def _pictures(
 ) -> Iterator[Picture]:
     cases = [case for case, _ in lines]
     for panel in panels(cases, without) if cases else ():
-        common, names = distinguished([cases[number] for number in panel], without)
+        common, names = common_and_distinct([cases[number] for number in panel], without)
         drawn = [Line(name, lines[number][1]) for name, number in zip(names, panel, strict=True)]
         svg = plot(title, heading(x), heading(y), drawn, marked=marked)
-        keys = [Key(name, legend_mark(n, marked=marked)) for n, name in enumerate(names)]
-        yield Picture(_capital(title), svg, keys, common)
+        keys = [LegendEntry(name, legend_mark(n, marked=marked)) for n, name in enumerate(names)]
+        yield Picture(_capitalize(title), svg, keys, common)
 
 
-def _capital(words: str) -> str:
+def _capitalize(words: str) -> str:
     return words[:1].upper() + words[1:]

@@ -9,11 +9,22 @@ import numpy as np
 import numpy.typing as npt
 
 from raycons.bench.suite.records import Result, Samples
-from raycons.report.curves import against_parameter, distributions, otherwise_usual, pooled, sweeps
-from raycons.report.formatting import distinguished, number, parameters, short
+from raycons.report.curves import (
+    distributions,
+    plot_by_parameter,
+    pooled_samples,
+    sweeps,
+    varying_only,
+)
+from raycons.report.formatting import (
+    common_and_distinct,
+    format_number,
+    format_parameters,
+    format_short,
+)
 from raycons.report.noise import spread
-from raycons.report.parts import Key, Picture, Table
-from raycons.report.plot import Line, Point, legend_mark, plot, stacks
+from raycons.report.parts import LegendEntry, Picture, Table
+from raycons.report.plot import Line, Point, legend_mark, plot, stacked_bars
 
 AllSamples = Mapping[str, Mapping[str, Samples]]
 Edges = npt.NDArray[np.floating[Any]]  # the limits of the steps of a histogram
@@ -30,17 +41,17 @@ STEP_S = 0.1  # the step of a timeline, or more if there were more than MAX_STEP
 MAX_STEPS = 600
 # The range of the close-up, in lengths of the silence after the fault. Several of its steps lie
 # completely in the silence, so that it is visible as a gap.
-CLOSE = (-2.0, 8.0)
-CLOSE_STEP = 0.2
-LEAST_SILENCE_S = 0.005  # the minimum, to avoid a division by zero
+CLOSE_UP_RANGE = (-2.0, 8.0)
+CLOSE_UP_STEP = 0.2
+MIN_OUTAGE_S = 0.005  # the minimum, to avoid a division by zero
 
 
-def waits(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
+def wait_plots(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     """Pictures of the waits for each fault, and for each election timeout."""
-    usual = otherwise_usual(results, ["fault"])
+    usual = varying_only(results, ["fault"])
     yield from _phases(usual)
     yield from distributions(usual, samples)
-    yield from against_parameter(results, TIMEOUT, "p50_ms")
+    yield from plot_by_parameter(results, TIMEOUT, "p50_ms")
     for sweep in sweeps(results, TIMEOUT):
         yield from distributions(sweep.results, samples)
 
@@ -49,15 +60,15 @@ def percentiles(results: Sequence[Result], samples: AllSamples) -> Iterator[Tabl
     """The duration of trials, with all rounds together: a single round has too few for
     percentiles.
     """
-    pools = [(one, pooled(samples.get(one.case.name, {}))) for one in results]
+    pools = [(one, pooled_samples(samples.get(one.case.name, {}))) for one in results]
     pools = [(one, values) for one, values in pools if len(values)]
     if not pools:
         return
-    common, labels = distinguished([one.case for one, _ in pools])
+    common, labels = common_and_distinct([one.case for one, _ in pools])
     rows = []
     for label, (_, values) in zip(labels, pools, strict=True):
         times_ms = 1e3 * np.percentile(values, PERCENTS, method="inverted_cdf")
-        rows.append([label, str(len(values)), *(number(float(time)) for time in times_ms)])
+        rows.append([label, str(len(values)), *(format_number(float(time)) for time in times_ms)])
     shared = f"; {common}" if common else ""
     yield Table(
         f"Percentiles: ms, over the trials of all rounds{shared}",
@@ -71,17 +82,18 @@ def _phases(results: Sequence[Result]) -> Iterator[Picture]:
     split = [result for result in results if all(result.values(phase) for phase in PHASES)]
     if not split:
         return
-    common, labels = distinguished([result.case for result in split])
+    common, labels = common_and_distinct([result.case for result in split])
     rows = [[spread(result.values(phase)).median for phase in PHASES] for result in split]
     names = [
-        f"{label}: {' + '.join(map(short, row))} ms"
+        f"{label}: {' + '.join(map(format_short, row))} ms"
         for label, row in zip(labels, rows, strict=True)
     ]
     title = "What the wait consists of"
     keys = [
-        Key(name, legend_mark(place, marked=False)) for place, name in enumerate(PHASES.values())
+        LegendEntry(name, legend_mark(place, marked=False))
+        for place, name in enumerate(PHASES.values())
     ]
-    svg = stacks(title, "ms, medians", rows, names, list(PHASES.values()))
+    svg = stacked_bars(title, "ms, medians", rows, names, list(PHASES.values()))
     yield Picture(title, svg, keys, common)
 
 
@@ -90,7 +102,7 @@ def timelines(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictur
     for result in results:
         rounds = list(samples.get(result.case.name, {}).items())
         # Only the first round, because each round has its gap at a different time.
-        acknowledged_s = pooled(dict(rounds[:1]))
+        acknowledged_s = pooled_samples(dict(rounds[:1]))
         if not len(acknowledged_s):
             continue
         end_s = max(float(acknowledged_s.max()), STEP_S)
@@ -102,27 +114,29 @@ def timelines(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictur
         yield _timeline(result, title, "seconds", acknowledged_s, edges, faults[:1])
         if faults:
             since_s = acknowledged_s - faults[0]
-            edges = _around_silence(since_s)
+            edges = _close_up_bins(since_s)
             yield _timeline(result, f"{title}, close-up", "seconds since the fault", since_s, edges)
 
 
-def _around_silence(since_s: Samples) -> Edges:
+def _close_up_bins(since_s: Samples) -> Edges:
     """The steps of a close-up, from the times of acknowledged operations relative to the fault.
 
-    >>> edges = _around_silence(np.array([-0.1, 0.0, 0.1, 0.2]))
+    >>> edges = _close_up_bins(np.array([-0.1, 0.0, 0.1, 0.2]))
     >>> len(edges), edges[[0, -1]].round(2).tolist()
     (51, [-0.2, 0.8])
     """
     after = since_s[max(int(np.searchsorted(since_s, 0.0)) - 1, 0) :]
     silences_s = np.diff(after)
     if not len(silences_s):
-        return np.array(CLOSE)
+        return np.array(CLOSE_UP_RANGE)
     longest = int(silences_s.argmax())
-    silence_s = max(float(silences_s[longest]), LEAST_SILENCE_S)
+    silence_s = max(float(silences_s[longest]), MIN_OUTAGE_S)
     # The silence may come later than the fault, for example when the lost member returns.
-    end_s = max(CLOSE[1] * silence_s, float(after[longest]) + 2 * silence_s)
-    steps = min(round((end_s - CLOSE[0] * silence_s) / (CLOSE_STEP * silence_s)), MAX_STEPS)
-    return np.linspace(CLOSE[0] * silence_s, end_s, steps + 1)
+    end_s = max(CLOSE_UP_RANGE[1] * silence_s, float(after[longest]) + 2 * silence_s)
+    steps = min(
+        round((end_s - CLOSE_UP_RANGE[0] * silence_s) / (CLOSE_UP_STEP * silence_s)), MAX_STEPS
+    )
+    return np.linspace(CLOSE_UP_RANGE[0] * silence_s, end_s, steps + 1)
 
 
 def _timeline(
@@ -137,4 +151,4 @@ def _timeline(
     points = [Point(float(x), y, y, y) for x, y in zip(edges[:-1], rates, strict=True)]
     line = Line(result.case.subject, points)
     svg = plot(title, x_title, "operations/s", [line], marked=False, moments=moments)
-    return Picture(title, svg, note=parameters(result.case.parameters))
+    return Picture(title, svg, note=format_parameters(result.case.parameters))

@@ -13,7 +13,7 @@ from raycons.report.noise import spread
 Value = str | int | float
 
 UNITS = {"_per_second": "/s", "_ms": "ms", "_s": "s", "_bytes": "bytes", "_percent": "%"}
-SPOKEN = {
+TITLE_NAMES = {
     "operations_per_second": "throughput",
     "p50_ms": "median latency",
     "p99_ms": "99th percentile of latency",
@@ -29,16 +29,16 @@ SPOKEN = {
     "restart_s": "time from a member's start to serving",
 }
 # parameters that are shown without their names, because the values are clear
-PLAIN = ("operation", "transport", "storage", "fault", "distribution")
+UNLABELLED = ("operation", "transport", "storage", "fault", "distribution")
 # parameters that are not shown, because the subject and the operation imply them
 IMPLIED = ("protocol", "read_share")
 MORE_IS_BETTER = {"/s": True, "ms": False, "s": False, "bytes": False, "%": False}
 
 
-def split(name: str) -> tuple[str, str]:
+def split_unit(name: str) -> tuple[str, str]:
     """A name without its unit, and the unit; "" for a plain number.
 
-    >>> split("operations_per_second"), split("p50_ms"), split("clients")
+    >>> split_unit("operations_per_second"), split_unit("p50_ms"), split_unit("clients")
     (('operations', '/s'), ('p50', 'ms'), ('clients', ''))
     """
     for ending, unit in UNITS.items():
@@ -53,33 +53,33 @@ def heading(name: str) -> str:
     >>> heading("operations_per_second"), heading("p999_ms")
     ('operations/s', 'p99.9, ms')
     """
-    words, unit = split(name)
+    words, unit = split_unit(name)
     words = {"p999": "p99.9"}.get(words, words)
     return words + unit if unit == "/s" else f"{words}, {unit}" if unit else words
 
 
-def spoken(name: str) -> str:
+def title_text(name: str) -> str:
     """A figure or parameter in the title of a picture.
 
-    >>> spoken("p50_ms"), spoken("resident_bytes")
+    >>> title_text("p50_ms"), title_text("resident_bytes")
     ('median latency', 'memory of a member')
     """
-    return SPOKEN.get(name, split(name)[0])
+    return TITLE_NAMES.get(name, split_unit(name)[0])
 
 
-def number(value: float) -> str:
+def format_number(value: float) -> str:
     """A number with at least three significant digits.
 
-    >>> number(39612.4), number(4.126), number(0.0312), number(120.0)
+    >>> format_number(39612.4), format_number(4.126), format_number(0.0312), format_number(120.0)
     ('39,612', '4.13', '0.0312', '120')
     """
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
 
-def short(value: float) -> str:
+def format_short(value: float) -> str:
     """A number for narrow places.
 
-    >>> short(39612.4), short(1000), short(2.5e6), short(0.5)
+    >>> format_short(39612.4), format_short(1000), format_short(2.5e6), format_short(0.5)
     ('39.6k', '1k', '2.5M', '0.5')
     """
     for size, letter in ((1e9, "G"), (1e6, "M"), (1e3, "k")):
@@ -88,21 +88,21 @@ def short(value: float) -> str:
     return f"{value:.3g}"
 
 
-def size(count: float) -> str:
+def format_bytes(count: float) -> str:
     """A number of bytes, with a suitable unit.
 
-    >>> size(1000), size(65536), size(1.5 * 1024**3)
+    >>> format_bytes(1000), format_bytes(65536), format_bytes(1.5 * 1024**3)
     ('1,000 B', '64 KiB', '1.5 GiB')
     """
     for power, unit in ((3, "GiB"), (2, "MiB"), (1, "KiB")):
         if count >= 1024**power:
-            return f"{number(count / 1024**power)} {unit}"
-    return f"{number(count)} B"
+            return f"{format_number(count / 1024**power)} {unit}"
+    return f"{format_number(count)} B"
 
 
-def measured(name: str, value: float) -> str:
+def format_figure(name: str, value: float) -> str:
     """A figure's value for a table whose heading has the unit."""
-    return size(value) if split(name)[1] == "bytes" else number(value)
+    return format_bytes(value) if split_unit(name)[1] == "bytes" else format_number(value)
 
 
 def with_spread(name: str, values: Sequence[float]) -> str:
@@ -113,37 +113,39 @@ def with_spread(name: str, values: Sequence[float]) -> str:
     """
     if not values:
         return ""
-    middle, least, most = (measured(name, value) for value in spread(values))
+    middle, least, most = (format_figure(name, value) for value in spread(values))
     return middle if least == most else f"{middle} ({least} to {most})"
 
 
-def parameter(name: str, value: Value) -> str:
+def format_parameter(name: str, value: Value) -> str:
     """A parameter with its value, as text.
 
-    >>> parameter("clients", 64), parameter("replicas", 1), parameter("value_bytes", 1024)
-    ('64 clients', '1 replica', 'value 1 KiB')
-    >>> parameter("storage", "disk"), parameter("timeout_ms", "12-24")
+    >>> format_parameter("clients", 64), format_parameter("replicas", 1)
+    ('64 clients', '1 replica')
+    >>> format_parameter("value_bytes", 1024)
+    'value 1 KiB'
+    >>> format_parameter("storage", "disk"), format_parameter("timeout_ms", "12-24")
     ('disk', 'timeout 12-24 ms')
     """
-    words, unit = split(name)
-    if name in PLAIN:
+    words, unit = split_unit(name)
+    if name in UNLABELLED:
         return str(value)
     if isinstance(value, str):
         return f"{words} {value} {unit}".rstrip()
     if words.endswith("s") and not unit:
-        return f"{number(value)} {words.removesuffix('s') if value == 1 else words}"
+        return f"{format_number(value)} {words.removesuffix('s') if value == 1 else words}"
     if unit == "bytes":
-        return f"{words} {size(value)}"
-    shown = f"{value:,}" if isinstance(value, int) else number(value)
+        return f"{words} {format_bytes(value)}"
+    shown = f"{value:,}" if isinstance(value, int) else format_number(value)
     return f"{words} {shown}{'' if unit == '/s' else ' '}{unit}".rstrip()
 
 
-def parameters(values: Mapping[str, Value]) -> str:
+def format_parameters(values: Mapping[str, Value]) -> str:
     """Several parameters with their values, as text."""
-    return ", ".join(parameter(k, value) for k, value in values.items() if k not in IMPLIED)
+    return ", ".join(format_parameter(k, value) for k, value in values.items() if k not in IMPLIED)
 
 
-def distinguished(cases: Sequence[Case], without: str = "") -> tuple[str, list[str]]:
+def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, list[str]]:
     """The common properties of all cases, and for each case those that distinguish it.
 
     Args:
@@ -160,10 +162,10 @@ def distinguished(cases: Sequence[Case], without: str = "") -> tuple[str, list[s
     labels = []
     for case in cases:
         own = {k: v for k, v in case.parameters.items() if k not in common and k != without}
-        told = parameters(own)
+        told = format_parameters(own)
         labels.append(_joined("" if one_subject and told else case.subject, told))
     subject = "" if cases[0].subject in labels or not one_subject else cases[0].subject
-    return _joined(subject, parameters(common)), labels
+    return _joined(subject, format_parameters(common)), labels
 
 
 def _joined(*parts: str) -> str:

@@ -6,12 +6,17 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from raycons.bench.options import PROFILES
-from raycons.bench.suite.records import Claim, Family, Result
-from raycons.report.curves import otherwise_usual
-from raycons.report.formatting import number, parameter, parameters, short
-from raycons.report.loading import Reading
+from raycons.bench.suite.records import CheckResult, Family, Result
+from raycons.report.curves import varying_only
+from raycons.report.formatting import (
+    format_number,
+    format_parameter,
+    format_parameters,
+    format_short,
+)
+from raycons.report.loading import LoadedSuite
 from raycons.report.noise import spread
-from raycons.report.peers import OURS, Ratio, ratios
+from raycons.report.peers import OWN_PREFIX, Ratio, ratios
 
 THROUGHPUT = "operations_per_second"
 VARIED = ("clients", "operation", "read_share")  # loads of the headlines may differ in these
@@ -29,34 +34,34 @@ def headlines(results: Sequence[Result]) -> list[Headline]:
     systems.
     """
     found = [
-        *_loads(_of(results, "throughput")),
-        *_faults(_of(results, "election")),
-        *_peers(_of(results, "peer")),
+        *_load_headlines(_of_family(results, "throughput")),
+        *_fault_headlines(_of_family(results, "election")),
+        *_peer_headlines(_of_family(results, "peer")),
     ]
-    return found or list(_simulated(_of(results, "simulated-election")))
+    return found or list(_election_headlines(_of_family(results, "simulated-election")))
 
 
-def claimed(claim: Claim) -> str:
+def describe_claim(claim: CheckResult) -> str:
     """Whether a claim is proved, in a sentence that works without colours.
 
-    >>> claimed(Claim("nothing is lost", True, "900 writes"))
+    >>> describe_claim(CheckResult("nothing is lost", True, "900 writes"))
     'Proved: nothing is lost (900 writes)'
     """
     verdict = "Proved" if claim.holds else "Not so"
     return f"{verdict}: {claim.claim} ({claim.detail})"
 
 
-def circumstances(results: Sequence[Result]) -> str:
+def common_parameters(results: Sequence[Result]) -> str:
     """What the loads of the headlines have in common; "" if there are none."""
-    loads = otherwise_usual(_of(results, "throughput"), VARIED)
+    loads = varying_only(_of_family(results, "throughput"), VARIED)
     if not loads:
         return ""
     case = loads[0].case
     common = {name: value for name, value in case.parameters.items() if name not in VARIED}
-    return f"Reads and writes are those of {case.subject}: {parameters(common)}."
+    return f"Reads and writes are those of {case.subject}: {format_parameters(common)}."
 
 
-def completeness(reading: Reading) -> str:
+def completeness(reading: LoadedSuite) -> str:
     """How much of the plan was measured, with all rounds."""
     if reading.suite is None:
         measured = sum(bool(result.rounds) for result in reading.results)
@@ -79,7 +84,7 @@ def completeness(reading: Reading) -> str:
     return f"{measured} of {len(planned)} planned cases were measured in full{rest}."
 
 
-def _of(results: Sequence[Result], family: Family) -> list[Result]:
+def _of_family(results: Sequence[Result], family: Family) -> list[Result]:
     return [result for result in results if result.case.family == family]
 
 
@@ -87,66 +92,69 @@ def _median(result: Result, figure: str) -> float:
     return spread(result.values(figure)).median
 
 
-def _loads(results: Sequence[Result]) -> Iterator[Headline]:
+def _load_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """For each operation, the highest throughput and the lowest latency of the usual cluster."""
     operations: dict[str, list[Result]] = {}
-    for result in otherwise_usual(results, VARIED):
+    for result in varying_only(results, VARIED):
         if result.values(THROUGHPUT):
             operation = str(result.case.parameters.get("operation", "operation"))
             operations.setdefault(operation, []).append(result)
     for operation, alike in operations.items():
         most = max(alike, key=lambda result: _median(result, THROUGHPUT))
-        figure = f"{number(_median(most, THROUGHPUT))}/s"
-        yield Headline(figure, f"{operation}s{_by(most)}")
+        figure = f"{format_number(_median(most, THROUGHPUT))}/s"
+        yield Headline(figure, f"{operation}s{_clients_suffix(most)}")
         timed = [result for result in alike if result.values("p50_ms")]
         if timed:
             least = min(timed, key=lambda result: _median(result, "p50_ms"))
-            figure = f"{number(_median(least, 'p50_ms'))} ms"
-            yield Headline(figure, f"for a {operation}, in the median{_by(least)}")
+            figure = f"{format_number(_median(least, 'p50_ms'))} ms"
+            yield Headline(figure, f"for a {operation}, in the median{_clients_suffix(least)}")
 
 
-def _by(result: Result) -> str:
+def _clients_suffix(result: Result) -> str:
     clients = result.case.parameters.get("clients")
-    return "" if clients is None else f", by {parameter('clients', clients)}"
+    return "" if clients is None else f", by {format_parameter('clients', clients)}"
 
 
-def _faults(results: Sequence[Result]) -> Iterator[Headline]:
+def _fault_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """The wait after each fault on the usual cluster."""
-    for result in otherwise_usual(results, ["fault"]):
+    for result in varying_only(results, ["fault"]):
         if result.values("p50_ms"):
             fault = result.case.parameters.get("fault", "unknown")
             yield Headline(
-                f"{number(_median(result, 'p50_ms'))} ms",
-                f"without service, in the median; fault: {fault}{_but(result, 'fault')}",
+                f"{format_number(_median(result, 'p50_ms'))} ms",
+                f"without service, in the median; fault: {fault}"
+                f"{_other_parameters(result, 'fault')}",
             )
 
 
-def _simulated(results: Sequence[Result]) -> Iterator[Headline]:
+def _election_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """The fastest elections, if nothing else was measured."""
-    ours = [one for one in results if one.case.subject.startswith(OURS) and one.values("p50_ms")]
+    ours = [
+        one for one in results if one.case.subject.startswith(OWN_PREFIX) and one.values("p50_ms")
+    ]
     if ours:
         least = min(ours, key=lambda result: _median(result, "p50_ms"))
-        figure = f"{number(_median(least, 'p50_ms'))} ms"
-        told = parameters(least.case.parameters)
+        figure = f"{format_number(_median(least, 'p50_ms'))} ms"
+        told = format_parameters(least.case.parameters)
         yield Headline(figure, f"the median of the quickest simulated elections: {told}")
 
 
-def _peers(results: Sequence[Result]) -> Iterator[Headline]:
+def _peer_headlines(results: Sequence[Result]) -> Iterator[Headline]:
     """The comparison with each other system, for the writes with the most clients."""
-    found = sorted(ratios(results, THROUGHPUT), key=_weight)
+    found = sorted(ratios(results, THROUGHPUT), key=_ratio_rank)
     for subject, ratio in {ratio.other.case.subject: ratio for ratio in found}.items():
-        times = f"{short(ratio.spread.median)} ×"  # noqa: RUF001  a sign for "times"
+        times = f"{format_short(ratio.spread.median)} ×"  # noqa: RUF001  a sign for "times"
         operation = ratio.other.case.parameters.get("operation", "operation")
-        yield Headline(times, f"as many {operation}s as {subject}{_by(ratio.other)}")
+        yield Headline(times, f"as many {operation}s as {subject}{_clients_suffix(ratio.other)}")
 
 
-def _weight(ratio: Ratio) -> tuple[bool, float]:
+def _ratio_rank(ratio: Ratio) -> tuple[bool, float]:
     given = ratio.other.case.parameters
     clients = given.get("clients", 0)
     return given.get("operation") == "write", 0.0 if isinstance(clients, str) else clients
 
 
-def _but(result: Result, told: str) -> str:
+def _other_parameters(result: Result, told: str) -> str:
     """The parameters of a result, without the one already shown."""
     others = {name: value for name, value in result.case.parameters.items() if name != told}
-    return f", {parameters(others)}" if others else ""
+    return f", {format_parameters(others)}" if others else ""

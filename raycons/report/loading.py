@@ -10,47 +10,48 @@ from raycons.bench.suite.records import (
     NAME,
     SUITE,
     Family,
-    OtherFormat,
-    Records,
     Result,
+    ResultStore,
     Samples,
     Suite,
+    UnsupportedFormat,
 )
 from raycons.errors import BadArgument
 
 # The families whose raw samples are drawn. The others have one for each operation: too many.
-DRAWN: tuple[Family, ...] = ("election", "simulated-election", "failover", "partition")
+PLOTTED_FAMILIES: tuple[Family, ...] = ("election", "simulated-election", "failover", "partition")
 
 
-class Reading(NamedTuple):
+class LoadedSuite(NamedTuple):
     """The content of a directory."""
 
     path: Path
     suite: Suite | None  # None: its file is damaged or missing
     results: list[Result]  # in the order of the plan, at least one
-    # For the families in `DRAWN`, in seconds, by the name of the case and the number of the round.
+    # For the families in `PLOTTED_FAMILIES`, in seconds, by the name of the case and the number of
+    # the round.
     samples: dict[str, dict[str, Samples]]
     problems: list[str]  # what is unreadable, and what to do about it
 
 
-def read(path: str | os.PathLike[str]) -> Reading:
+def read(path: str | os.PathLike[str]) -> LoadedSuite:
     """Read everything that is readable.
 
     Raises BadArgument if nothing is readable, or if another release wrote the directory.
     """
     directory = Path(path)
     if not directory.is_dir():
-        raise BadArgument(f"there is no directory {directory}; {_measure(directory)}")
-    records = Records(directory)
+        raise BadArgument(f"there is no directory {directory}; {_advice(directory)}")
+    records = ResultStore(directory)
     problems: list[str] = []
     suite: Suite | None = None
     try:
         suite = records.suite()
-    except OtherFormat:
+    except UnsupportedFormat:
         raise
     except BadArgument as error:
         problems.append(str(error))
-    names = suite.rounds if suite is not None else _found(directory)
+    names = suite.rounds if suite is not None else _cases_on_disk(directory)
     results: list[Result] = []
     samples: dict[str, dict[str, Samples]] = {}
     for name in names:
@@ -59,7 +60,7 @@ def read(path: str | os.PathLike[str]) -> Reading:
             if result is None:
                 continue
             results.append(result)
-            if result.case.family in DRAWN:
+            if result.case.family in PLOTTED_FAMILIES:
                 samples[name] = records.samples(name)
         except ValueError as error:  # a damaged file, or a plan with an invalid name
             problems.append(str(error))
@@ -67,20 +68,20 @@ def read(path: str | os.PathLike[str]) -> Reading:
         if problems:
             raise BadArgument(f"nothing in {directory} can be reported: {problems[0]}")
         what = "no case has been measured yet" if suite is not None else "it holds no measurements"
-        raise BadArgument(f"nothing in {directory} to report: {what}; {_measure(directory)}")
+        raise BadArgument(f"nothing in {directory} to report: {what}; {_advice(directory)}")
     if suite is None and not problems:
         problems.append(
             f"{directory / SUITE} is missing, so the plan and the properties of the host are "
             "unknown"
         )
-    return Reading(directory, suite, results, samples, problems)
+    return LoadedSuite(directory, suite, results, samples, problems)
 
 
-def _measure(directory: Path) -> str:
+def _advice(directory: Path) -> str:
     return f"measure first, with: raycons bench suite --out {directory}"
 
 
-def _found(directory: Path) -> list[str]:
+def _cases_on_disk(directory: Path) -> list[str]:
     """The cases with a file, if the plan is unreadable."""
     names = sorted(file.stem for file in (directory / "results").glob("*.json"))
     return [name for name in names if NAME.fullmatch(name)]

@@ -24,7 +24,7 @@ MIN_ROUNDS = 3
 MIN_CHANGE = 0.05
 
 
-class Judgement(enum.StrEnum):
+class Significance(enum.StrEnum):
     """The result for a figure."""
 
     BETTER = "better"
@@ -50,21 +50,23 @@ def spread(values: Sequence[float]) -> Spread:
     return Spread(median(values), min(values), max(values))
 
 
-def judge(before: Sequence[float], after: Sequence[float], *, more_is_better: bool) -> Judgement:
+def compare_rounds(
+    before: Sequence[float], after: Sequence[float], *, more_is_better: bool
+) -> Significance:
     """Whether the rounds `after` differ from those `before` by more than the noise.
 
-    >>> judge([100, 101, 103], [120, 121, 124], more_is_better=True).value
+    >>> compare_rounds([100, 101, 103], [120, 121, 124], more_is_better=True).value
     'better'
-    >>> judge([100, 101, 103], [102, 121, 124], more_is_better=True).value
+    >>> compare_rounds([100, 101, 103], [102, 121, 124], more_is_better=True).value
     'within the noise'
     """
     if min(len(before), len(after)) < MIN_ROUNDS:
-        return Judgement.UNKNOWN
+        return Significance.UNKNOWN
     old, new = spread(before), spread(after)
     change = abs(new.median - old.median)
     apart = new.min > old.max or new.max < old.min
     noise = max(old.max - old.min, new.max - new.min)
     if not apart or change <= noise or change < MIN_CHANGE * abs(old.median):
-        return Judgement.SAME
+        return Significance.SAME
     rose = new.median > old.median
-    return Judgement.BETTER if rose == more_is_better else Judgement.WORSE
+    return Significance.BETTER if rose == more_is_better else Significance.WORSE

@@ -8,7 +8,7 @@ import numpy as np
 
 from raycons.bench.suite.records import Result, Samples
 from raycons.report.failovers import AllSamples
-from raycons.report.parts import Key, Picture
+from raycons.report.parts import LegendEntry, Picture
 from raycons.report.plot import Line, Point, legend_mark, plot
 
 STEP_S = 0.25
@@ -38,7 +38,7 @@ def partitions(results: Sequence[Result], samples: AllSamples) -> Iterator[Pictu
                     title, "seconds", y_title, lines, marked=False, moments=moments, from_zero=True
                 )
                 keys = [
-                    Key(line.name, legend_mark(place, marked=False))
+                    LegendEntry(line.name, legend_mark(place, marked=False))
                     for place, line in enumerate(lines)
                 ]
                 yield Picture(title, svg, keys)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 
-class Key(NamedTuple):
+class LegendEntry(NamedTuple):
     """An entry of a legend: a name, and the SVG of its line."""
 
     name: str
@@ -18,7 +18,7 @@ class Picture(NamedTuple):
 
     title: str
     svg: str
-    legend: Sequence[Key] = ()
+    legend: Sequence[LegendEntry] = ()
     note: str = ""  # the common circumstances of its results
 
 

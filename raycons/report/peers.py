@@ -8,15 +8,21 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.bench.suite.records import Result
-from raycons.report.formatting import MORE_IS_BETTER, parameters, short, split, spoken
+from raycons.report.formatting import (
+    MORE_IS_BETTER,
+    format_parameters,
+    format_short,
+    split_unit,
+    title_text,
+)
 from raycons.report.noise import Spread, spread
 from raycons.report.parts import Picture
 from raycons.report.plot import Point, bars
 
-OURS = "raycons"  # the prefix of raycons's own variants among the systems
+OWN_PREFIX = "raycons"  # the prefix of raycons's own variants among the systems
 # The parameters that must be equal to compare systems; replication and storage may differ.
 LOAD = ("operation", "value_bytes", "clients")
-OUT_OF_TURN = (
+NOT_INTERLEAVED_NOTE = (
     "measured at another time than raycons, so there is no ratio; to get one, measure both in a new"
     " directory"
 )
@@ -45,7 +51,9 @@ def ratios_with_one_client(results: Sequence[Result], figure: str) -> list[Ratio
         (ours, other)
         for usual, other in _pairs(results)
         for ours in results
-        if ours is not usual and ours.case.subject.startswith(OURS) and _is_alike(ours, other)
+        if ours is not usual
+        and ours.case.subject.startswith(OWN_PREFIX)
+        and _has_same_load(ours, other)
         if ours.case.parameters.get("client", "") == other.case.parameters.get("client")
     )
     return _ratios(pairs, figure)
@@ -54,10 +62,10 @@ def ratios_with_one_client(results: Sequence[Result], figure: str) -> list[Ratio
 def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
     found = []
     for ours, other in pairs:
-        if not _in_turns(ours, other):
+        if not _are_interleaved(ours, other):
             continue
         # Rounds with the same number ran in the same minute.
-        better, worse = (ours, other) if MORE_IS_BETTER[split(figure)[1]] else (other, ours)
+        better, worse = (ours, other) if MORE_IS_BETTER[split_unit(figure)[1]] else (other, ours)
         rounds = zip(better.values(figure), worse.values(figure), strict=False)
         quotients = [one / two for one, two in rounds if two > 0 and one > 0]
         if quotients:
@@ -65,12 +73,12 @@ def _ratios(pairs: Iterable[tuple[Result, Result]], figure: str) -> list[Ratio]:
     return found
 
 
-def out_of_turn(results: Sequence[Result]) -> list[Result]:
+def not_interleaved(results: Sequence[Result]) -> list[Result]:
     """Systems without a ratio, because their rounds did not alternate with raycons's."""
     return [
-        msgspec.structs.replace(other, problem=OUT_OF_TURN)
+        msgspec.structs.replace(other, problem=NOT_INTERLEAVED_NOTE)
         for ours, other in _pairs(results)
-        if not _in_turns(ours, other)
+        if not _are_interleaved(ours, other)
     ]
 
 
@@ -84,29 +92,29 @@ def ratio_pictures(results: Sequence[Result]) -> Iterator[Picture]:
             if not part:
                 continue
             rows = [
-                Point(one.spread.median, 0, one.spread.min, one.spread.max, _hint(one))
+                Point(one.spread.median, 0, one.spread.min, one.spread.max, _tooltip(one))
                 for one in part
             ]
             names = [one.other.case.subject for one in part]
-            title = f"{part[0].ours.case.subject}: {spoken(figure)} beside others"
+            title = f"{part[0].ours.case.subject}: {title_text(figure)} beside others"
             yield Picture(title, bars(title, meaning, rows, names, origin=1.0), note=common)
 
 
-def _hint(ratio: Ratio) -> str:
-    middle, least, most = (short(value) for value in ratio.spread)
+def _tooltip(ratio: Ratio) -> str:
+    middle, least, most = (format_short(value) for value in ratio.spread)
     return f"{middle} times as good as {ratio.other.case.subject} ({least} to {most})"
 
 
 def _pairs(results: Sequence[Result]) -> Iterator[tuple[Result, Result]]:
     """Each result of another system, after the first result of raycons for the same load."""
-    own = [result for result in results if result.case.subject.startswith(OURS)]
+    own = [result for result in results if result.case.subject.startswith(OWN_PREFIX)]
     for other in results:
-        ours = next((one for one in own if _is_alike(one, other)), None)
+        ours = next((one for one in own if _has_same_load(one, other)), None)
         if ours is not None and other not in own:
             yield ours, other
 
 
-def _in_turns(ours: Result, other: Result) -> bool:
+def _are_interleaved(ours: Result, other: Result) -> bool:
     """Whether the rounds of both alternated."""
     return all(
         before.at_s <= after.at_s
@@ -115,11 +123,11 @@ def _in_turns(ours: Result, other: Result) -> bool:
     )
 
 
-def _is_alike(ours: Result, other: Result) -> bool:
+def _has_same_load(ours: Result, other: Result) -> bool:
     mine, theirs = ours.case.parameters, other.case.parameters
     return all(mine.get(name) == theirs[name] for name in LOAD if name in theirs)
 
 
 def _load(ratio: Ratio) -> str:
     given = ratio.other.case.parameters
-    return parameters({name: given[name] for name in LOAD if name in given})
+    return format_parameters({name: given[name] for name in LOAD if name in given})

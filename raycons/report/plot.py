@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from raycons.report.formatting import short
+from raycons.report.formatting import format_short
 
 WIDTH, HEIGHT = 420, 270
 LEFT, RIGHT, TOP, BOTTOM = 50, 20, 12, 44
@@ -23,7 +23,7 @@ MARKS = (
     "M0-5.2l5.2 5.2l-5.2 5.2l-5.2-5.2z",
 )
 # Above this ratio of the largest to the smallest value, the scale is logarithmic.
-LOG_FROM = 20.0
+LOG_SCALE_RATIO = 20.0
 
 
 class Point(NamedTuple):
@@ -54,18 +54,18 @@ class Scale(NamedTuple):
 
     def at(self, value: float) -> float:
         """The position of a value, limited to the ends of the scale."""
-        low, high = self._place(self.least), self._place(self.most)
-        share = (self._place(min(max(value, self.least), self.most)) - low) / (high - low)
+        low, high = self._transform(self.least), self._transform(self.most)
+        share = (self._transform(min(max(value, self.least), self.most)) - low) / (high - low)
         return self.begin + share * (self.end - self.begin)
 
-    def _place(self, value: float) -> float:
+    def _transform(self, value: float) -> float:
         return math.log10(value) if self.is_log else value
 
 
 def scale(values: Sequence[float], begin: float, end: float, *, from_zero: bool = True) -> Scale:
     """A scale for these values, which begins at zero, or is logarithmic for a wide range."""
     least, most = min(values), max(values)
-    if least > 0 and most / least > LOG_FROM:
+    if least > 0 and most / least > LOG_SCALE_RATIO:
         return Scale(_round_down(least), _round_up(most), True, begin, end)
     return _linear(0.0 if from_zero and least >= 0 else least, most, begin, end)
 
@@ -117,17 +117,24 @@ def plot(
         drawn.append(f'<path class="moment" d="M{x:.1f} {TOP + 14}V{HEIGHT - BOTTOM}"/>')
     for number, line in enumerate(lines):
         drawn += _line(number, line, xs, ys, marked=marked)
-    return _svg(alternative(title, x_title, y_title, lines), HEIGHT, drawn)
+    return _svg(alt_text(title, x_title, y_title, lines), HEIGHT, drawn)
 
 
-def alternative(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> str:
+def alt_text(title: str, x_title: str, y_title: str, lines: Sequence[Line]) -> str:
     """The text alternative: the first, last and highest point of each line."""
     told = []
     for line in lines:
         first, last = line.points[0], line.points[-1]
         top = max(line.points, key=lambda point: point.y)
-        ends = f"from {short(first.y)} at {short(first.x)} to {short(last.y)} at {short(last.x)}"
-        peak = "" if top in (first, last) else f", at most {short(top.y)} at {short(top.x)}"
+        ends = (
+            f"from {format_short(first.y)} at {format_short(first.x)}"
+            f" to {format_short(last.y)} at {format_short(last.x)}"
+        )
+        peak = (
+            ""
+            if top in (first, last)
+            else f", at most {format_short(top.y)} at {format_short(top.x)}"
+        )
         told.append(f"{line.name}: {ends}{peak}")
     return f"{title}. {y_title}, against {x_title}. {'; '.join(told)}."
 
@@ -164,13 +171,15 @@ def bars(
             f'<path class="spread" d="M{xs.at(row.low):.1f} {y + 10}H{xs.at(row.high):.1f}"/>'
             f'<text class="name" x="8" y="{y}">{html.escape(name)}</text>'
             f'<text class="value" x="{xs.at(max(row.high, row.x, origin)) + 6:.1f}" y="{y + 14}">'
-            f"{short(row.x)}</text></g>"
+            f"{format_short(row.x)}</text></g>"
         )
-    told = "; ".join(f"{name}: {short(row.x)}" for name, row in zip(names, rows, strict=True))
+    told = "; ".join(
+        f"{name}: {format_short(row.x)}" for name, row in zip(names, rows, strict=True)
+    )
     return _svg(f"{title}. {x_title}. {told}.", height, drawn)
 
 
-def stacks(
+def stacked_bars(
     title: str,
     x_title: str,
     rows: Sequence[Sequence[float]],
@@ -196,7 +205,7 @@ def stacks(
         for number, (part, length) in enumerate(zip(parts, row, strict=True)):
             begin, end = end, end + length
             drawn.append(
-                f'<g class="s{number}"><title>{html.escape(part)}: {short(length)}</title>'
+                f'<g class="s{number}"><title>{html.escape(part)}: {format_short(length)}</title>'
                 f'<rect class="fill bar" x="{xs.at(begin):.1f}" y="{y + 5}" height="10"'
                 f' width="{max(xs.at(end) - xs.at(begin), 1):.1f}"/></g>'
             )
@@ -225,14 +234,14 @@ def _frame(xs: Scale, ys: Scale, x_title: str, y_title: str) -> Iterator[str]:
     for value in ticks(ys):
         y = ys.at(value)
         yield f'<path class="grid" d="M{LEFT} {y:.1f}H{WIDTH - RIGHT}"/>'
-        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}">{short(value)}</text>'
+        yield f'<text class="end" x="{LEFT - 6}" y="{y + 4:.1f}">{format_short(value)}</text>'
     yield f'<text class="title" x="4" y="{TOP + 1}">{html.escape(y_title)}</text>'
 
 
 def _ticks_below(xs: Scale, height: int, title: str, top: int) -> Iterator[str]:
     taken = -math.inf
     for value in ticks(xs):
-        x, words = xs.at(value), short(value)
+        x, words = xs.at(value), format_short(value)
         yield f'<path class="grid" d="M{x:.1f} {top}V{height - BOTTOM}"/>'
         if x - 4 * len(words) > taken:
             yield f'<text class="middle" x="{x:.1f}" y="{height - BOTTOM + 16}">{words}</text>'

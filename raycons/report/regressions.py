@@ -8,14 +8,14 @@ from typing import NamedTuple
 from raycons.bench.suite.records import Case, Environment, Result
 from raycons.report.formatting import (
     MORE_IS_BETTER,
-    distinguished,
+    common_and_distinct,
+    format_parameter,
     heading,
-    parameter,
-    split,
+    split_unit,
     with_spread,
 )
-from raycons.report.loading import Reading
-from raycons.report.noise import Judgement, judge, spread
+from raycons.report.loading import LoadedSuite
+from raycons.report.noise import Significance, compare_rounds, spread
 from raycons.report.parts import Section, Table
 from raycons.report.text import subtitle
 
@@ -26,7 +26,7 @@ RULE = (
     " comparisons of three rounds, one of a hundred of four, and one of five hundred of five."
 )
 # Properties that two hosts must share for their absolute figures to be comparable.
-MACHINE = (
+HOST_PROPERTIES = (
     "host",
     "machines",
     "processor",
@@ -47,7 +47,7 @@ class Change(NamedTuple):
     figure: str
     before: list[float]
     after: list[float]
-    judgement: Judgement
+    judgement: Significance
 
     @property
     def percent(self) -> float | None:
@@ -62,22 +62,31 @@ def changes(before: Sequence[Result], after: Sequence[Result]) -> list[Change]:
     The longest of all samples (max_ms) is left out, because it depends on chance.
     """
     found = []
-    for earlier, result in _alike(before, after):
+    for earlier, result in _matching_results(before, after):
         for name in {name: None for one in result.rounds for name in one.figures}:
-            words, unit = split(name)
+            words, unit = split_unit(name)
             values = earlier.values(name), result.values(name)
             if unit in MORE_IS_BETTER and words != "max" and all(values):
-                judgement = judge(*values, more_is_better=MORE_IS_BETTER[unit])
+                judgement = compare_rounds(*values, more_is_better=MORE_IS_BETTER[unit])
                 found.append(Change(result.case, name, *values, judgement))
     return found
 
 
-def comparison(before: Reading, after: Reading) -> Section:
+def comparison(before: LoadedSuite, after: LoadedSuite) -> Section:
     """The section that compares a run with an earlier one."""
     found = changes(before.results, after.results)
-    words = [f"{_named(before)} {tally(found)}", *_warnings(before, after), RULE]
+    words = [
+        f"{_describe_baseline(before)} {summarize_changes(found)}",
+        *_warnings(before, after),
+        RULE,
+    ]
     tables = []
-    for judgement in (Judgement.WORSE, Judgement.BETTER, Judgement.SAME, Judgement.UNKNOWN):
+    for judgement in (
+        Significance.WORSE,
+        Significance.BETTER,
+        Significance.SAME,
+        Significance.UNKNOWN,
+    ):
         alike = [one for one in found if one.judgement is judgement]
         if alike:
             tables.append(_table(judgement.value.capitalize(), alike))
@@ -85,7 +94,7 @@ def comparison(before: Reading, after: Reading) -> Section:
 
 
 def _table(caption: str, found: Sequence[Change]) -> Table:
-    common, labels = distinguished([one.case for one in found])
+    common, labels = common_and_distinct([one.case for one in found])
     rows = [
         [
             label,
@@ -100,16 +109,18 @@ def _table(caption: str, found: Sequence[Change]) -> Table:
     return Table(caption + shared, ["case", "figure", "before", "now", "change"], rows)
 
 
-def tally(found: Sequence[Change]) -> str:
+def summarize_changes(found: Sequence[Change]) -> str:
     """The numbers of better, worse and equal figures, in a sentence."""
     if not found:
         return "The two runs have no case in common, so nothing can be compared."
-    counts = {kind: sum(one.judgement is kind for one in found) for kind in Judgement}
+    counts = {kind: sum(one.judgement is kind for one in found) for kind in Significance}
     parts = [f"{count} {kind.value}" for kind, count in counts.items() if count]
     return f"Of {len(found)} figures that both runs have: {', '.join(parts)}."
 
 
-def _alike(before: Sequence[Result], after: Sequence[Result]) -> Iterator[tuple[Result, Result]]:
+def _matching_results(
+    before: Sequence[Result], after: Sequence[Result]
+) -> Iterator[tuple[Result, Result]]:
     """The earlier and the later result of each case that both runs have."""
     old = {_key(result): result for result in before}
     for result in after:
@@ -122,10 +133,11 @@ def _key(result: Result) -> tuple[object, ...]:
     return case.family, case.subject, frozenset(case.parameters.items())
 
 
-def _warnings(before: Reading, after: Reading) -> Iterator[str]:
+def _warnings(before: LoadedSuite, after: LoadedSuite) -> Iterator[str]:
     settings = {
-        f"{parameter(name, old.settings[name])}, now {parameter(name, new.settings[name])}": None
-        for old, new in _alike(before.results, after.results)
+        f"{format_parameter(name, old.settings[name])},"
+        f" now {format_parameter(name, new.settings[name])}": None
+        for old, new in _matching_results(before.results, after.results)
         for name in new.settings
         if old.settings.get(name, new.settings[name]) != new.settings[name]
     }
@@ -135,14 +147,18 @@ def _warnings(before: Reading, after: Reading) -> Iterator[str]:
         yield "It is not known whether both ran on the same host."
         return
     old, new = before.suite.environment, after.suite.environment
-    other = [name.replace("_", " ") for name in MACHINE if getattr(old, name) != getattr(new, name)]
+    other = [
+        name.replace("_", " ")
+        for name in HOST_PROPERTIES
+        if getattr(old, name) != getattr(new, name)
+    ]
     if _disks_differ(old, new):
         other.append(f"time of a sync ({old.sync_ms:.3g} ms, now {new.sync_ms:.3g} ms)")
     if other:
         yield f"The hosts differ, which may explain changes: {', '.join(other)}."
 
 
-def _named(before: Reading) -> str:
+def _describe_baseline(before: LoadedSuite) -> str:
     when = f", of {subtitle(before)}" if before.suite is not None else ""
     return f"The earlier run is {before.path}{when}."
 

@@ -7,19 +7,19 @@ from typing import NamedTuple
 
 from raycons.bench.suite.records import Family, Result
 from raycons.report.curves import (
-    against_parameter,
-    compared,
+    bar_chart,
     distributions,
-    numeric,
-    otherwise_usual,
+    numeric_parameters,
+    plot_by_parameter,
     throughput_latency,
+    varying_only,
 )
-from raycons.report.failovers import AllSamples, percentiles, timelines, waits
-from raycons.report.formatting import distinguished, heading, parameters, with_spread
-from raycons.report.loading import Reading
+from raycons.report.failovers import AllSamples, percentiles, timelines, wait_plots
+from raycons.report.formatting import common_and_distinct, format_parameters, heading, with_spread
+from raycons.report.loading import LoadedSuite
 from raycons.report.partition import partitions
 from raycons.report.parts import Picture, Section, Table
-from raycons.report.peers import out_of_turn, ratio_pictures
+from raycons.report.peers import not_interleaved, ratio_pictures
 
 Draw = Callable[[Sequence[Result], AllSamples], Iterator[Picture]]
 Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]
@@ -27,7 +27,7 @@ Tabulate = Callable[[Sequence[Result], AllSamples], Iterator[Table]]
 LATENCIES = ("p50_ms", "p99_ms")
 
 
-class Part(NamedTuple):
+class SectionSpec(NamedTuple):
     """How to show a family."""
 
     title: str
@@ -42,68 +42,68 @@ class Part(NamedTuple):
 def _throughput(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     for figure in LATENCIES:
         yield from throughput_latency(results, figure)
-    for name in numeric(results):
+    for name in numeric_parameters(results):
         if name != "clients":
-            yield from against_parameter(results, name, "operations_per_second")
+            yield from plot_by_parameter(results, name, "operations_per_second")
     for name in ("protocol", "transport", "storage"):
-        others = otherwise_usual(results, [name])
+        others = varying_only(results, [name])
         if len({result.case.parameters.get(name) for result in others}) > 1:
-            yield from compared(others, "operations_per_second", f"Throughput by {name}")
+            yield from bar_chart(others, "operations_per_second", f"Throughput by {name}")
 
 
 def _rate(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    for name in numeric(results):
+    for name in numeric_parameters(results):
         for figure in LATENCIES:
-            yield from against_parameter(results, name, figure)
+            yield from plot_by_parameter(results, name, figure)
 
 
 def _mix(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    yield from compared(results, "operations_per_second", "Throughput")
+    yield from bar_chart(results, "operations_per_second", "Throughput")
 
 
 def _growth(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    for name in numeric(results):
+    for name in numeric_parameters(results):
         for figure in figures(results):
-            yield from against_parameter(results, name, figure)
+            yield from plot_by_parameter(results, name, figure)
 
 
 def _watches(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     for figure in LATENCIES:
-        yield from against_parameter(results, "watchers", figure)
+        yield from plot_by_parameter(results, "watchers", figure)
 
 
 def _maps(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
-    yield from compared(results, "ratio", "Units a second, as a multiple of plain Ray tasks")
+    yield from bar_chart(results, "ratio", "Units a second, as a multiple of plain Ray tasks")
 
 
 def _peers(results: Sequence[Result], samples: AllSamples) -> Iterator[Picture]:
     yield from ratio_pictures(results)
 
 
-PARTS: dict[Family, Part] = {
-    "throughput": Part(
+SECTIONS: dict[Family, SectionSpec] = {
+    "throughput": SectionSpec(
         "Throughput and latency",
         "Each client waits for an answer before it asks again. Throughput rises with the number of"
         " clients until the host is busy; from then on, only the latency rises.",
         _throughput,
     ),
-    "rate": Part(
+    "rate": SectionSpec(
         "Latency at a fixed rate",
         "Operations begin when they are due, even if earlier ones have not ended, as with many"
         " independent users. Latency counts from that moment, so a stall delays all that were due"
         " during it.",
         _rate,
     ),
-    "mix": Part(
+    "mix": SectionSpec(
         "Mixes of reads and writes", "The workloads of YCSB, by the letters of its paper.", _mix
     ),
-    "election": Part(
+    "election": SectionSpec(
         "Elections",
         "How long writes wait after a fault on the leader. When a process or a Ray node dies, its"
         " connections end, so the other members notice it at once. They notice a paused or"
         " disconnected leader only by the election timeout, which is random: between the given one"
         " and twice as long. The curves show the share of trials that ended within each time.",
-        waits,
+        wait_plots,
         percentiles,
         {
             "detection_ms": "The wait has three phases: until another member notices the fault"
@@ -114,14 +114,14 @@ PARTS: dict[Family, Part] = {
             " this host.",
         },
     ),
-    "simulated-election": Part(
+    "simulated-election": SectionSpec(
         "Elections in the simulator",
         "The setting of figure 16 of the Raft paper, with the replica that raycons ships. The"
         " curves show the share of trials that had a new leader within each time.",
         distributions,
         percentiles,
     ),
-    "failover": Part(
+    "failover": SectionSpec(
         "A failover, second by second",
         "The operations that clients complete around the loss of a leader; the dashed line is the"
         " fault.",
@@ -131,30 +131,30 @@ PARTS: dict[Family, Part] = {
             " answer.",
         },
     ),
-    "partition": Part(
+    "partition": SectionSpec(
         "A partition, from both sides",
         "The network between one member and the others is cut between the dashed lines. Clients on"
         " both sides go on asking at a fixed rate. The majority serves at every level. The minority"
         " answers only reads that may be old, and their age grows until the network is back.",
         partitions,
     ),
-    "growth": Part(
+    "growth": SectionSpec(
         "Growth", "Which costs rise with the log and the data, and which do not.", _growth
     ),
-    "watch": Part(
+    "watch": SectionSpec(
         "Watches",
         "The time from just before a write until the watchers of its key receive the change. The"
         " watchers are spread evenly over processes.",
         _watches,
     ),
-    "map": Part(
+    "map": SectionSpec(
         "Parallel maps",
         "A batch, whose inputs and results are stored, in turns with plain Ray tasks of the same"
         " function. Read back: the time for a new program to get all results of the finished batch."
         " Growth: the most memory that a process had, above that at the start.",
         _maps,
     ),
-    "peer": Part(
+    "peer": SectionSpec(
         "Beside others",
         "Measured in turns on the same host, with data as durable as the table says. Ratios"
         " depend less on the host than figures do.",
@@ -163,10 +163,10 @@ PARTS: dict[Family, Part] = {
 }
 
 
-def sections(reading: Reading) -> list[Section]:
-    """The sections of the families with results, in the order of `PARTS`."""
+def sections(reading: LoadedSuite) -> list[Section]:
+    """The sections of the families with results, in the order of `SECTIONS`."""
     found = []
-    for family, part in PARTS.items():
+    for family, part in SECTIONS.items():
         results = [result for result in reading.results if result.case.family == family]
         if results:
             measured = [result for result in results if result.rounds]
@@ -175,7 +175,10 @@ def sections(reading: Reading) -> list[Section]:
             tables += [results_table(measured)] if measured else []
             measured_ones = figures(measured)
             told = [words for name, words in part.figures.items() if name in measured_ones]
-            words = [" ".join([part.words, *told]), *troubles([*results, *out_of_turn(results)])]
+            words = [
+                " ".join([part.words, *told]),
+                *failures_table([*results, *not_interleaved(results)]),
+            ]
             found.append(Section(family, part.title, words, pictures, tables))
     return found
 
@@ -185,7 +188,7 @@ def results_table(results: Sequence[Result]) -> Table:
     names = figures(results)
     promises = {result.case.durable for result in results}
     durable = len(promises) > 1
-    common, labels = distinguished([result.case for result in results])
+    common, labels = common_and_distinct([result.case for result in results])
     heads = ["case", *["durable at the answer"] * durable, "rounds"]
     heads += [heading(name) for name in names]
     rows = []
@@ -197,20 +200,21 @@ def results_table(results: Sequence[Result]) -> Table:
     return Table(f"All figures: median (least to most) of the rounds{shared}", heads, rows)
 
 
-def troubles(results: Sequence[Result]) -> list[str]:
+def failures_table(results: Sequence[Result]) -> list[str]:
     """What could not be measured, and what to do about it; a system's reasons are not repeated."""
     shared: dict[tuple[str, str], list[Result]] = {}
     for result in results:
         if result.problem:
             shared.setdefault((result.case.subject, result.problem), []).append(result)
     return [
-        f"{subject}, {_which(alike)}: {problem}" for (subject, problem), alike in shared.items()
+        f"{subject}, {_describe_cases(alike)}: {problem}"
+        for (subject, problem), alike in shared.items()
     ]
 
 
-def _which(results: Sequence[Result]) -> str:
+def _describe_cases(results: Sequence[Result]) -> str:
     if len(results) == 1:
-        return parameters(results[0].case.parameters)
+        return format_parameters(results[0].case.parameters)
     return f"{len(results)} cases"
 
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.report.headlines import circumstances, claimed, completeness, headlines
-from raycons.report.loading import Reading
+from raycons.report.headlines import common_parameters, completeness, describe_claim, headlines
+from raycons.report.loading import LoadedSuite
 from raycons.report.parts import Section, Table
 from raycons.report.regressions import comparison
 from raycons.report.sections import sections
-from raycons.report.text import environment, method, subtitle
+from raycons.report.text import environment, methodology, subtitle
 
 
-def summary(reading: Reading, before: Reading | None = None) -> str:
+def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     """The whole text; `before` is another run, to compare with."""
     parts = sections(reading)
     if before is not None:
@@ -22,8 +22,8 @@ def summary(reading: Reading, before: Reading | None = None) -> str:
         f"- **{_plain(one.figure)}** {_plain(one.words)}" for one in headlines(reading.results)
     ]
     if reading.suite is not None and reading.suite.claims:
-        lines += ["", *(f"- {_plain(claimed(claim))}" for claim in reading.suite.claims)]
-    lines += ["", _plain(f"{circumstances(reading.results)} {completeness(reading)}")]
+        lines += ["", *(f"- {_plain(describe_claim(claim))}" for claim in reading.suite.claims)]
+    lines += ["", _plain(f"{common_parameters(reading.results)} {completeness(reading)}")]
     if reading.problems:
         lines += [
             "",
@@ -32,7 +32,7 @@ def summary(reading: Reading, before: Reading | None = None) -> str:
             *(f"- {_plain(one)}" for one in reading.problems),
         ]
     parts += [
-        Section("method", "Method", method(reading)),
+        Section("method", "Method", methodology(reading)),
         Section("environment", "Environment", [], tables=environment(reading)),
     ]
     for part in parts:

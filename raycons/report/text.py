@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from raycons.bench.suite.records import Environment
 from raycons.cluster.supervision.slow_disks import ENOUGH
 from raycons.config import RaftSettings
-from raycons.report.formatting import number, size
-from raycons.report.loading import Reading
+from raycons.report.formatting import format_bytes, format_number
+from raycons.report.loading import LoadedSuite
 from raycons.report.parts import Table
 
 ROUNDS = (
@@ -24,24 +24,24 @@ CLOCK = (
 )
 
 
-def method(reading: Reading) -> list[str]:
+def methodology(reading: LoadedSuite) -> list[str]:
     """How the figures were measured, in paragraphs."""
     several = any(len(one.rounds) > 1 for one in reading.results)
     return [ROUNDS if several else ONCE, CLOCK, *_slow_disk(reading)]
 
 
-def _slow_disk(reading: Reading) -> Iterator[str]:
+def _slow_disk(reading: LoadedSuite) -> Iterator[str]:
     sync_ms = reading.suite.environment.sync_ms if reading.suite is not None else 0.0
     timeout_ms = 1e3 * RaftSettings().election_timeout_s
     if sync_ms * ENOUGH > timeout_ms:
         yield (
-            f"The disk took {number(sync_ms)} ms for a sync, too long for the usual election"
-            f" timeout of {number(timeout_ms)} ms: the figures are those of the disk. Set TMPDIR to"
-            " measure on another disk."
+            f"The disk took {format_number(sync_ms)} ms for a sync, too long for the usual election"
+            f" timeout of {format_number(timeout_ms)} ms: the figures are those of the disk."
+            " Set TMPDIR to measure on another disk."
         )
 
 
-def subtitle(reading: Reading) -> str:
+def subtitle(reading: LoadedSuite) -> str:
     """The run in one line."""
     if reading.suite is None:
         return str(reading.path)
@@ -56,7 +56,7 @@ def _machines(known: Environment) -> str:
     return known.host if known.machines == 1 else f"{known.host}, one of {known.machines} hosts"
 
 
-def environment(reading: Reading) -> list[Table]:
+def environment(reading: LoadedSuite) -> list[Table]:
     """The host and the software; empty if unknown."""
     if reading.suite is None:
         return []
@@ -64,11 +64,11 @@ def environment(reading: Reading) -> list[Table]:
     rows = [
         ["host", _machines(known)],
         ["processor", f"{known.processor}, {known.cores} cores"],
-        ["memory", size(known.memory_bytes)],
+        ["memory", format_bytes(known.memory_bytes)],
         ["kernel", known.kernel],
         ["disk", known.disk],
-        ["a synced write of 4 KiB", f"{number(known.sync_ms)} ms"],
-        ["load before the start", number(known.load_average)],
+        ["a synced write of 4 KiB", f"{format_number(known.sync_ms)} ms"],
+        ["load before the start", format_number(known.load_average)],
         ["Python", known.python],
         ["Ray", known.ray],
         ["raycons", known.raycons + (f", revision {known.revision}" if known.revision else "")],

@@ -31,7 +31,7 @@ NOW = 0.0  # there is no clock: `try_again` ends a pause
 KINDS = {kind.__name__.lower(): kind for kind in (Prepare, Promise, Accept, Accepted, Refusal)}
 
 
-class _Letter(NamedTuple):
+class _Envelope(NamedTuple):
     source: str
     target: str
     message: Any
@@ -52,18 +52,18 @@ class PaxosByHand:
         self.proposers = {
             f"p{id}": Proposer(id, 1, quorums, Random(id)) for id in range(1, proposers + 1)
         }
-        self._under_way: list[_Letter] = []
+        self._under_way: list[_Envelope] = []
         self._events: list[Event] = []
         self._sent = 0
 
     def propose(self, proposer: str, value: bytes) -> None:
         """A proposer begins a ballot to get `value` chosen."""
-        self._carry_out(proposer, self._proposer(proposer).propose(value, NOW))
+        self._execute(proposer, self._proposer(proposer).propose(value, NOW))
 
     def try_again(self, proposer: str) -> None:
         """End a proposer's pause, or its wait for answers: it begins a new ballot."""
         role = self._proposer(proposer)
-        self._carry_out(proposer, role.tick(role.next_deadline()))
+        self._execute(proposer, role.tick(role.next_deadline()))
 
     def deliver(self, *kinds: str, of: str = "") -> list[str]:
         """Deliver all messages of these kinds, one kind after the other; returns them as text.
@@ -74,7 +74,7 @@ class PaxosByHand:
         """
         arrived = []
         for kind in kinds:
-            for letter in self._take(kind, of):
+            for letter in self._take_messages(kind, of):
                 arrived.append(f"{letter.source} to {letter.target}: {describe(letter.message)}")
                 self._receive(letter)
         return arrived
@@ -82,7 +82,7 @@ class PaxosByHand:
     def lose(self, *kinds: str, of: str = "") -> None:
         """Drop the messages that `deliver` would deliver."""
         for kind in kinds:
-            self._take(kind, of)
+            self._take_messages(kind, of)
 
     def chart(self, title: str = "") -> Chart:
         """Everything that has happened; messages still in flight are drawn as lost."""
@@ -93,7 +93,7 @@ class PaxosByHand:
             raise BadArgument(f"there is no proposer {name!r}; there are {[*self.proposers]}")
         return self.proposers[name]
 
-    def _take(self, kind: str, of: str) -> list[_Letter]:
+    def _take_messages(self, kind: str, of: str) -> list[_Envelope]:
         """Remove the matching messages from those in flight."""
         if kind not in KINDS:
             raise BadArgument(f"there is no message {kind!r}; there are {[*KINDS]}")
@@ -108,24 +108,28 @@ class PaxosByHand:
         self._under_way = [letter for letter in self._under_way if letter not in taken]
         return taken
 
-    def _receive(self, letter: _Letter) -> None:
+    def _receive(self, letter: _Envelope) -> None:
         source, target, message, number = letter
-        self._tell(target, Kind.RECEIVED, describe(message), number, source)
+        self._record_event(target, Kind.RECEIVED, describe(message), number, source)
         sender = int(source[1:])
         if target in self.acceptors:
-            self._carry_out(target, self.acceptors[target].receive(sender, message))
+            self._execute(target, self.acceptors[target].receive(sender, message))
         else:
-            self._carry_out(target, self.proposers[target].receive(sender, message, NOW))
+            self._execute(target, self.proposers[target].receive(sender, message, NOW))
 
-    def _carry_out(self, actor: str, effects: Iterable[Effect]) -> None:
+    def _execute(self, actor: str, effects: Iterable[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, Send):
                 self._sent += 1
                 target = f"{'p' if actor in self.acceptors else 'a'}{effect.to}"
-                self._under_way.append(_Letter(actor, target, effect.message, str(self._sent)))
-                self._tell(actor, Kind.SENT, describe(effect.message), str(self._sent), target)
+                self._under_way.append(_Envelope(actor, target, effect.message, str(self._sent)))
+                self._record_event(
+                    actor, Kind.SENT, describe(effect.message), str(self._sent), target
+                )
             elif isinstance(effect, Chosen):
-                self._tell(actor, Kind.CHOSEN, f"{shortened(effect.value)} is chosen")
+                self._record_event(actor, Kind.CHOSEN, f"{shortened(effect.value)} is chosen")
 
-    def _tell(self, actor: str, kind: Kind, text: str, message: str = "", peer: str = "") -> None:
+    def _record_event(
+        self, actor: str, kind: Kind, text: str, message: str = "", peer: str = ""
+    ) -> None:
         self._events.append(Event(NOW, actor, kind, text, message, peer))

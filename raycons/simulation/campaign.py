@@ -14,16 +14,16 @@ from functools import partial
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.simulation.phases import Outcome
-from raycons.simulation.protocols import SIMULATED, simulated
+from raycons.simulation.phases import SeedResult
+from raycons.simulation.protocols import SIMULATORS, simulator_for
 from raycons.simulation.rare_events import never_reached
 
-PROTOCOLS = tuple(SIMULATED)
+PROTOCOLS = tuple(SIMULATORS)
 DEFAULT_SECONDS = 20.0
-SEEDS_AT_ONCE = 4  # how many a process receives at a time
+SEEDS_PER_CHUNK = 4  # how many a process receives at a time
 
 
-class Finding(msgspec.Struct, frozen=True):
+class SeedFailure(msgspec.Struct, frozen=True):
     """A violated invariant, and how to reproduce it."""
 
     seed: int
@@ -35,14 +35,14 @@ class Finding(msgspec.Struct, frozen=True):
     story: list[str]  # the last events before it
 
 
-class Campaign(msgspec.Struct, frozen=True):
+class CampaignResult(msgspec.Struct, frozen=True):
     """A campaign's result; times are real seconds unless they are marked as virtual."""
 
     protocol: str
     first_seed: int
     seeds: int
     virtual_seconds: float  # of faults in each seed; the recovery comes after them
-    violations: list[Finding]
+    violations: list[SeedFailure]
     duration_s: float
     seeds_per_second: float
     events: int
@@ -58,8 +58,8 @@ def simulate(
     first_seed: int = 0,
     seconds: float = DEFAULT_SECONDS,
     jobs: int = 1,
-    progress: Callable[[Outcome], None] | None = None,
-) -> Campaign:
+    progress: Callable[[SeedResult], None] | None = None,
+) -> CampaignResult:
     """Run `seeds` seeds from `first_seed` on, each with `seconds` virtual seconds of faults.
 
     Args:
@@ -72,26 +72,26 @@ def simulate(
 
     Raises BadArgument for an unknown protocol, or numbers that are not positive.
     """
-    listed = simulated(protocol).listed
+    listed = simulator_for(protocol).listed
     if seeds < 1 or seconds <= 0 or jobs < 1:
         raise BadArgument(
             f"a campaign needs at least one seed (got {seeds}), one process (got {jobs}) and a "
             f"positive number of seconds (got {seconds})"
         )
     began = time.perf_counter()
-    findings: list[Finding] = []
+    findings: list[SeedFailure] = []
     coverage: Counter[str] = Counter()
     events, trace = 0, 0
-    for outcome in _outcomes(protocol, range(first_seed, first_seed + seeds), seconds, jobs):
+    for outcome in _run_seeds(protocol, range(first_seed, first_seed + seeds), seconds, jobs):
         events += outcome.events
         trace = hash((trace, outcome.trace))
         coverage.update(outcome.coverage)
         if outcome.violation is not None:
-            findings.append(_finding(protocol, seconds, outcome))
+            findings.append(_seed_failure(protocol, seconds, outcome))
         if progress is not None:
             progress(outcome)
     duration_s = time.perf_counter() - began
-    return Campaign(
+    return CampaignResult(
         protocol=protocol,
         first_seed=first_seed,
         seeds=seeds,
@@ -107,21 +107,23 @@ def simulate(
     )
 
 
-def _outcomes(protocol: str, seeds: Iterable[int], seconds: float, jobs: int) -> Iterator[Outcome]:
-    run = partial(simulated(protocol).run, seconds=seconds)
+def _run_seeds(
+    protocol: str, seeds: Iterable[int], seconds: float, jobs: int
+) -> Iterator[SeedResult]:
+    run = partial(simulator_for(protocol).run, seconds=seconds)
     if jobs == 1:
         yield from map(run, seeds)
         return
     # Fork, so that a bug that a test has planted also exists in the worker processes.
     with multiprocessing.get_context("fork").Pool(jobs) as pool:
-        yield from pool.imap(run, seeds, SEEDS_AT_ONCE)
+        yield from pool.imap(run, seeds, SEEDS_PER_CHUNK)
 
 
-def _finding(protocol: str, seconds: float, outcome: Outcome) -> Finding:
+def _seed_failure(protocol: str, seconds: float, outcome: SeedResult) -> SeedFailure:
     broken = outcome.violation
     assert broken is not None
     length = "" if seconds == DEFAULT_SECONDS else f" --seconds {seconds:g}"
-    return Finding(
+    return SeedFailure(
         seed=outcome.seed,
         step=broken.step,
         time_s=broken.time_s,

@@ -15,12 +15,12 @@ from collections.abc import Sequence
 import msgspec
 
 from raycons.errors import BadArgument
-from raycons.simulation.protocols import simulated
+from raycons.simulation.protocols import simulator_for
 
 HASH_SEEDS = ("1", "2")
 
 
-class Difference(msgspec.Struct, frozen=True):
+class Divergence(msgspec.Struct, frozen=True):
     """A seed whose two runs differ."""
 
     seed: int
@@ -29,7 +29,7 @@ class Difference(msgspec.Struct, frozen=True):
 
 def check_determinism(
     seeds: Sequence[int], seconds: float, protocol: str = "raft"
-) -> list[Difference]:
+) -> list[Divergence]:
     """Run each of `seeds` in two processes with different hash seeds; returns what differs.
 
     Both processes run side by side, each through all of the seeds. `seconds` are virtual.
@@ -41,9 +41,9 @@ def check_determinism(
             f"needs at least one seed (got {len(seeds)}) and a positive time (got {seconds})"
         )
     processes = [_start(seeds, seconds, protocol, hash_seed) for hash_seed in HASH_SEEDS]
-    first, second = [_traces(process) for process in processes]
+    first, second = [_read_traces(process) for process in processes]
     return [
-        Difference(seed, (one, other))
+        Divergence(seed, (one, other))
         for seed, one, other in zip(seeds, first, second, strict=True)
         if one != other
     ]
@@ -62,7 +62,7 @@ def _start(
     return subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True)
 
 
-def _traces(process: subprocess.Popen[str]) -> list[str]:
+def _read_traces(process: subprocess.Popen[str]) -> list[str]:
     output, _ = process.communicate()
     if process.returncode:
         raise subprocess.CalledProcessError(process.returncode, process.args)
@@ -73,7 +73,7 @@ def main(arguments: Sequence[str]) -> None:
     """Print the trace of each seed; `arguments` are protocol, virtual seconds and seeds."""
     protocol, seconds, *seeds = arguments
     for seed in seeds:
-        trace = simulated(protocol).run(int(seed), float(seconds)).trace
+        trace = simulator_for(protocol).run(int(seed), float(seconds)).trace
         sys.stdout.write(f"{trace & 0xFFFFFFFFFFFFFFFF:016x}\n")
 
 

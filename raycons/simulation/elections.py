@@ -37,7 +37,7 @@ from raycons.consensus.raft.core import Start
 from raycons.consensus.raft.log import Log
 from raycons.consensus.raft.messages import Heartbeat
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.simulation.environment.network import Weather
+from raycons.simulation.environment.network import NetworkConditions
 from raycons.simulation.world import World
 
 CRASHED: ReplicaId = 5  # the leader
@@ -48,9 +48,9 @@ CONFIGURATION = Configuration(
 TERM = 1  # the crashed leader's
 ENTRIES = [Entry(index, TERM, EntryKind.COMMAND, 0, 1, 0, b"") for index in SURVIVORS]
 
-WEATHER = Weather()
+NETWORK_CONDITIONS = NetworkConditions()
 MEAN_SYNC_S = 0.0062  # exponentially distributed
-GIVEN_UP_AFTER_S = 30.0  # without a leader
+TRIAL_TIMEOUT_S = 30.0  # without a leader
 
 Samples = npt.NDArray[np.float64]
 
@@ -62,7 +62,7 @@ class Timeouts(NamedTuple):
     most_s: float
 
 
-class Narrowed(Random):
+class NarrowedRandom(Random):
     """Makes a replica draw its election timeouts from a part of the usual range, [T, 2T).
 
     Here the replica uses its random generator for nothing else. The product has no setting for
@@ -96,30 +96,35 @@ class Trial:
         settings = RaftSettings(
             election_timeout_s=timeouts.least_s, heartbeat_interval_s=heartbeat_interval_s
         )
-        self._survivors: dict[ReplicaId, Survivor] = {}
+        self._survivors: dict[ReplicaId, SurvivingReplica] = {}
         for id in SURVIVORS:
-            random = Narrowed(f"{seed}/timeouts of {id}")
+            random = NarrowedRandom(f"{seed}/timeouts of {id}")
             random.share = timeouts.most_s / timeouts.least_s - 1
-            log = Log(_Unread(), EntryId(0, 0), 0, [(1, TERM)], last=id, tail=ENTRIES[:id])
+            log = Log(_UnusedLogReader(), EntryId(0, 0), 0, [(1, TERM)], last=id, tail=ENTRIES[:id])
             start = Start(HardState(TERM, CRASHED), log, [(0, CONFIGURATION)], applied=0)
-            self._survivors[id] = Survivor(self, replica(id, start, settings, random, now=0.0))
-            self.post(CRASHED, id, Heartbeat(TERM, commit=(0, 0), round=1, pace=1))
+            self._survivors[id] = SurvivingReplica(
+                self, replica(id, start, settings, random, now=0.0)
+            )
+            self.send(CRASHED, id, Heartbeat(TERM, commit=(0, 0), round=1, pace=1))
         self._crashed_at = self.random.uniform(0.0, heartbeat_interval_s)
 
     def run(self) -> float:
         """Seconds from the crash to the next leader, or until the trial is given up."""
-        end = self._crashed_at + GIVEN_UP_AFTER_S
+        end = self._crashed_at + TRIAL_TIMEOUT_S
         self.world.run(end, finished=lambda: self.elected != 0)
         return min(self.elected_at, end) - self._crashed_at
 
-    def post(self, sender: ReplicaId, to: ReplicaId, message: Any) -> None:
+    def send(self, sender: ReplicaId, to: ReplicaId, message: Any) -> None:
         """Send a message; those for the crashed leader are lost."""
         if to in self._survivors:
-            way_s = WEATHER.delay_s + self.random.expovariate(1.0) * WEATHER.jitter_s
+            way_s = (
+                NETWORK_CONDITIONS.delay_s
+                + self.random.expovariate(1.0) * NETWORK_CONDITIONS.jitter_s
+            )
             self.world.after(way_s, self._survivors[to].receive, (sender, message))
 
 
-class Survivor:
+class SurvivingReplica:
     """A replica and its disk, whose next sync covers all writes made during the last one."""
 
     def __init__(self, trial: Trial, replica: RaftReplica) -> None:
@@ -134,13 +139,13 @@ class Survivor:
     def receive(self, delivery: tuple[ReplicaId, Any]) -> None:
         """A message arrived from a replica."""
         self._replica.receive(*delivery, self._world.now)
-        self._go_on()
+        self._drain_effects()
 
-    def _ring(self, alarm: float) -> None:
+    def _on_timer(self, alarm: float) -> None:
         if alarm == self._alarm:  # otherwise the timer was postponed
             self._alarm = NEVER
             self._replica.tick(self._world.now)
-            self._go_on()
+            self._drain_effects()
 
     def _synced(self, number: int) -> None:
         self._syncing = False
@@ -148,9 +153,9 @@ class Survivor:
         waiting, self._waiting = self._waiting, []
         for send in waiting:
             self._perform(send)
-        self._go_on()
+        self._drain_effects()
 
-    def _go_on(self) -> None:
+    def _drain_effects(self) -> None:
         if self._trial.elected:
             return  # the trial is over
         for effect in self._replica.drain(self._world.now):
@@ -162,7 +167,7 @@ class Survivor:
         deadline = self._replica.next_deadline()
         if deadline != self._alarm:
             self._alarm = deadline
-            self._world.at(deadline, self._ring, deadline)
+            self._world.at(deadline, self._on_timer, deadline)
 
     def _perform(self, effect: Effect) -> None:
         match effect:
@@ -171,12 +176,12 @@ class Survivor:
             case Send() if effect.after > self._replica.durable_number:
                 self._waiting.append(effect)
             case Send():
-                self._trial.post(self._replica.id, effect.to, effect.message)
+                self._trial.send(self._replica.id, effect.to, effect.message)
             case RoleChanged(role="leader"):
                 self._trial.elected, self._trial.elected_at = self._replica.id, self._world.now
 
 
-class _Unread:
+class _UnusedLogReader:
     """The storage behind logs that are held in memory."""
 
     def read(self, first: Index, last: Index, max_bytes: int) -> list[Entry]:
@@ -202,7 +207,7 @@ def times_without_leader(
         progress: called after each trial with the number of finished ones.
 
     Returns:
-        An array of `trials` durations; `GIVEN_UP_AFTER_S` if there was no leader by then.
+        An array of `trials` durations; `TRIAL_TIMEOUT_S` if there was no leader by then.
     """
     replica = RaftReplica if pre_vote else WithoutPreVote
     samples = np.empty(trials)

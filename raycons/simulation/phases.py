@@ -17,9 +17,9 @@ import msgspec
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import ReplicaId
 from raycons.simulation.nemesis.faults import Nemesis
-from raycons.simulation.nemesis.healed_quorum import choose_core
-from raycons.simulation.nemesis.reconfiguration import Caretaker
-from raycons.simulation.processes.clients import Worker
+from raycons.simulation.nemesis.healed_quorum import choose_quorum_to_heal
+from raycons.simulation.nemesis.reconfiguration import Reconfigurer
+from raycons.simulation.processes.clients import WorkloadClient
 from raycons.simulation.world import Violation, World
 
 # Thresholds of Python's garbage collector, which otherwise takes a fifth of the time for nothing.
@@ -27,7 +27,7 @@ GC_THRESHOLDS = (50_000, 20, 50)
 RECOVERY_S = 10.0  # the limit for new progress, and again for members to become equal
 
 
-class Broken(msgspec.Struct, frozen=True):
+class ViolationRecord(msgspec.Struct, frozen=True):
     """A violated invariant, and when that was found."""
 
     step: int
@@ -36,52 +36,54 @@ class Broken(msgspec.Struct, frozen=True):
     message: str
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class SeedResult(msgspec.Struct, frozen=True):
     """The result of one seed. `violation` is None if all invariants held."""
 
     seed: int
     events: int
     trace: int  # equal for equal runs
     time_s: float  # virtual
-    violation: Broken | None
+    violation: ViolationRecord | None
     coverage: dict[str, int]  # how often each event happened, to show idle runs
     story: list[str]  # the last events, if an invariant was violated
 
 
-class Life:
+class PhasedRun:
     """Takes a simulated world, which the subclass has built, through the phases of one seed."""
 
     world: World
     members: Mapping[ReplicaId, Any]
-    callers: Sequence[Worker]
-    operator: Caretaker[Any]
+    callers: Sequence[WorkloadClient]
+    operator: Reconfigurer[Any]
     nemesis: Nemesis
     events: Counter[str]
 
-    def execute(self, seconds: float) -> Outcome:
+    def execute(self, seconds: float) -> SeedResult:
         """Run `seconds` with faults, then the recovery."""
-        violation: Broken | None = None
+        violation: ViolationRecord | None = None
         before = gc.get_threshold()
         gc.set_threshold(*GC_THRESHOLDS)
         try:
-            with self.world.judging():
-                self._live(seconds)
+            with self.world.catch_violations():
+                self._run_with_faults(seconds)
         except Violation as broken:
-            violation = Broken(broken.step, round(broken.time, 6), broken.invariant, broken.message)
+            violation = ViolationRecord(
+                broken.step, round(broken.time, 6), broken.invariant, broken.message
+            )
         finally:
             gc.set_threshold(*before)
         coverage = self._coverage()
-        return Outcome(
+        return SeedResult(
             seed=self.world.seed,
             events=self.world.step,
             trace=hash((self.world.trace, *self._fingerprint(coverage))),
             time_s=self.world.now,
             violation=violation,
             coverage=coverage,
-            story=self.world.story() if violation else [],
+            story=self.world.event_log() if violation else [],
         )
 
-    def _live(self, seconds: float) -> None:
+    def _run_with_faults(self, seconds: float) -> None:
         for member in self.members.values():
             member.start()
         for caller in self.callers:
@@ -89,17 +91,17 @@ class Life:
         self.operator.start()
         self.nemesis.begin()
         self.world.run(seconds)
-        self._recover_core()
+        self._recover_quorum()
         self._recover()
 
-    def _recover_core(self) -> None:
+    def _recover_quorum(self) -> None:
         """Heal a quorum and leave the others as they are: the group must make progress."""
-        self.operator.rest()
+        self.operator.suspend()
         # An order in progress may change the quorums, so the faults go on until it has ended.
         patience_s = 2 * self.operator.order_timeout_s
         self.world.run(self.world.now + patience_s, lambda: not self.operator.busy)
-        sound = [id for id, member in self.members.items() if member.sound]
-        core = choose_core(self.world.random("core"), self._configurations(), sound)
+        sound = [id for id, member in self.members.items() if member.is_healthy]
+        core = choose_quorum_to_heal(self.world.random("core"), self._configurations(), sound)
         if core is None or self.operator.busy:
             self.events["core skipped"] += 1
             return
@@ -120,7 +122,7 @@ class Life:
 
     def _recover(self) -> None:
         """End all faults: the group must make progress."""
-        self.nemesis.calm()
+        self.nemesis.stop_faults()
         self._await_new_writes()
         for caller in self.callers:
             caller.stopping = True
@@ -139,8 +141,10 @@ class Life:
     ) -> None:
         self.world.run(self.world.now + patience_s, holds)
         if not holds():
-            late = f"{patience_s:.1f} s after the faults ended: {describe()}; {self._situation()}"
-            raise self.world.dated(Violation(invariant, late))
+            late = (
+                f"{patience_s:.1f} s after the faults ended: {describe()}; {self._describe_state()}"
+            )
+            raise self.world.timestamp(Violation(invariant, late))
 
     # --- what each protocol's subclass provides ---------------------------------------------------
 
@@ -148,7 +152,7 @@ class Life:
         """All configurations that may be in force."""
         raise NotImplementedError
 
-    def _situation(self) -> str:
+    def _describe_state(self) -> str:
         """The state of all members, in words, for the message about missing progress."""
         raise NotImplementedError
 

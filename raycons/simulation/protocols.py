@@ -11,27 +11,27 @@ from raycons.errors import BadArgument
 from raycons.simulation import rare_events
 from raycons.simulation.caspaxos import rare_events as rare_registers
 from raycons.simulation.caspaxos.run import RegisterRun
-from raycons.simulation.caspaxos.scenario import draw_registers
+from raycons.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.simulation.environment.network import Network
-from raycons.simulation.phases import Outcome
-from raycons.simulation.processes.member_process import Process
-from raycons.simulation.run import Run
-from raycons.simulation.scenario import Scenario, draw_apart, draw_seed
-from raycons.simulation.transactions.run import LISTED as LISTED_OF_TRANSACTIONS
+from raycons.simulation.phases import SeedResult
+from raycons.simulation.processes.member_process import MemberProcess
+from raycons.simulation.run import LogRun
+from raycons.simulation.scenario import Scenario, draw_seed, draw_separate_roles
+from raycons.simulation.transactions.run import EXPECTED_EVENTS as LISTED_OF_TRANSACTIONS
 from raycons.simulation.transactions.run import TransactionRun
-from raycons.simulation.transactions.scenario import draw_transactions
+from raycons.simulation.transactions.scenario import draw_transaction_scenario
 from raycons.simulation.world import World
 
 
-class Life(Protocol):
+class SeedRun(Protocol):
     """The run of one seed."""
 
-    def execute(self, seconds: float) -> Outcome:
+    def execute(self, seconds: float) -> SeedResult:
         """Run `seconds` with faults, then the recovery."""
 
 
 @runtime_checkable
-class GroupLife(Life, Protocol):
+class GroupRun(SeedRun, Protocol):
     """The run of a group, of which a chart can be drawn."""
 
     scenario: Scenario
@@ -39,41 +39,47 @@ class GroupLife(Life, Protocol):
     network: Network
 
     @property
-    def members(self) -> Mapping[ReplicaId, Process]:
+    def members(self) -> Mapping[ReplicaId, MemberProcess]:
         """All members that ever existed."""
 
 
-class Simulated(NamedTuple):
+class ProtocolSimulator(NamedTuple):
     """How to simulate one protocol."""
 
     draw: Callable[[int], Scenario]  # draws a seed's scenario
-    begin: Callable[[int, Scenario], Life]
+    begin: Callable[[int, Scenario], SeedRun]
     listed: tuple[str, ...]  # the rare events that a campaign should reach
 
-    def run(self, seed: int, seconds: float) -> Outcome:
+    def run(self, seed: int, seconds: float) -> SeedResult:
         """Run one seed, with the scenario that it draws."""
         return self.begin(seed, self.draw(seed)).execute(seconds)
 
 
-def _draw_apart(seed: int) -> Scenario:
-    return draw_apart(World(seed).random("scenario"))
+def _draw_with_separate_roles(seed: int) -> Scenario:
+    return draw_separate_roles(World(seed).random("scenario"))
 
 
-SIMULATED = {
-    "raft": Simulated(partial(draw_seed, protocol="raft"), Run, rare_events.LISTED),
-    "multipaxos": Simulated(
-        partial(draw_seed, protocol="multipaxos"), Run, rare_events.LISTED_OF_SLOTS
+SIMULATORS = {
+    "raft": ProtocolSimulator(partial(draw_seed, protocol="raft"), LogRun, rare_events.RAFT_EVENTS),
+    "multipaxos": ProtocolSimulator(
+        partial(draw_seed, protocol="multipaxos"), LogRun, rare_events.MULTIPAXOS_EVENTS
     ),
-    "multipaxos-apart": Simulated(_draw_apart, Run, rare_events.LISTED_APART),
-    "caspaxos": Simulated(draw_registers, RegisterRun, rare_registers.LISTED),
-    "transactions": Simulated(draw_transactions, TransactionRun, LISTED_OF_TRANSACTIONS),
+    "multipaxos-apart": ProtocolSimulator(
+        _draw_with_separate_roles, LogRun, rare_events.SEPARATE_ROLES_EVENTS
+    ),
+    "caspaxos": ProtocolSimulator(
+        draw_register_scenario, RegisterRun, rare_registers.EXPECTED_EVENTS
+    ),
+    "transactions": ProtocolSimulator(
+        draw_transaction_scenario, TransactionRun, LISTED_OF_TRANSACTIONS
+    ),
 }
-GROUPS = tuple(name for name in SIMULATED if name != "transactions")
+GROUP_PROTOCOLS = tuple(name for name in SIMULATORS if name != "transactions")
 
 
-def simulated(protocol: str) -> Simulated:
+def simulator_for(protocol: str) -> ProtocolSimulator:
     """The protocol of that name. Raises BadArgument if there is none."""
-    if protocol not in SIMULATED:
-        known = ", ".join(SIMULATED)
+    if protocol not in SIMULATORS:
+        known = ", ".join(SIMULATORS)
         raise BadArgument(f"there is no simulation of protocol {protocol!r}; choose from: {known}")
-    return SIMULATED[protocol]
+    return SIMULATORS[protocol]

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from raycons.simulation.nemesis.buggify import POINTS, SLOT_POINTS
+from raycons.simulation.nemesis.buggify import MULTIPAXOS_POINTS, POINTS
 from raycons.simulation.nemesis.partitions import SHAPES
-from raycons.simulation.scenario import FAULTS, NOT_APART
+from raycons.simulation.scenario import COLOCATED_ONLY_FAULTS, FAULTS
 
 # Reasons for changes of roles; those that name replicas or terms are not counted.
-TOLD_REASONS = frozenset(
+COUNTED_REASONS = frozenset(
     {
         "our disk does not answer",
         "a quorum is silent",
@@ -27,7 +27,7 @@ TOLD_REASONS = frozenset(
     }
 )
 # Events that only clients with locks cause.
-SHARED = (
+LOCK_EVENTS = (
     "fault client-pause",
     "sharing claims overdue",
     "sharing claims that wait",
@@ -41,11 +41,11 @@ SHARED = (
     "sharing watches compacted",
     "sharing writes fenced",
 )
-LISTED: tuple[str, ...] = (
+RAFT_EVENTS: tuple[str, ...] = (
     *(f"fault {kind}" for kind in FAULTS),
     *(f"fault partition {shape}" for shape in SHAPES),
     *(f"bend {point}" for point in POINTS),
-    *(f"because {reason}" for reason in sorted(TOLD_REASONS) if "promise" not in reason),
+    *(f"because {reason}" for reason in sorted(COUNTED_REASONS) if "promise" not in reason),
     "batches torn",
     "log-truncated",
     "log-compacted",
@@ -74,7 +74,7 @@ LISTED: tuple[str, ...] = (
     "result Overloaded",
     "result OutcomeUnknown",
     "result Unavailable",
-    *SHARED,
+    *LOCK_EVENTS,
 )
 
 
@@ -90,7 +90,7 @@ RAFT_ONLY = frozenset(
     }
 )
 MULTIPAXOS_ONLY = (
-    *(f"bend {point}" for point in SLOT_POINTS),
+    *(f"bend {point}" for point in MULTIPAXOS_POINTS),
     "because a quorum refused its promise",
     "because a quorum would not promise",
     "sent Refused",
@@ -105,28 +105,28 @@ MULTIPAXOS_ONLY = (
 )
 
 # Events that do not happen with separate roles, where a proposer hardly uses its disk.
-TOGETHER_ONLY = frozenset(
+COLOCATED_ONLY = frozenset(
     {
-        *(f"fault {kind}" for kind in NOT_APART),
+        *(f"fault {kind}" for kind in COLOCATED_ONLY_FAULTS),
         "because our disk does not answer",
         "order Remove done",
         "order batches forgotten",
         "retired",
         "impostor copy",
         "impostor stranger",
-        *SHARED,
+        *LOCK_EVENTS,
     }
 )
 
 
-LISTED_OF_SLOTS = (*(name for name in LISTED if name not in RAFT_ONLY), *MULTIPAXOS_ONLY)
-LISTED_APART = tuple(name for name in LISTED_OF_SLOTS if name not in TOGETHER_ONLY)
+MULTIPAXOS_EVENTS = (*(name for name in RAFT_EVENTS if name not in RAFT_ONLY), *MULTIPAXOS_ONLY)
+SEPARATE_ROLES_EVENTS = tuple(name for name in MULTIPAXOS_EVENTS if name not in COLOCATED_ONLY)
 
 
-def never_reached(coverage: Mapping[str, int], listed: Iterable[str] = LISTED) -> list[str]:
+def never_reached(coverage: Mapping[str, int], listed: Iterable[str] = RAFT_EVENTS) -> list[str]:
     """The listed events that did not happen.
 
-    >>> never_reached({name: 1 for name in LISTED if name != "log-truncated"})
+    >>> never_reached({name: 1 for name in RAFT_EVENTS if name != "log-truncated"})
     ['log-truncated']
     """
     return [name for name in listed if not coverage.get(name)]

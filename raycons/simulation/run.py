@@ -20,25 +20,25 @@ from raycons.machines.kv.machine import KeyValueMachine
 from raycons.machines.sessions import SessionTable
 from raycons.member.protocol import GetStatus, StatusReply
 from raycons.member.storage.state import WriteBehindState
-from raycons.simulation.checks.contract import watch_of
+from raycons.simulation.checks.contract import invariants_for
 from raycons.simulation.checks.history import SESSIONS
-from raycons.simulation.checks.observer import watch
+from raycons.simulation.checks.observer import observe_commands
 from raycons.simulation.checks.quorums import draw_shape
-from raycons.simulation.checks.replica_states import States, WatchedState
-from raycons.simulation.coordination.client_pool import Sharers
+from raycons.simulation.checks.replica_states import RecordingState, StateChecker
+from raycons.simulation.coordination.client_pool import LockClientPool
 from raycons.simulation.coordination.lock_clients import GRACE_S
 from raycons.simulation.environment.network import EndpointId, Network
-from raycons.simulation.nemesis.buggify import Provocations
+from raycons.simulation.nemesis.buggify import Buggifier
 from raycons.simulation.nemesis.faults import Nemesis
-from raycons.simulation.nemesis.impostors import Impostors
-from raycons.simulation.nemesis.log_reconfiguration import Operator, Successions
-from raycons.simulation.phases import RECOVERY_S, Life, Outcome
-from raycons.simulation.processes.clients import Caller, Worker
-from raycons.simulation.processes.member_process import Process
+from raycons.simulation.nemesis.impostors import ImpostorInjector
+from raycons.simulation.nemesis.log_reconfiguration import LogReconfigurer, RoleReconfigurer
+from raycons.simulation.phases import RECOVERY_S, PhasedRun, SeedResult
+from raycons.simulation.processes.clients import KvClient, WorkloadClient
+from raycons.simulation.processes.member_process import MemberProcess
 from raycons.simulation.processes.members import VirtualMember
 from raycons.simulation.processes.proxies import VirtualProxy
-from raycons.simulation.processes.read_levels import Expectations, Timeline
-from raycons.simulation.rare_events import TOLD_REASONS
+from raycons.simulation.processes.read_levels import RevisionTimeline, SessionExpectations
+from raycons.simulation.rare_events import COUNTED_REASONS
 from raycons.simulation.scenario import Scenario, draw_seed
 from raycons.simulation.world import Violation, World
 
@@ -47,24 +47,24 @@ ENTRY_S = 0.03
 RESETS = 4  # how often to interrupt the connections of clients that hold a claim
 
 
-class Run(Life):
+class LogRun(PhasedRun):
     """Everything in one seed. `scenario`, if given, replaces the one that the seed draws."""
 
     def __init__(self, seed: int, scenario: Scenario | None = None, protocol: str = "raft") -> None:
         self.world = World(seed)
         self.scenario = scenario or draw_seed(seed, protocol)
         self.network = Network(self.world, self.world.random("network"), self.scenario.weather)
-        self.invariants = watch_of(self.scenario.protocol)
-        self.states = States()
-        self._sharing = Sharers(self.world, self.network, self.scenario, self.invariants)
+        self.invariants = invariants_for(self.scenario.protocol)
+        self.states = StateChecker()
+        self._sharing = LockClientPool(self.world, self.network, self.scenario, self.invariants)
         self.history = self._sharing.history
-        self.provocations = Provocations(self.world.random("provocation"), self.scenario.bends)
+        self.provocations = Buggifier(self.world.random("provocation"), self.scenario.bends)
         self.members: dict[ReplicaId, VirtualMember | VirtualProxy] = {}
         self.events: Counter[str] = Counter()
-        self._timeline = Timeline()
+        self._timeline = RevisionTimeline()
         self._create_founders()
-        self.callers: list[Worker] = [
-            Caller(
+        self.callers: list[WorkloadClient] = [
+            KvClient(
                 -number,
                 self.world,
                 self.network,
@@ -76,12 +76,12 @@ class Run(Life):
             )
             for number in range(1, self.scenario.clients + 1)
         ]
-        self.callers += self._sharing.join(self.members)
-        looks_after = Successions if self.scenario.roles else Operator
+        self.callers += self._sharing.create_clients(self.members)
+        looks_after = RoleReconfigurer if self.scenario.roles else LogReconfigurer
         self.operator = looks_after(
             self.world, self.network, self.scenario, self.members, self._build_joiner
         )
-        self.impostors = Impostors(self.world, self.network, self._make_impostor)
+        self.impostors = ImpostorInjector(self.world, self.network, self._make_impostor)
         self.nemesis = Nemesis(
             self.world,
             self.network,
@@ -105,7 +105,7 @@ class Run(Life):
                 Peer(
                     member.id,
                     member.nonce,
-                    Role.VOTER if _votes(member, voters) else Role.LEARNER,
+                    Role.VOTER if _is_voter(member, voters) else Role.LEARNER,
                     host=f"host-{member.id}",
                     duty=member.duty,
                 )
@@ -129,7 +129,7 @@ class Run(Life):
     def _build(self, id: ReplicaId, duty: Duty) -> VirtualMember | VirtualProxy:
         member: VirtualMember | VirtualProxy
         if duty == Duty.PROXY:
-            member = VirtualProxy(id, self.world, self.network, self.scenario, self._count)
+            member = VirtualProxy(id, self.world, self.network, self.scenario, self._count_event)
             self.members[id] = member
             return member
         member = VirtualMember(
@@ -139,51 +139,53 @@ class Run(Life):
             self.invariants,
             self.scenario,
             partial(self._make_machine, id),
-            self._count,
+            self._count_event,
             self.provocations,
             duty,
         )
         self.members[id] = member
         return member
 
-    def _make_impostor(self, id: ReplicaId, address: EndpointId) -> Process:
+    def _make_impostor(self, id: ReplicaId, address: EndpointId) -> MemberProcess:
         machine = self._make_unwatched_machine
-        return Process(id, self.world, self.network, self.scenario, machine, _uncounted, address)
+        return MemberProcess(
+            id, self.world, self.network, self.scenario, machine, _ignore_event, address
+        )
 
     def _make_unwatched_machine(self, state: State) -> SessionTable:
         return SessionTable(KeyValueMachine(state, self.scenario.key_value), state)
 
     def _make_machine(self, id: ReplicaId, state: State) -> Machine:
         assert isinstance(state, WriteBehindState)
-        watched = WatchedState(state, f"replica {id}", self.states)
+        watched = RecordingState(state, f"replica {id}", self.states)
         key_value = KeyValueMachine(watched, self.scenario.key_value)
         sessions = SessionTable(key_value, watched)
-        self._sharing.watch(key_value)
-        watch(sessions, SESSIONS, self.history)
+        self._sharing.observe(key_value)
+        observe_commands(sessions, SESSIONS, self.history)
         watched.watch(sessions)
         return sessions
 
     def _floor(self, _: Operation) -> int:
         return self.history.floor
 
-    def _expectations(self) -> Expectations:
+    def _expectations(self) -> SessionExpectations:
         slowest = 1 - self.scenario.drift
         committed = partial(getattr, self.history.oracle, "revision")
-        return Expectations(self._timeline, committed, slowest, self.events)
+        return SessionExpectations(self._timeline, committed, slowest, self.events)
 
-    def _count(self, name: str, fields: dict[str, Any]) -> None:
+    def _count_event(self, name: str, fields: dict[str, Any]) -> None:
         if name == "role-changed":
             self.events[f"became-{fields['role']}"] += 1
-            if fields["reason"] in TOLD_REASONS:
+            if fields["reason"] in COUNTED_REASONS:
                 self.events[f"because {fields['reason']}"] += 1
         else:
             self.events[name] += 1
 
     # --- running ----------------------------------------------------------------------------------
 
-    def _recover_core(self) -> None:
+    def _recover_quorum(self) -> None:
         self.provocations.active = False
-        super()._recover_core()
+        super()._recover_quorum()
 
     def _configurations(self) -> list[Configuration]:
         """The newest committed configuration, and all later ones in any log."""
@@ -200,19 +202,23 @@ class Run(Life):
     def _recover(self) -> None:
         """As in Life; all states must become equal, and clients connect to all members, too."""
         super()._recover()
-        behind = self.invariants.committed_index - min(self._applied().values(), default=0)
+        behind = self.invariants.committed_index - min(self._commit_indexes().values(), default=0)
         self._await(
             "convergence",
             self._all_equal,
-            lambda: f"applied: {self._applied()}",
+            lambda: f"applied: {self._commit_indexes()}",
             RECOVERY_S + behind * ENTRY_S,
         )
         digests = self._digests()
         if len(set(digests.values())) != 1:
-            raise self.world.dated(
+            raise self.world.timestamp(
                 Violation("equal-states", f"digests at the same entry: {digests}")
             )
-        self._await("reach", lambda: not self._missed(), lambda: f"not connected: {self._missed()}")
+        self._await(
+            "reach",
+            lambda: not self._missing_connections(),
+            lambda: f"not connected: {self._missing_connections()}",
+        )
 
         if self._sharing.clients:
             self._disturb_holders()
@@ -224,7 +230,7 @@ class Run(Life):
         may need longer than the rest to learn what was chosen; leases may then end.
         """
         world, sharing = self.world, self._sharing
-        sharing.keep()
+        sharing.hold_forever()
         self._await("progress", lambda: sharing.all_hold, lambda: "a client waits for a free lock")
         for _ in range(RESETS):
             for client in sharing.clients:
@@ -232,46 +238,46 @@ class Run(Life):
                     self.network.reset(client.id, id)
             world.run(world.now + 2 * GRACE_S)
         if not sharing.all_hold:
-            raise world.dated(Violation("leases-last", "a lost connection has ended a claim"))
+            raise world.timestamp(Violation("leases-last", "a lost connection has ended a claim"))
         crashed_at = world.now
-        for member in self._present():
-            if member.leading:
+        for member in self._current_members():
+            if member.is_leader:
                 member.crash()
                 world.after(0.1, member.restart)
         end = crashed_at + 1.5 * sharing.ttl_s
-        world.run(end, lambda: any(member.leading for member in self._present()))
+        world.run(end, lambda: any(member.is_leader for member in self._current_members()))
         soon = world.now < crashed_at + sharing.ttl_s / 2
         self.events["soon another leader"] += soon
         world.run(end)
         if soon and not sharing.all_hold:
-            raise world.dated(Violation("leases-last", "a change of leader has ended a claim"))
+            raise world.timestamp(Violation("leases-last", "a change of leader has ended a claim"))
         if soon:
-            self._occupy_holders()
+            self._stall_holders()
 
-    def _occupy_holders(self) -> None:
+    def _stall_holders(self) -> None:
         """Have the clients run nothing for long, as in a call into C code, under two leaders."""
         world, sharing = self.world, self._sharing
-        crashed = [member for member in self._present() if member.leading]
+        crashed = [member for member in self._current_members() if member.is_leader]
         for client in sharing.clients:
             client.pause()
         world.run(world.now + 1.5 * sharing.ttl_s)
         for member in crashed:
             member.crash()
         end = world.now + 1.5 * sharing.ttl_s
-        world.run(end, lambda: any(member.leading for member in self._present()))
+        world.run(end, lambda: any(member.is_leader for member in self._current_members()))
         soon = world.now < end - sharing.ttl_s
         world.run(end)
         for client in sharing.clients:
             client.resume()
         world.run(world.now + sharing.ttl_s)
         if soon and not sharing.all_hold:
-            raise world.dated(Violation("leases-last", "a busy client has lost its claim"))
+            raise world.timestamp(Violation("leases-last", "a busy client has lost its claim"))
         for member in crashed:
             member.restart()
 
     # --- the end ----------------------------------------------------------------------------------
 
-    def _present(self) -> list[VirtualMember]:
+    def _current_members(self) -> list[VirtualMember]:
         """The members of the newest committed configuration, except those that lost their disk.
 
         Proxy leaders are excluded, too: they learn nothing.
@@ -283,26 +289,26 @@ class Run(Life):
             if isinstance(member, VirtualMember) and member.id in ids and not member.destroyed
         ]
 
-    def _applied(self) -> dict[ReplicaId, Index]:
+    def _commit_indexes(self) -> dict[ReplicaId, Index]:
         return {
             member.id: member.engine.replica.commit
-            for member in self._present()
+            for member in self._current_members()
             if member.engine is not None
         }
 
     def _all_equal(self) -> bool:
-        applied = self._applied()
-        return len(applied) == len(self._present()) and set(applied.values()) == {
+        applied = self._commit_indexes()
+        return len(applied) == len(self._current_members()) and set(applied.values()) == {
             self.invariants.committed_index
         }
 
-    def _missed(self) -> dict[EndpointId, set[ReplicaId]]:
+    def _missing_connections(self) -> dict[EndpointId, set[ReplicaId]]:
         """The members that each client is not connected to, though they would serve it.
 
         Members send their addresses once for each change and connection. This network can lose that
         message and keep the connection, which TCP cannot; such a client need not know new members.
         """
-        serving = {member.id for member in self._present() if member.duty.applies}
+        serving = {member.id for member in self._current_members() if member.duty.applies}
         missed = {}
         for client in (*self.callers, self.operator):
             told = serving & client.ever_known if client.id in self.network.uninformed else serving
@@ -310,7 +316,7 @@ class Run(Life):
                 missed[client.id] = told - client.core.routing.connected.keys()
         return {id: members for id, members in missed.items() if members}
 
-    def _situation(self) -> str:
+    def _describe_state(self) -> str:
         roles = [
             f"{replica.id}: {replica.role} in term {replica.term}, log {replica.log.last_index}, "
             f"commit {replica.commit}"
@@ -323,7 +329,7 @@ class Run(Life):
     def _digests(self) -> dict[ReplicaId, tuple[int, str]]:
         """The applied index and the digest of the state, as each member reports them."""
         told: dict[ReplicaId, tuple[int, str]] = {}
-        present = [member for member in self._present() if member.duty.applies]
+        present = [member for member in self._current_members() if member.duty.applies]
 
         def note(id: ReplicaId, result: Any) -> None:
             if isinstance(result, StatusReply):
@@ -366,15 +372,15 @@ class Run(Life):
         return dict(counts)
 
 
-def _votes(member: VirtualMember | VirtualProxy, voters: int) -> bool:
+def _is_voter(member: VirtualMember | VirtualProxy, voters: int) -> bool:
     """Whether a founder is a voter: an acceptor, or one of the first `voters` members."""
     return member.duty == Duty.ACCEPTOR or (member.duty == Duty.ALL and member.id <= voters)
 
 
-def _uncounted(name: str, fields: dict[str, Any]) -> None:
+def _ignore_event(name: str, fields: dict[str, Any]) -> None:
     """Coverage counts members only, not impostors."""
 
 
-def run_seed(seed: int, seconds: float, protocol: str = "raft") -> Outcome:
+def run_seed(seed: int, seconds: float, protocol: str = "raft") -> SeedResult:
     """Simulate one seed: `seconds` with faults, then the recovery."""
-    return Run(seed, protocol=protocol).execute(seconds)
+    return LogRun(seed, protocol=protocol).execute(seconds)

@@ -16,10 +16,10 @@ from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings, RegisterSettings, Roles
 from raycons.machines.kv.settings import KeyValueSettings
 from raycons.simulation.checks.quorums import KINDS, Kind
-from raycons.simulation.coordination.scenario import Sharing, draw_sharing
-from raycons.simulation.environment.network import Weather
-from raycons.simulation.nemesis.buggify import SLOT_POINTS, draw_rates
-from raycons.simulation.processes.read_levels import Levels, draw_levels
+from raycons.simulation.coordination.scenario import LockScenario, draw_lock_scenario
+from raycons.simulation.environment.network import NetworkConditions
+from raycons.simulation.nemesis.buggify import MULTIPAXOS_POINTS, draw_rates
+from raycons.simulation.processes.read_levels import ReadLevelShares, draw_levels
 from raycons.simulation.world import World
 
 # The kinds of faults, with the highest rate (per virtual second) that a seed may draw.
@@ -48,15 +48,15 @@ FAULTS: dict[str, float] = {
 }
 # No seed has both these faults and impostors: a joining replica cannot tell a copy from the
 # original (see `impostors`).
-JOINING = ("membership", "lost-disk", "bit-rot", "lost-fsync")
+MEMBERSHIP_FAULTS = ("membership", "lost-disk", "bit-rot", "lost-fsync")
 # Groups with separate roles do not have these faults: their leader does not know what an acceptor
 # acknowledged.
-NOT_APART = ("impostor", "lost-fsync")
-SHARE_OF_ROLES_APART = 0.25  # how many seeds of MultiPaxos have separate roles
+COLOCATED_ONLY_FAULTS = ("impostor", "lost-fsync")
+SHARE_OF_SEPARATE_ROLES = 0.25  # how many seeds of MultiPaxos have separate roles
 MAX_MEMBERS = 7
 SHARE_OF_FAULTS = 0.55  # the probability that a seed has a given kind
 # The operations of clients, with average weights; a seed changes each by up to a factor of five.
-WORK: dict[str, float] = {
+OPERATION_WEIGHTS: dict[str, float] = {
     "get": 0.25,
     "scan": 0.05,
     "put": 0.3,
@@ -86,7 +86,7 @@ class Scenario(msgspec.Struct, frozen=True):
     jumps: bool  # whether clocks may jump ahead
     turn_s: float  # how long a member collects events for a turn; 0: one turn for each event
     sync_s: float
-    weather: Weather
+    weather: NetworkConditions
     raft: RaftSettings
     member: MemberSettings
     client: ClientSettings
@@ -98,8 +98,8 @@ class Scenario(msgspec.Struct, frozen=True):
     quorums: Kind = "majority"
     roles: Roles | None = None  # separate roles of MultiPaxos; they replace `voters` and `learners`
     registers: RegisterSettings = RegisterSettings()
-    sharing: Sharing | None = None  # clients with locks and watches, in some seeds
-    levels: Levels | None = None  # session reads, in some seeds
+    sharing: LockScenario | None = None  # clients with locks and watches, in some seeds
+    levels: ReadLevelShares | None = None  # session reads, in some seeds
     long_share: float = 0.0  # of the operations, those that change all keys
     part_work: int = 5000  # of the parts in which members answer scans and watches
 
@@ -132,7 +132,7 @@ def draw_seed(seed: int, protocol: str = "raft") -> Scenario:
     """The scenario of a seed of a group with a log."""
     world = World(seed)
     drawn = draw(world.random("scenario"), protocol)
-    sharing = draw_sharing(world.random("sharing"))
+    sharing = draw_lock_scenario(world.random("sharing"))
     long_share = world.random("long").choice([0.0, 0.0, 0.02, 0.1])
     part_work = world.random("parts").choice([5, 20, 5000])
     return replace(
@@ -148,20 +148,20 @@ def draw(random: Random, protocol: str = "raft") -> Scenario:
     """Draw a scenario. Equal generators give equal ones, except for what one protocol adds."""
     scenario = _draw(random)
     if protocol == "multipaxos":
-        bends = {**scenario.bends, **draw_rates(random, SLOT_POINTS)}
+        bends = {**scenario.bends, **draw_rates(random, MULTIPAXOS_POINTS)}
         window = random.choice([1, 2, 5, 20, 128])
         quorums = random.choice(KINDS)
         scenario = replace(scenario, protocol=protocol, window=window, bends=bends, quorums=quorums)
-        if random.random() < SHARE_OF_ROLES_APART:
-            scenario = part_roles(scenario, _draw_roles(random))
+        if random.random() < SHARE_OF_SEPARATE_ROLES:
+            scenario = with_separate_roles(scenario, _draw_roles(random))
     return scenario
 
 
-def draw_apart(random: Random) -> Scenario:
+def draw_separate_roles(random: Random) -> Scenario:
     """Draw MultiPaxos with separate roles, mostly with a short window before changes apply."""
     scenario = draw(random, "multipaxos")
     if scenario.roles is None:
-        scenario = part_roles(scenario, _draw_roles(random))
+        scenario = with_separate_roles(scenario, _draw_roles(random))
     return replace(scenario, window=random.choice([1, 2, scenario.window]))
 
 
@@ -174,9 +174,11 @@ def _draw_roles(random: Random) -> Roles:
     )
 
 
-def part_roles(scenario: Scenario, roles: Roles) -> Scenario:
+def with_separate_roles(scenario: Scenario, roles: Roles) -> Scenario:
     """The same scenario, for a group with separate roles."""
-    rates = {kind: rate for kind, rate in scenario.rates.items() if kind not in NOT_APART}
+    rates = {
+        kind: rate for kind, rate in scenario.rates.items() if kind not in COLOCATED_ONLY_FAULTS
+    }
     return replace(scenario, roles=roles, rates=rates, quorums="majority")
 
 
@@ -191,15 +193,17 @@ def _draw(random: Random) -> Scenario:
         if random.random() < SHARE_OF_FAULTS
     }
     if "impostor" in rates and random.random() < 0.5:
-        rates = {kind: rate for kind, rate in rates.items() if kind not in JOINING}
-    elif any(kind in rates for kind in JOINING):
+        rates = {kind: rate for kind, rate in rates.items() if kind not in MEMBERSHIP_FAULTS}
+    elif any(kind in rates for kind in MEMBERSHIP_FAULTS):
         rates.pop("impostor", None)
     voters = random.choice([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 6, 7])
     scenario = Scenario(
         voters=voters,
         learners=min(random.choice([0, 0, 0, 1, 2]), MAX_MEMBERS - voters),
         clients=random.randint(1, 3),
-        work={kind: weight * 5 ** random.uniform(-1, 1) for kind, weight in WORK.items()},
+        work={
+            kind: weight * 5 ** random.uniform(-1, 1) for kind, weight in OPERATION_WEIGHTS.items()
+        },
         stale_share=random.choice([0.0, 0.1, 0.5]),
         concurrency=random.choice([1, 1, 2, 4]),
         keys=random.choice([1, 3, 8]),
@@ -211,7 +215,7 @@ def _draw(random: Random) -> Scenario:
         jumps=not leased,
         turn_s=random.choice([0.0, 0.0, 0.0001, 0.001]),
         sync_s=random.choice([0.0001, 0.0005, 0.005]),
-        weather=_draw_weather(random),
+        weather=_draw_network_conditions(random),
         raft=RaftSettings(
             election_timeout_s=election_s,
             heartbeat_interval_s=election_s * random.choice([0.2, 0.25, 0.4]),
@@ -258,9 +262,9 @@ def _draw(random: Random) -> Scenario:
     return replace(scenario, raft=raft)
 
 
-def _draw_weather(random: Random) -> Weather:
+def _draw_network_conditions(random: Random) -> NetworkConditions:
     delay_s = random.choice([0.0001, 0.0005, 0.003])
-    return Weather(
+    return NetworkConditions(
         delay_s=delay_s,
         jitter_s=delay_s * random.choice([0.2, 1.0, 3.0]),
         loss=random.choice([0.0, 0.0, 0.001, 0.02]),
@@ -269,7 +273,7 @@ def _draw_weather(random: Random) -> Weather:
     )
 
 
-def draw_storm(random: Random, calm: Weather) -> Weather:
+def draw_degraded_network(random: Random, calm: NetworkConditions) -> NetworkConditions:
     """Draw bad weather: one or two properties of the links become much worse."""
     kind = random.choice(["loss", "delay", "chaos"])
     if kind == "loss":

@@ -11,15 +11,15 @@ from raycons.charts.events import Event
 from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
 from raycons.consensus.quorum import ReplicaId
-from raycons.simulation.environment.network import Block, Weather, split
-from raycons.simulation.nemesis.log_reconfiguration import Operator
+from raycons.simulation.environment.network import BlockMode, NetworkConditions, split
+from raycons.simulation.nemesis.log_reconfiguration import LogReconfigurer
 from raycons.simulation.processes.members import VirtualMember
-from raycons.simulation.run import Run
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import Scenario
-from raycons.simulation.tracing import Onlooker
+from raycons.simulation.tracing import GroupTracer
 
 
-class Stage(Run):
+class ScriptedCluster(LogRun):
     """A group with one client, which writes about ten times a second."""
 
     members: dict[ReplicaId, VirtualMember]  # type: ignore[assignment]  # no proxies
@@ -43,7 +43,7 @@ class Stage(Run):
                 jumps=False,
                 turn_s=0.0,
                 sync_s=0.0005,
-                weather=Weather(),
+                weather=NetworkConditions(),
                 raft=raft,
                 member=MemberSettings(),
                 client=ClientSettings(),
@@ -54,7 +54,7 @@ class Stage(Run):
                 window=128 if protocol == "multipaxos" else 0,
             ),
         )
-        self._onlooker = Onlooker(self.world, self.network, self.members.values())
+        self._tracer = GroupTracer(self.world, self.network, self.members.values())
         for member in self.members.values():
             member.start()
         for caller in self.callers:
@@ -64,18 +64,18 @@ class Stage(Run):
     @property
     def leader(self) -> ReplicaId:
         """The leader of the highest term; 0: none."""
-        leading = [m.replica for m in self.members.values() if m.replica and m.leading]
+        leading = [m.replica for m in self.members.values() if m.replica and m.is_leader]
         return max(leading, key=lambda replica: replica.term).id if leading else 0
 
     def transfer(self, to: ReplicaId) -> None:
         """Ask the leader to transfer leadership to a member."""
-        assert isinstance(self.operator, Operator)
+        assert isinstance(self.operator, LogReconfigurer)
         self.operator.transfer_to(to)
 
     def partition(self, ids: Collection[ReplicaId]) -> None:
         """Disconnect these members from all others, but not from each other."""
         others = [id for id in self.members if id not in ids]
-        self.network.block(split(ids, others), Block.CUT)
+        self.network.block(split(ids, others), BlockMode.CUT)
 
     def heal(self) -> None:
         """End all partitions."""
@@ -83,4 +83,4 @@ class Stage(Run):
 
     def histories(self) -> list[list[Event]]:
         """See Onlooker."""
-        return self._onlooker.histories()
+        return self._tracer.histories()

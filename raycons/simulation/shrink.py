@@ -10,19 +10,19 @@ from collections.abc import Callable
 
 import msgspec
 
-from raycons.simulation.phases import Outcome
-from raycons.simulation.protocols import simulated
+from raycons.simulation.phases import SeedResult
+from raycons.simulation.protocols import simulator_for
 from raycons.simulation.scenario import Scenario
 
 MAX_RUNS = 60
-SHARING = "clients that share"
+LOCK_CLIENTS = "clients that share"
 
 
-class Shrunk(msgspec.Struct, frozen=True):
+class MinimalFailure(msgspec.Struct, frozen=True):
     """The reduced run."""
 
     scenario: Scenario
-    outcome: Outcome
+    outcome: SeedResult
     faults: list[str]  # the remaining kinds
     bends: list[str]  # the remaining points
     left_out: list[str]
@@ -34,19 +34,19 @@ def shrink(
     seconds: float,
     progress: Callable[[str], None] | None = None,
     protocol: str = "raft",
-) -> Shrunk | None:
+) -> MinimalFailure | None:
     """Leave out what the failure of `seed` does not need; returns None if it does not fail.
 
     `progress` is called with the name of the next fault or bend to leave out.
     """
-    draw, begin, _ = simulated(protocol)
+    draw, begin, _ = simulator_for(protocol)
     scenario = draw(seed)
     outcome, runs = begin(seed, scenario).execute(seconds), 1
     if outcome.violation is None:
         return None
     invariant = outcome.violation.invariant
     left_out: list[str] = []
-    sharing = [] if scenario.sharing is None else [SHARING]
+    sharing = [] if scenario.sharing is None else [LOCK_CLIENTS]
     for name in [*sharing, *scenario.rates, *scenario.bends]:
         if runs == MAX_RUNS:
             break
@@ -58,12 +58,14 @@ def shrink(
         if again.violation is not None and again.violation.invariant == invariant:
             scenario, outcome = smaller, again
             left_out.append(name)
-    return Shrunk(scenario, outcome, list(scenario.rates), list(scenario.bends), left_out, runs)
+    return MinimalFailure(
+        scenario, outcome, list(scenario.rates), list(scenario.bends), left_out, runs
+    )
 
 
 def _without(scenario: Scenario, name: str) -> Scenario:
     """The scenario without a kind of fault, a bend, or the clients that share."""
-    if name == SHARING:
+    if name == LOCK_CLIENTS:
         return msgspec.structs.replace(scenario, sharing=None)
     return msgspec.structs.replace(
         scenario,

@@ -1,7 +1,7 @@
 """Records what the processes of a simulated group do, for charts.
 
-An onlooker wraps methods of the processes and of the network in one simulated world, without
-changing what they do. Campaigns have no onlooker, and so no cost from it.
+An tracer wraps methods of the processes and of the network in one simulated world, without
+changing what they do. Campaigns have no tracer, and so no cost from it.
 """
 
 from __future__ import annotations
@@ -14,27 +14,27 @@ from raycons.charts.events import Event, Kind
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.monitoring.trace_recorder import TraceRecorder, member_label
 from raycons.simulation.environment.network import EndpointId, Network
-from raycons.simulation.processes.member_process import Process
+from raycons.simulation.processes.member_process import MemberProcess
 from raycons.simulation.processes.members import VirtualMember
 from raycons.simulation.world import World
 
-WATCHED = (
-    "start", "crash", "pause", "resume", "send", "event", "_receive", "_lose", "_end_turn",
+TRACED_METHODS = (
+    "start", "crash", "pause", "resume", "send", "event", "_receive", "_on_peer_lost", "_end_turn",
 )  # fmt: skip
 
 
-class Onlooker:
+class GroupTracer:
     """Records these processes, which must not have started yet, and all that join later."""
 
-    def __init__(self, world: World, network: Network, processes: Iterable[Process]) -> None:
+    def __init__(self, world: World, network: Network, processes: Iterable[MemberProcess]) -> None:
         self._world = world
         self._network = network
-        self._watched: dict[EndpointId, _Watched] = {}
+        self._watched: dict[EndpointId, _ProcessTracer] = {}
         for process in processes:
-            self._watch(process)
-        _put_before(network, "add", self._added)
-        _put_before(network, "block", self._links_changed)
-        _put_before(network, "unblock", self._links_changed)
+            self._trace(process)
+        _wrap_method(network, "add", self._on_endpoint_added)
+        _wrap_method(network, "block", self._links_changed)
+        _wrap_method(network, "unblock", self._links_changed)
 
     def histories(self) -> list[list[Event]]:
         """What each process did, in order.
@@ -42,19 +42,19 @@ class Onlooker:
         Messages in flight are received at time infinity, to distinguish them from lost ones.
         """
         late = []
-        for (source, target), message in self._network.under_way():
+        for (source, target), message in self._network.in_flight():
             if source in self._watched and target in self._watched:
                 late.append(TraceRecorder(target, lambda: float("inf")))
                 late[-1].received(source, message)
         witnesses = [watched.witness for watched in self._watched.values()]
         return [witness.take() for witness in witnesses + late]
 
-    def _watch(self, process: Process) -> None:
-        self._watched[process.address] = _Watched(process, lambda: self._world.now)
+    def _trace(self, process: MemberProcess) -> None:
+        self._watched[process.address] = _ProcessTracer(process, lambda: self._world.now)
 
-    def _added(self, add: Callable[[Any], None], endpoint: Any) -> None:
-        if isinstance(endpoint, Process):
-            self._watch(endpoint)
+    def _on_endpoint_added(self, add: Callable[[Any], None], endpoint: Any) -> None:
+        if isinstance(endpoint, MemberProcess):
+            self._trace(endpoint)
         add(endpoint)
 
     def _links_changed(self, change: Callable[..., None], *arguments: Any) -> None:
@@ -62,26 +62,26 @@ class Onlooker:
         present = [id for id, watched in self._watched.items() if not watched.process.destroyed]
         for id in present:
             apart = [other for other in present if self._network.is_blocked(id, other)]
-            self._watched[id].separated(apart if 2 * len(apart) >= len(present) else [])
+            self._watched[id].on_partitioned(apart if 2 * len(apart) >= len(present) else [])
 
 
-class _Watched:
+class _ProcessTracer:
     """Wraps the methods of a process: each method here receives the original of the same name."""
 
-    def __init__(self, process: Process, clock: Callable[[], float]) -> None:
+    def __init__(self, process: MemberProcess, clock: Callable[[], float]) -> None:
         self.process = process
         self.witness = TraceRecorder(process.address, clock)
         self._cut_off = ""  # from whom, in words, while it is disconnected from most members
         self._silence = ""  # why it is silent though it runs
-        for name in WATCHED:
-            _put_before(process, name, getattr(self, name))
+        for name in TRACED_METHODS:
+            _wrap_method(process, name, getattr(self, name))
 
     def start(self, start: Callable[[], None]) -> None:
         """The process starts or restarts."""
         process = self.process
         if process.incarnation:
             self.witness.note(Kind.RESTARTED)
-        self._fall_silent(self._cut_off)
+        self._record_outage(self._cut_off)
         start()
         if process.engine is not None:
             status = process.engine.status(process.now)
@@ -97,23 +97,23 @@ class _Watched:
     def pause(self, pause: Callable[[], None]) -> None:
         """Pause the process."""
         if self.process.running:
-            self._fall_silent("stands still")
+            self._record_outage("stands still")
         pause()
 
     def resume(self, resume: Callable[[], None]) -> None:
         """Resume the process."""
         if self.process.running:
-            self._fall_silent(self._cut_off)
+            self._record_outage(self._cut_off)
         resume()
 
-    def separated(self, others: Iterable[EndpointId]) -> None:
+    def on_partitioned(self, others: Iterable[EndpointId]) -> None:
         """Record the members that it cannot reach; `others` is empty unless these are most."""
         names = ", ".join(map(member_label, others))
         self._cut_off = f"cut off from {names}" if names else ""
         if self.process.running and not self.process.paused:
-            self._fall_silent(self._cut_off)
+            self._record_outage(self._cut_off)
 
-    def _fall_silent(self, why: str) -> None:
+    def _record_outage(self, why: str) -> None:
         if why != self._silence:
             self._silence = why
             self.witness.note(Kind.CUT if why else Kind.HEALED, why or "is back")
@@ -129,7 +129,7 @@ class _Watched:
         self.witness.received(self._address(sender), message)
         receive(sender, message, now)
 
-    def _lose(self, lose: Callable[..., None], peer: ReplicaId, now: float) -> None:
+    def _on_peer_lost(self, lose: Callable[..., None], peer: ReplicaId, now: float) -> None:
         self.witness.lost(peer)
         lose(peer, now)
 
@@ -148,5 +148,5 @@ class _Watched:
             self.witness.committed(self.process.replica.commit)
 
 
-def _put_before(owner: Any, name: str, watcher: Callable[..., None]) -> None:
+def _wrap_method(owner: Any, name: str, watcher: Callable[..., None]) -> None:
     setattr(owner, name, partial(watcher, getattr(owner, name)))

@@ -20,8 +20,8 @@ from typing import Any
 Action = Callable[[Any], None]
 
 # More events than this in one virtual second mean an endless loop of messages.
-EVENTS_PER_SECOND_BOUND = 200_000
-STORY_LENGTH = 400
+MAX_EVENTS_PER_SECOND = 200_000
+EVENT_LOG_LENGTH = 400
 DETAIL_LENGTH = 180  # characters shown of one detail; payloads are longer
 
 
@@ -51,7 +51,7 @@ class World:
         self.trace = 0  # a checksum over the times and order of events: equal for equal runs
         self._scheduled = 0
         self._heap: list[tuple[float, int, Action, Any]] = []
-        self._story: deque[tuple[float, int, str, tuple[Any, ...]]] = deque(maxlen=STORY_LENGTH)
+        self._story: deque[tuple[float, int, str, tuple[Any, ...]]] = deque(maxlen=EVENT_LOG_LENGTH)
 
     def random(self, purpose: str) -> Random:
         """Create the generator for `purpose`, which depends only on that and the seed.
@@ -74,21 +74,21 @@ class World:
         self._scheduled += 1
         heappush(self._heap, (self.now + delay_s, self._scheduled, action, argument))
 
-    def due(self, action: Action) -> list[Any]:
+    def scheduled_arguments(self, action: Action) -> list[Any]:
         """The arguments of all scheduled calls of `action`."""
         return [argument for _, _, each, argument in self._heap if each == action]
 
     def run(self, until: float, finished: Callable[[], bool] | None = None) -> None:
         """Run events up to virtual second `until`, or until `finished()` returns True.
 
-        Raises Violation, see `judging`.
+        Raises Violation, see `catch_violations`.
         """
-        with self.judging():
+        with self.catch_violations():
             while self.now < until and (finished is None or not finished()):
                 self._run_slice(min(until, self.now + 1.0 if finished is None else self.now + 0.05))
 
     @contextmanager
-    def judging(self) -> Iterator[None]:
+    def catch_violations(self) -> Iterator[None]:
         """A context for every call of simulated code.
 
         Raises Violation, with step and time, if an invariant is violated. Any other exception from
@@ -97,15 +97,15 @@ class World:
         try:
             yield
         except Violation as violation:
-            raise self.dated(violation) from None
+            raise self.timestamp(violation) from None
         except Exception as error:
-            raise self.dated(Violation("no-exception", _describe(error))) from error
+            raise self.timestamp(Violation("no-exception", _describe(error))) from error
 
     def _run_slice(self, until: float) -> None:
         heap, trace = self._heap, self.trace
         first = self.step + 1
         try:
-            for step in range(first, first + EVENTS_PER_SECOND_BOUND + 1):
+            for step in range(first, first + MAX_EVENTS_PER_SECOND + 1):
                 if not heap or heap[0][0] > until:
                     break
                 time, sequence, action, argument = heappop(heap)
@@ -115,32 +115,32 @@ class World:
                 self.step = step
                 action(argument)
             else:
-                raise Violation("no-livelock", f"{EVENTS_PER_SECOND_BOUND} events in a second")
+                raise Violation("no-livelock", f"{MAX_EVENTS_PER_SECOND} events in a second")
         finally:
             self.trace = trace
         self.now = until
 
-    def dated(self, violation: Violation) -> Violation:
+    def timestamp(self, violation: Violation) -> Violation:
         """Set the violation's step and time to the current ones."""
         violation.step, violation.time = self.step, self.now
         return violation
 
-    def tell(self, kind: str, *details: Any) -> None:
+    def log_event(self, kind: str, *details: Any) -> None:
         """Record an event for the story of a failed run; it is formatted only if needed."""
         self._story.append((self.now, self.step, kind, details))
 
-    def story(self) -> list[str]:
+    def event_log(self) -> list[str]:
         """The last recorded events, one per line."""
         return [
-            f"{time:10.6f}  #{step:<7} {kind:<10} {' '.join(map(_shortened, details))}"
+            f"{time:10.6f}  #{step:<7} {kind:<10} {' '.join(map(_shorten, details))}"
             for time, step, kind, details in self._story
         ]
 
 
-def _shortened(detail: Any) -> str:
+def _shorten(detail: Any) -> str:
     """The detail as text, without the bulk of a large payload.
 
-    >>> _shortened("to 3")
+    >>> _shorten("to 3")
     'to 3'
     """
     text = str(detail)

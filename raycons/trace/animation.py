@@ -10,29 +10,29 @@ from raycons.charts.events import Event, Kind
 from raycons.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import timeline
 from raycons.trace.spans import outages, spans
-from raycons.trace.text import TOLD, sentence
-from raycons.trace.time_scale import Pace, pace
+from raycons.trace.text import DESCRIBED_KINDS, describe_event
+from raycons.trace.time_scale import TimeScale, make_time_scale
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
 FLIGHT_S = 0.5  # how long a typical message is visible in an eventful time
 SHORTEST_S, LONGEST_S = 10.0, 60.0  # the limits for the duration of the animation
-MOST_MESSAGES = 3000  # more would slow down the page; the rest is omitted from quiet times
+MAX_MESSAGES = 3000  # more would slow down the page; the rest is omitted from quiet times
 
 
-def scene(trace: Trace) -> dict[str, Any]:
+def animation_data(trace: Trace) -> dict[str, Any]:
     """The data for `player.js`: times are places on the timeline, and members are numbers."""
-    pacing = pace(trace.events, trace.begin_s, trace.end_s)
+    scale = make_time_scale(trace.events, trace.begin_s, trace.end_s)
     numbers = {name: number for number, name in enumerate(trace.members)}
 
     def place(at_s: float) -> float:
-        return round(pacing.place(at_s), 6)
+        return round(scale.position(at_s), 6)
 
-    flights = _flights(trace, pacing)
-    first, *rest = pacing.stretches
+    flights = _messages_in_flight(trace, scale)
+    first, *rest = scale.stretches
     return {
-        "seconds": _seconds(flights, pacing),
+        "seconds": _duration_s(flights, scale),
         "rows": timeline.rows_height(trace),
         "members": trace.members,
         "knots": [[first.begin, first.begin_s], *([s.end, s.end_s] for s in (first, *rest))],
@@ -53,43 +53,43 @@ def scene(trace: Trace) -> dict[str, Any]:
             [place(e.at_s), place(end_s), numbers[e.actor], numbers[e.peer], e.text, fate]
             for e, end_s, fate in flights
         ],
-        "log": [[place(at_s), words] for at_s, words in _log(trace, pacing)],
+        "log": [[place(at_s), words] for at_s, words in _log(trace, scale)],
     }
 
 
-def _log(trace: Trace, pacing: Pace) -> Iterator[tuple[float, str]]:
+def _log(trace: Trace, scale: TimeScale) -> Iterator[tuple[float, str]]:
     """The events as text, with the messages of eventful times.
 
     A message to several members is one line, and so one step of the animation.
     """
     ways: dict[tuple[float, str, str], list[str]] = {}
     for event in trace.events:
-        if event.kind is Kind.SENT and _counts(event, pacing):
+        if event.kind is Kind.SENT and _is_logged(event, scale):
             ways.setdefault((event.at_s, event.actor, event.text), []).append(event.peer)
     for event in trace.events:
-        if event.kind in TOLD or event.kind in (Kind.ROLE, Kind.NOTE):
-            yield event.at_s, sentence(event)
+        if event.kind in DESCRIBED_KINDS or event.kind in (Kind.ROLE, Kind.NOTE):
+            yield event.at_s, describe_event(event)
         elif event.kind is Kind.SENT:
             peers = dict.fromkeys(ways.pop((event.at_s, event.actor, event.text), ()))
             if peers:
                 yield event.at_s, f"{event.actor} to {', '.join(peers)}: {event.text}"
 
 
-def _counts(event: Event, pacing: Pace) -> bool:
-    return pacing.is_slow(event.at_s) and not event.text.startswith(HEARTBEAT)
+def _is_logged(event: Event, scale: TimeScale) -> bool:
+    return scale.is_slow(event.at_s) and not event.text.startswith(HEARTBEAT)
 
 
 _Flight = tuple[Event, float, str]  # the sent message, its end, and its kind
 
 
-def _flights(trace: Trace, pacing: Pace) -> list[_Flight]:
+def _messages_in_flight(trace: Trace, scale: TimeScale) -> list[_Flight]:
     """All messages; the kind is `beat` for a heartbeat, and `lost` for one that did not arrive."""
     arrived = {e.message: e.at_s for e in trace.events if e.kind is Kind.RECEIVED}
     sent = [event for event in trace.events if event.kind is Kind.SENT]
-    if len(sent) > MOST_MESSAGES:
-        calm = [event for event in sent if not pacing.is_slow(event.at_s)]
-        kept = {event.message for event in calm[:: 1 + len(sent) // MOST_MESSAGES]}
-        sent = [e for e in sent if e.message in kept or pacing.is_slow(e.at_s)][:MOST_MESSAGES]
+    if len(sent) > MAX_MESSAGES:
+        calm = [event for event in sent if not scale.is_slow(event.at_s)]
+        kept = {event.message for event in calm[:: 1 + len(sent) // MAX_MESSAGES]}
+        sent = [e for e in sent if e.message in kept or scale.is_slow(e.at_s)][:MAX_MESSAGES]
     usual_s = median([arrived[e.message] - e.at_s for e in sent if e.message in arrived] or [0.001])
     flights = []
     for event in sent:
@@ -102,12 +102,12 @@ def _flights(trace: Trace, pacing: Pace) -> list[_Flight]:
     return flights
 
 
-def _seconds(flights: list[_Flight], pacing: Pace) -> float:
+def _duration_s(flights: list[_Flight], scale: TimeScale) -> float:
     """The duration of the animation at normal speed."""
     seen = [
-        pacing.place(end_s) - pacing.place(sent.at_s)
+        scale.position(end_s) - scale.position(sent.at_s)
         for sent, end_s, fate in flights
-        if not fate and pacing.is_slow(sent.at_s)
+        if not fate and scale.is_slow(sent.at_s)
     ]
     usual = median(seen) if seen else 0.0
     return round(min(LONGEST_S, max(SHORTEST_S, FLIGHT_S / usual if usual > 0 else 0.0)), 1)

@@ -18,22 +18,24 @@ if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
 ROLES, MESSAGES = 1, 2  # the threads of each member
-MARKED = frozenset((Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN, Kind.NOTE))
+INSTANT_KINDS = frozenset(
+    (Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN, Kind.NOTE)
+)
 
 
 def trace_json(trace: Trace) -> str:
     """The content of the file."""
     pids = {name: number for number, name in enumerate(trace.members, 1)}
     events = [
-        *_names(pids),
+        *_name_metadata(pids),
         *_roles(trace, pids),
-        *(each for event in trace.events for each in _happening(event, pids[event.actor])),
+        *(each for event in trace.events for each in _trace_events(event, pids[event.actor])),
         *_flows(trace.events, pids),
     ]
     return msgspec.json.encode({"displayTimeUnit": "ms", "traceEvents": events}).decode()
 
 
-def _names(pids: dict[str, int]) -> Iterator[dict[str, Any]]:
+def _name_metadata(pids: dict[str, int]) -> Iterator[dict[str, Any]]:
     for name, pid in pids.items():
         yield {"ph": "M", "name": "process_name", "pid": pid, "args": {"name": name}}
         for tid, thread in ((ROLES, "role"), (MESSAGES, "messages")):
@@ -55,7 +57,7 @@ def _roles(trace: Trace, pids: dict[str, int]) -> Iterator[dict[str, Any]]:
         yield {**common, "ph": "e", "ts": _us(outage.end_s)}
 
 
-def _happening(event: Event, pid: int) -> Iterator[dict[str, Any]]:
+def _trace_events(event: Event, pid: int) -> Iterator[dict[str, Any]]:
     common = {"pid": pid, "ts": _us(event.at_s)}
     if event.kind in (Kind.SENT, Kind.RECEIVED):
         way = "to" if event.kind is Kind.SENT else "from"
@@ -63,7 +65,7 @@ def _happening(event: Event, pid: int) -> Iterator[dict[str, Any]]:
         yield {**common, **named, "ph": "X", "tid": MESSAGES, "dur": 1}
     elif event.kind is Kind.COMMITTED:
         yield {**common, "ph": "C", "name": "committed", "args": {"index": event.index}}
-    elif event.kind in MARKED:
+    elif event.kind in INSTANT_KINDS:
         yield {**common, "ph": "i", "name": event.words, "cat": "fault", "tid": ROLES, "s": "p"}
 
 

@@ -14,9 +14,9 @@ import msgspec
 
 from raycons.charts.events import Kind
 from raycons.trace import timeline
-from raycons.trace.animation import scene
+from raycons.trace.animation import animation_data
 from raycons.trace.assets import SCRIPT, STYLE
-from raycons.trace.text import chart_words, summary
+from raycons.trace.text import chart_alt_text, summary
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 def html(trace: Trace) -> str:
     """The trace as a part of a page."""
-    shown = scene(trace)
+    shown = animation_data(trace)
     told = escape(msgspec.json.encode(shown).decode(), quote=False).replace("'", "&#39;")
     chart = trace.chart()
     flying, sent = len(shown["messages"]), sum(event.kind is Kind.SENT for event in trace.events)
@@ -34,10 +34,10 @@ def html(trace: Trace) -> str:
         f'<div class="raycons-trace" data-lm-suppress-shortcuts="true" data-scene=\'{told}\'>'
         f"<style>{STYLE}</style><p>{escape(summary(trace))}{thinned}</p>"
         f'<img class="timeline" width="100%" height="{timeline.height(trace)}"'
-        f' src="{_data(timeline.svg(trace))}" alt="{escape(timeline.words(trace))}">'
+        f' src="{_data_uri(timeline.svg(trace))}" alt="{escape(timeline.alt_text(trace))}">'
         f'<details open><summary>Messages</summary><div class="scroll"><img class="messages"'
-        f' src="{_data(chart.svg())}" alt="{escape(chart_words(chart.events))}"></div></details>'
-        f"<script>{SCRIPT}</script></div>"
+        f' src="{_data_uri(chart.svg())}" alt="{escape(chart_alt_text(chart.events))}">'
+        f"</div></details><script>{SCRIPT}</script></div>"
     )
 
 
@@ -51,5 +51,5 @@ def document(trace: Trace) -> str:
     )
 
 
-def _data(svg: str) -> str:
+def _data_uri(svg: str) -> str:
     return f"data:image/svg+xml;base64,{base64.b64encode(svg.encode()).decode()}"

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 
 from raycons.charts.events import Event, Kind, ordered
 
-CLOCKS_S = 0.05  # the assumed maximum difference of clocks
-_Way = tuple[str, str, str]  # sender, receiver, text
-GONE = {Kind.CRASHED: True, Kind.CUT: True, Kind.RESTARTED: False, Kind.HEALED: False}
+MAX_CLOCK_SKEW_S = 0.05  # the assumed maximum difference of clocks
+_MessageKey = tuple[str, str, str]  # sender, receiver, text
+IS_DOWN_AFTER = {Kind.CRASHED: True, Kind.CUT: True, Kind.RESTARTED: False, Kind.HEALED: False}
 
 
-def told_by(histories: Iterable[Sequence[Event]], *, complete: bool) -> list[Event]:
+def merge_histories(histories: Iterable[Sequence[Event]], *, complete: bool) -> list[Event]:
     """Merge the histories of all members, and give each message a name.
 
     Args:
@@ -28,13 +28,13 @@ def told_by(histories: Iterable[Sequence[Event]], *, complete: bool) -> list[Eve
             disconnected or dead.
     """
     lines = [list(history) for history in histories]
-    _name(lines, complete=complete)
+    _assign_message_ids(lines, complete=complete)
     if not complete:
         lines = _without_unknown(lines)
     return ordered(lines)
 
 
-def whole_messages(part: Sequence[Event], events: Iterable[Event]) -> list[Event]:
+def drop_partial_messages(part: Sequence[Event], events: Iterable[Event]) -> list[Event]:
     """Remove the messages that only begin or only end in `part`: they would look lost."""
     arrived = {event.message for event in events if event.kind is Kind.RECEIVED}
     sent = {event.message for event in part if event.kind is Kind.SENT}
@@ -43,10 +43,10 @@ def whole_messages(part: Sequence[Event], events: Iterable[Event]) -> list[Event
     return [event for event in part if not event.message or event.message not in cut]
 
 
-def _name(lines: list[list[Event]], *, complete: bool) -> None:
-    waiting: dict[_Way, list[tuple[float, str]]] = {}
-    arrived: dict[_Way, str] = {}
-    ahead_s = 0.0 if complete else CLOCKS_S
+def _assign_message_ids(lines: list[list[Event]], *, complete: bool) -> None:
+    waiting: dict[_MessageKey, list[tuple[float, str]]] = {}
+    arrived: dict[_MessageKey, str] = {}
+    ahead_s = 0.0 if complete else MAX_CLOCK_SKEW_S
     count = 0
     for line in lines:
         for place, event in enumerate(line):
@@ -75,7 +75,7 @@ def _name(lines: list[list[Event]], *, complete: bool) -> None:
 
 def _without_unknown(lines: list[list[Event]]) -> list[list[Event]]:
     received = {event.message for line in lines for event in line if event.kind is Kind.RECEIVED}
-    gone = {line[0].actor: _times_gone(line) for line in lines if line}
+    gone = {line[0].actor: _down_intervals(line) for line in lines if line}
 
     def known(event: Event) -> bool:
         if event.kind is not Kind.SENT or event.message in received:
@@ -86,15 +86,15 @@ def _without_unknown(lines: list[list[Event]]) -> list[list[Event]]:
     return [[event for event in line if known(event)] for line in lines]
 
 
-def _times_gone(line: Sequence[Event]) -> list[tuple[float, float]]:
+def _down_intervals(line: Sequence[Event]) -> list[tuple[float, float]]:
     """The times in which a member was dead or disconnected."""
     times: list[tuple[float, float]] = []
     since: float | None = None
     for event in line:
-        if event.kind in GONE:
-            if GONE[event.kind] and since is None:
+        if event.kind in IS_DOWN_AFTER:
+            if IS_DOWN_AFTER[event.kind] and since is None:
                 since = event.at_s
-            elif not GONE[event.kind] and since is not None:
+            elif not IS_DOWN_AFTER[event.kind] and since is not None:
                 times.append((since, event.at_s))
                 since = None
     return times if since is None else [*times, (since, float("inf"))]

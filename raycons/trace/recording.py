@@ -17,7 +17,7 @@ from raycons.charts.events import Event, Kind
 from raycons.client.background import background
 from raycons.member.clock import time_of_day
 from raycons.member.monitoring.trace_recorder import member_label
-from raycons.trace.pairing import told_by
+from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from raycons.member.spec import TraceEvents
     from raycons.transport.contract import PeerId
 
-LOOK_S = 0.2  # between two requests
-ANSWER_S = 2.0
-MESSAGES_A_LOOK = 200  # the most messages in one answer; a busy member has thousands
+POLL_INTERVAL_S = 0.2  # between two requests
+ANSWER_TIMEOUT_S = 2.0
+MAX_MESSAGES_PER_POLL = 200  # the most messages in one answer; a busy member has thousands
 
 
 def record(cluster: Cluster | AsyncCluster, *, messages: int = 20_000) -> Recording:
@@ -48,7 +48,7 @@ def record(cluster: Cluster | AsyncCluster, *, messages: int = 20_000) -> Record
     return Recording(cluster.name, cluster.uuid, messages)
 
 
-class Process:
+class ProcessEvents:
     """The events of one process of a member."""
 
     def __init__(self, began_s: float) -> None:
@@ -64,9 +64,9 @@ class Recording(Trace):
         self._name, self._uuid = name, uuid
         self._messages_left = messages
         self._members: dict[PeerId, Any] = {}  # the actors
-        self._processes: dict[PeerId, list[Process]] = {}
+        self._processes: dict[PeerId, list[ProcessEvents]] = {}
         self._silent: set[PeerId] = set()
-        background().run(self._look())
+        background().run(self._poll())
         self._began_s = time_of_day()
         self._task: asyncio.Task[None] | None = background().run(self._begin())
 
@@ -76,8 +76,8 @@ class Recording(Trace):
             background().run(self._end(self._task))
             self._task = None
             histories = assemble(self._processes, self._silent)
-            since = [[_since(e, self._began_s) for e in history] for history in histories]
-            self.events = told_by(since, complete=False)
+            since = [[_relative_to(e, self._began_s) for e in history] for history in histories]
+            self.events = merge_histories(since, complete=False)
             self.end_s = time_of_day() - self._began_s
         return self
 
@@ -95,19 +95,19 @@ class Recording(Trace):
     # --- on the background loop -------------------------------------------------------------------
 
     async def _begin(self) -> asyncio.Task[None]:
-        return asyncio.create_task(self._follow())
+        return asyncio.create_task(self._poll_forever())
 
     async def _end(self, task: asyncio.Task[None]) -> None:
         task.cancel()
         await asyncio.wait([task])
-        await self._look()
+        await self._poll()
 
-    async def _follow(self) -> None:
+    async def _poll_forever(self) -> None:
         while True:
-            await asyncio.sleep(LOOK_S)
-            await self._look()
+            await asyncio.sleep(POLL_INTERVAL_S)
+            await self._poll()
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         """Ask all current members."""
         from raycons.cluster.naming import running_members
         from raycons.member.runtime.rediscovery import find_members
@@ -116,14 +116,16 @@ class Recording(Trace):
         unknown = [id for id in ids if id not in self._members]
         found = await find_members(self._name, self._uuid, unknown)
         self._members.update((id, each.handle) for id, each in found.items())
-        await asyncio.gather(*(self._ask(id, member) for id, member in self._members.items()))
+        await asyncio.gather(
+            *(self._poll_member(id, member) for id, member in self._members.items())
+        )
 
-    async def _ask(self, id: PeerId, member: Any) -> None:
+    async def _poll_member(self, id: PeerId, member: Any) -> None:
         import ray
 
-        most = min(MESSAGES_A_LOOK, self._messages_left)
+        most = min(MAX_MESSAGES_PER_POLL, self._messages_left)
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 told: TraceEvents = await member.witness.remote(most, id not in self._processes)
         except (TimeoutError, ray.exceptions.RayError):
             self._silent.add(id)  # it may be restarting; its next answer shows whether it did
@@ -131,17 +133,19 @@ class Recording(Trace):
         self._silent.discard(id)
         processes = self._processes.setdefault(id, [])
         if not processes or processes[-1].began_s != told.began_s:
-            processes.append(Process(told.began_s))
+            processes.append(ProcessEvents(told.began_s))
         processes[-1].events += told.events
         said = sum(event.kind in (Kind.SENT, Kind.RECEIVED) for event in told.events)
         self._messages_left = max(0, self._messages_left - said)
 
 
-def _since(event: Event, began_s: float) -> Event:
+def _relative_to(event: Event, began_s: float) -> Event:
     return replace(event, at_s=max(0.0, event.at_s - began_s))
 
 
-def assemble(processes: dict[PeerId, list[Process]], silent: set[PeerId]) -> list[list[Event]]:
+def assemble(
+    processes: dict[PeerId, list[ProcessEvents]], silent: set[PeerId]
+) -> list[list[Event]]:
     """One history for each member, with a crash event between its processes.
 
     Args:

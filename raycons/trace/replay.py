@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from raycons.charts.events import Event, Kind
-from raycons.trace.pairing import told_by
+from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
@@ -14,26 +14,26 @@ if TYPE_CHECKING:
 SHOWN_S = 2.0  # a longer trace with many faults would be unreadable
 
 
-def last_moments(
+def trace_end_of_seed(
     protocol: str, seed: int, seconds: float, scenario: Scenario | None = None
 ) -> Trace:
     """A trace of the last two virtual seconds of a seed, which may end with a broken invariant.
 
     Args:
-        protocol: one of `raycons.simulation.protocols.GROUPS`.
+        protocol: one of `raycons.simulation.protocols.GROUP_PROTOCOLS`.
         seed: the seed, as in `raycons simulate --seed`.
         seconds: the virtual seconds with faults.
         scenario: replaces the seed's own scenario.
     """
-    from raycons.simulation.protocols import GroupLife, simulated
-    from raycons.simulation.tracing import Onlooker
+    from raycons.simulation.protocols import GroupRun, simulator_for
+    from raycons.simulation.tracing import GroupTracer
 
-    draw, begin, _ = simulated(protocol)
+    draw, begin, _ = simulator_for(protocol)
     life = begin(seed, scenario or draw(seed))
-    assert isinstance(life, GroupLife), f"{protocol} has no members to draw"
-    onlooker = Onlooker(life.world, life.network, life.members.values())
+    assert isinstance(life, GroupRun), f"{protocol} has no members to draw"
+    tracer = GroupTracer(life.world, life.network, life.members.values())
     outcome = life.execute(seconds)
-    events = told_by(onlooker.histories(), complete=True)
+    events = merge_histories(tracer.histories(), complete=True)
     trace = Trace(events, begin_s=0.0, end_s=outcome.time_s)
     shown = trace[max(0.0, outcome.time_s - SHOWN_S) :]
     broken = outcome.violation

@@ -23,7 +23,10 @@ def log(events: Iterable[Event]) -> str:
     """The content of the file."""
     lines = [PARSER, ""]
     for event, clock in clocks(events):
-        lines += [f"{event.actor} {msgspec.json.encode(clock).decode()}", printable(_words(event))]
+        lines += [
+            f"{event.actor} {msgspec.json.encode(clock).decode()}",
+            printable(_describe(event)),
+        ]
     return "\n".join(lines) + "\n"
 
 
@@ -48,7 +51,7 @@ def clocks(events: Iterable[Event]) -> Iterator[tuple[Event, Clock]]:
         yield event, clock
 
 
-def _words(event: Event) -> str:
+def _describe(event: Event) -> str:
     if event.kind is Kind.SENT:
         return f"to {event.peer}: {event.text}"
     if event.kind is Kind.RECEIVED:

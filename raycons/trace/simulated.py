@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from raycons.config import RaftSettings
 from raycons.consensus.quorum import ReplicaId
 from raycons.errors import BadArgument
-from raycons.trace.pairing import told_by
+from raycons.trace.pairing import merge_histories
 from raycons.trace.trace import Trace
 
 if TYPE_CHECKING:
-    from raycons.simulation.scripted_cluster import Stage
+    from raycons.simulation.scripted_cluster import ScriptedCluster
 
 PROTOCOLS = ("raft", "multipaxos")
-MOST_REPLICAS = 9
+MAX_REPLICAS = 9
 AFTER_S = 0.5  # the time after the last step
 ACTIONS = {
     "crash": "a member",
@@ -66,26 +66,26 @@ def simulate(
     """
     if protocol not in PROTOCOLS:
         raise BadArgument(f"protocol={protocol!r}: expected one of {', '.join(PROTOCOLS)}")
-    if not 1 <= replicas <= MOST_REPLICAS:
-        raise BadArgument(f"replicas={replicas!r}: expected from 1 to {MOST_REPLICAS}")
-    steps = sorted((_step(each) for each in script), key=lambda step: step.at_s)
+    if not 1 <= replicas <= MAX_REPLICAS:
+        raise BadArgument(f"replicas={replicas!r}: expected from 1 to {MAX_REPLICAS}")
+    steps = sorted((_parse_step(each) for each in script), key=lambda step: step.at_s)
     end_s = seconds if seconds is not None else max((s.at_s for s in steps), default=0.5) + AFTER_S
     if not 0 < end_s <= 60:
         raise BadArgument(f"{end_s} seconds: expected more than 0, and at most 60")
 
-    from raycons.simulation.scripted_cluster import Stage
+    from raycons.simulation.scripted_cluster import ScriptedCluster
 
-    stage = Stage(seed, replicas, protocol, raft or RaftSettings())
+    stage = ScriptedCluster(seed, replicas, protocol, raft or RaftSettings())
     for step in steps:
         stage.world.run(min(step.at_s, end_s))
         if step.at_s <= end_s:
-            _carry_out(stage, step)
+            _run_step(stage, step)
     stage.world.run(end_s)
-    events = told_by(stage.histories(), complete=True)
+    events = merge_histories(stage.histories(), complete=True)
     return Trace(events, begin_s=0.0, end_s=end_s)[:]  # without messages in transit
 
 
-def _step(given: tuple[Any, ...]) -> _Step:
+def _parse_step(given: tuple[Any, ...]) -> _Step:
     match given:
         case (float() | int() as at_s, str(action), *who) if at_s >= 0 and action in ACTIONS:
             return _Step(float(at_s), action, tuple(who))
@@ -95,10 +95,10 @@ def _step(given: tuple[Any, ...]) -> _Step:
     )
 
 
-def _carry_out(stage: Stage, step: _Step) -> None:
+def _run_step(stage: ScriptedCluster, step: _Step) -> None:
     ids: list[ReplicaId] = []
     for who in step.who:
-        ids.append(_member(stage, step, who, besides=ids))
+        ids.append(_select_member(stage, step, who, besides=ids))
     if not ids and step.action not in ("restart", "resume", "heal"):
         raise BadArgument(f"step at {step.at_s} s: {step.action!r} needs {ACTIONS[step.action]}")
     match step.action:
@@ -113,7 +113,9 @@ def _carry_out(stage: Stage, step: _Step) -> None:
                 getattr(stage.members[id], step.action)()
 
 
-def _member(stage: Stage, step: _Step, who: Any, besides: Sequence[ReplicaId]) -> ReplicaId:
+def _select_member(
+    stage: ScriptedCluster, step: _Step, who: Any, besides: Sequence[ReplicaId]
+) -> ReplicaId:
     followers = [
         id
         for id, member in stage.members.items()

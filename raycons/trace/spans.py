@@ -12,7 +12,7 @@ from raycons.charts.events import Event, Kind
 DOWN = "down"
 
 
-class Span(NamedTuple):
+class RoleSpan(NamedTuple):
     """A time in which a member had one role in one term."""
 
     member: str
@@ -32,7 +32,7 @@ class Outage(NamedTuple):
     text: str
 
 
-def spans(events: Sequence[Event], members: Sequence[str], end_s: float) -> list[Span]:
+def spans(events: Sequence[Event], members: Sequence[str], end_s: float) -> list[RoleSpan]:
     """The roles of all members, member by member."""
     return [
         span
@@ -41,13 +41,13 @@ def spans(events: Sequence[Event], members: Sequence[str], end_s: float) -> list
     ]
 
 
-def _spans(events: Sequence[Event], end_s: float) -> list[Span]:
-    found: list[Span] = []
+def _spans(events: Sequence[Event], end_s: float) -> list[RoleSpan]:
+    found: list[RoleSpan] = []
     for event in events:
         if event.kind is Kind.CRASHED:
-            new = Span(event.actor, event.at_s, end_s, DOWN, "", event.text or "crashed")
+            new = RoleSpan(event.actor, event.at_s, end_s, DOWN, "", event.text or "crashed")
         elif event.kind is Kind.ROLE:
-            new = Span(event.actor, event.at_s, end_s, event.text, event.term, event.reason)
+            new = RoleSpan(event.actor, event.at_s, end_s, event.text, event.term, event.reason)
         else:
             continue
         if found and (found[-1].role, found[-1].term) == (new.role, new.term):

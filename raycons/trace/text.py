@@ -10,13 +10,13 @@ from raycons.charts.events import Event, Kind
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
-TOLD = frozenset((Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
+DESCRIBED_KINDS = frozenset((Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
 
 
-def sentence(event: Event) -> str:
+def describe_event(event: Event) -> str:
     """An event as text, without its time.
 
-    >>> sentence(Event(0.1, "m1", Kind.ROLE, "candidate", term="2", reason="leader silent"))
+    >>> describe_event(Event(0.1, "m1", Kind.ROLE, "candidate", term="2", reason="leader silent"))
     'm1: candidate, term 2 (leader silent)'
     """
     if event.kind is Kind.SENT:
@@ -27,18 +27,19 @@ def sentence(event: Event) -> str:
     return f"{event.actor}: {event.words}{reason}"
 
 
-def story(trace: Trace) -> list[str]:
+def event_log(trace: Trace) -> list[str]:
     """A line for each fault and each leader, with its time."""
     return [
-        f"{event.at_s:.3f} s  {sentence(event)}"
+        f"{event.at_s:.3f} s  {describe_event(event)}"
         for event in trace.events
-        if event.kind in TOLD or (event.kind is Kind.ROLE and event.text in ("candidate", "leader"))
+        if event.kind in DESCRIBED_KINDS
+        or (event.kind is Kind.ROLE and event.text in ("candidate", "leader"))
     ]
 
 
 def summary(trace: Trace) -> str:
     """A summary in one or two sentences: members, duration and leaders."""
-    parts = [sentence(event) for event in trace.events if event.kind is Kind.CHOSEN]
+    parts = [describe_event(event) for event in trace.events if event.kind is Kind.CHOSEN]
     parts.append(f"{len(trace.members)} members, {trace.end_s - trace.begin_s:.3g} s")
     led = [f"{one.leader} in term {one.term}" for one in trace.elections if one.leader]
     split = sum(one.is_split for one in trace.elections)
@@ -49,7 +50,7 @@ def summary(trace: Trace) -> str:
     return "; ".join(parts)
 
 
-def chart_words(events: Sequence[Event]) -> str:
+def chart_alt_text(events: Sequence[Event]) -> str:
     """The alternative text for the chart of messages."""
     sent = sum(event.kind is Kind.SENT for event in events)
     return f"A chart of {sent} messages between the members; print(trace.chart()) gives it as text"

@@ -15,12 +15,12 @@ from typing import NamedTuple
 from raycons.charts.events import Event, Kind
 
 EVENTFUL = frozenset((Kind.ROLE, Kind.CRASHED, Kind.RESTARTED, Kind.CUT, Kind.HEALED, Kind.CHOSEN))
-SHARE = 0.65  # the share of the width for eventful times
-BELONGS_S = 0.04  # events this close to each other are combined
+EVENTFUL_SHARE = 0.65  # the share of the width for eventful times
+MERGE_GAP_S = 0.04  # events this close to each other are combined
 MARGIN_S = 0.002  # before and after an eventful time
 
 
-class Stretch(NamedTuple):
+class ScaleSegment(NamedTuple):
     """A time with a constant scale."""
 
     begin_s: float
@@ -30,17 +30,17 @@ class Stretch(NamedTuple):
     slow: bool
 
 
-class Pace:
+class TimeScale:
     """Converts seconds to positions from 0 to 1."""
 
-    def __init__(self, stretches: Sequence[Stretch]) -> None:
+    def __init__(self, stretches: Sequence[ScaleSegment]) -> None:
         self.stretches = stretches
         self._begins = [stretch.begin_s for stretch in stretches]
 
-    def place(self, at_s: float) -> float:
+    def position(self, at_s: float) -> float:
         """The position of a time.
 
-        >>> pace([], begin_s=1.0, end_s=3.0).place(1.5)
+        >>> make_time_scale([], begin_s=1.0, end_s=3.0).position(1.5)
         0.25
         """
         one = self.stretches[max(0, bisect_right(self._begins, at_s) - 1)]
@@ -52,7 +52,7 @@ class Pace:
         return self.stretches[max(0, bisect_right(self._begins, at_s) - 1)].slow
 
 
-def pace(events: Sequence[Event], begin_s: float, end_s: float) -> Pace:
+def make_time_scale(events: Sequence[Event], begin_s: float, end_s: float) -> TimeScale:
     """The time scale for the events between two times.
 
     If there are no roles, as in single-decree Paxos, every message counts as an event.
@@ -63,29 +63,31 @@ def pace(events: Sequence[Event], begin_s: float, end_s: float) -> Pace:
         for event in events
         if not has_roles or (event.kind in EVENTFUL and event.at_s > begin_s)
     ]
-    moments = _moments(times_s, begin_s, end_s)
+    moments = _eventful_intervals(times_s, begin_s, end_s)
     slow_s = sum(end - begin for begin, end in moments)
     calm_s = end_s - begin_s - slow_s
     if not moments or slow_s > calm_s:
-        return Pace([Stretch(begin_s, end_s, 0.0, 1.0, slow=False)])
+        return TimeScale([ScaleSegment(begin_s, end_s, 0.0, 1.0, slow=False)])
     edges = [begin_s, *(edge for moment in moments for edge in moment), end_s]
-    stretches: list[Stretch] = []
+    stretches: list[ScaleSegment] = []
     place = 0.0
     for number, (begin, end) in enumerate(pairwise(edges)):
         slow = number % 2 == 1
-        room = SHARE / slow_s if slow else (1 - SHARE) / calm_s
+        room = EVENTFUL_SHARE / slow_s if slow else (1 - EVENTFUL_SHARE) / calm_s
         if end > begin:
             after = place + room * (end - begin)
-            stretches.append(Stretch(begin, end, place, after, slow))
+            stretches.append(ScaleSegment(begin, end, place, after, slow))
             place = after
-    return Pace(stretches)
+    return TimeScale(stretches)
 
 
-def _moments(times_s: Sequence[float], begin_s: float, end_s: float) -> list[tuple[float, float]]:
+def _eventful_intervals(
+    times_s: Sequence[float], begin_s: float, end_s: float
+) -> list[tuple[float, float]]:
     moments: list[tuple[float, float]] = []
     for at_s in sorted(times_s):
         begin, end = max(begin_s, at_s - MARGIN_S), min(end_s, at_s + MARGIN_S)
-        if moments and begin - moments[-1][1] < BELONGS_S:
+        if moments and begin - moments[-1][1] < MERGE_GAP_S:
             moments[-1] = moments[-1][0], end
         else:
             moments.append((begin, end))

@@ -14,20 +14,20 @@ from typing import TYPE_CHECKING
 
 from raycons.charts.events import Kind
 from raycons.trace.assets import STYLE
-from raycons.trace.spans import DOWN, Outage, Span, outages, spans
-from raycons.trace.text import sentence, story, summary
-from raycons.trace.time_scale import Pace, pace
+from raycons.trace.spans import DOWN, Outage, RoleSpan, outages, spans
+from raycons.trace.text import describe_event, event_log, summary
+from raycons.trace.time_scale import TimeScale, make_time_scale
 
 if TYPE_CHECKING:
     from raycons.trace.trace import Trace
 
 ROW, BAR, TOP = 42, 20, 8  # pixels: the heights of a member, its bar, and the top margin
-LETTER = 6.6  # the approximate width of a letter
+CHARACTER_WIDTH = 6.6  # the approximate width of a letter
 WIDTHS = {"narrow": 330.0, "wide": 700.0}  # the minimum widths of the two versions
-TICK_ROOM = 58.0  # pixels between two times on the axis
+TICK_SPACING = 58.0  # pixels between two times on the axis
 SILENT = "silent"  # disconnected or paused
 LEGEND = ("leader", "candidate", "follower", DOWN, SILENT)
-LEAST_BETWEEN = 0.002  # the minimum distance between two commits, as a share of the width
+MIN_COMMIT_GAP = 0.002  # the minimum distance between two commits, as a share of the width
 STRONG = frozenset(("leader", "candidate", "pre-candidate", DOWN))
 
 
@@ -41,14 +41,14 @@ def height(trace: Trace) -> int:
     return rows_height(trace) + 64
 
 
-def words(trace: Trace) -> str:
+def alt_text(trace: Trace) -> str:
     """The alternative text for the picture."""
-    return f"Roles and terms over time. {summary(trace)}. {'; '.join(story(trace)[:40])}"
+    return f"Roles and terms over time. {summary(trace)}. {'; '.join(event_log(trace)[:40])}"
 
 
 def svg(trace: Trace) -> str:
     """The picture, without external resources."""
-    pacing = pace(trace.events, trace.begin_s, trace.end_s)
+    scale = make_time_scale(trace.events, trace.begin_s, trace.end_s)
     bottom = TOP + ROW * len(trace.members)
     tops = {name: TOP + ROW * place for place, name in enumerate(trace.members)}
     roles = spans(trace.events, trace.members, trace.end_s)
@@ -56,17 +56,17 @@ def svg(trace: Trace) -> str:
     return "".join(
         [
             f'<svg xmlns="http://www.w3.org/2000/svg" class="raycons-timeline" role="img"'
-            f' width="100%" height="{height(trace)}" aria-label="{escape(words(trace))}">',
+            f' width="100%" height="{height(trace)}" aria-label="{escape(alt_text(trace))}">',
             f"<style>{STYLE}</style>",
-            *_stretched(pacing, rows_height(trace)),
+            *_eventful_bands(scale, rows_height(trace)),
             *(
                 f'<text class="name" x="1" y="{top + 12}">{escape(name)}</text>'
                 for name, top in tops.items()
             ),
-            *(_bar(span, tops[span.member] + 17, pacing) for span in roles),
-            *(_outage(outage, tops[outage.member] + 17, pacing) for outage in cuts),
-            *(_commits(trace, pacing, bottom) if roles else _letters(trace, pacing, tops)),
-            *(part for kind in WIDTHS for part in _times(pacing, bottom + 36, kind)),
+            *(_bar(span, tops[span.member] + 17, scale) for span in roles),
+            *(_outage(outage, tops[outage.member] + 17, scale) for outage in cuts),
+            *(_commits(trace, scale, bottom) if roles else _message_lines(trace, scale, tops)),
+            *(part for kind in WIDTHS for part in _time_axis(scale, bottom + 36, kind)),
             *_legend({*(span.role for span in roles), *([SILENT] if cuts else [])}, bottom + 62),
             "</svg>",
         ]
@@ -77,8 +77,8 @@ def _percent(place: float) -> str:
     return f"{100 * place:.3f}%"
 
 
-def _stretched(pacing: Pace, bottom: int) -> Iterator[str]:
-    for one in pacing.stretches:
+def _eventful_bands(scale: TimeScale, bottom: int) -> Iterator[str]:
+    for one in scale.stretches:
         if one.slow:
             yield (
                 f'<rect class="slow" x="{_percent(one.begin)}" y="0"'
@@ -87,36 +87,36 @@ def _stretched(pacing: Pace, bottom: int) -> Iterator[str]:
             )
 
 
-def _bar(span: Span, y: int, pacing: Pace) -> str:
-    begin, end = pacing.place(span.begin_s), pacing.place(span.end_s)
+def _bar(span: RoleSpan, y: int, scale: TimeScale) -> str:
+    begin, end = scale.position(span.begin_s), scale.position(span.end_s)
     hint = f"{span.member}: {_label(span)}, from {span.begin_s:.4f} to {span.end_s:.4f} s"
     hint += f" ({span.reason})" if span.reason else ""
     kind = span.role if span.role in STRONG else "follower"
     return (
         f'<g class="{kind}"><title>{escape(hint)}</title>'
         f'<rect x="{_percent(begin)}" y="{y}" width="{_percent(end - begin)}" height="{BAR}"/>'
-        f"{''.join(_written(span, begin, end, y + 14))}</g>"
+        f"{''.join(_fitting_label(span, begin, end, y + 14))}</g>"
     )
 
 
-def _label(span: Span) -> str:
+def _label(span: RoleSpan) -> str:
     return f"{span.role}, term {span.term}" if span.term else span.role
 
 
-def _written(span: Span, begin: float, end: float, y: int) -> Iterator[str]:
+def _fitting_label(span: RoleSpan, begin: float, end: float, y: int) -> Iterator[str]:
     """The longest label that fits."""
     fitting = {}
     for kind, width in WIDTHS.items():
         room = (end - begin) * width - 8
         choices = (_label(span), f"term {span.term}" if span.term else "", span.term)
-        fitting[kind] = next((each for each in choices if len(each) * LETTER <= room), "")
+        fitting[kind] = next((each for each in choices if len(each) * CHARACTER_WIDTH <= room), "")
     for kind, text in fitting.items():
         if text:
             yield f'<text class="{kind}" x="{_percent(begin)}" dx="4" y="{y}">{escape(text)}</text>'
 
 
-def _outage(outage: Outage, y: int, pacing: Pace) -> str:
-    begin, end = pacing.place(outage.begin_s), pacing.place(outage.end_s)
+def _outage(outage: Outage, y: int, scale: TimeScale) -> str:
+    begin, end = scale.position(outage.begin_s), scale.position(outage.end_s)
     hint = f"{outage.member}: {outage.text}, {outage.begin_s:.4f} to {outage.end_s:.4f} s"
     return (
         f'<rect class="cut" x="{_percent(begin)}" y="{y}" width="{_percent(end - begin)}"'
@@ -124,42 +124,42 @@ def _outage(outage: Outage, y: int, pacing: Pace) -> str:
     )
 
 
-def _commits(trace: Trace, pacing: Pace, y: int) -> Iterator[str]:
+def _commits(trace: Trace, scale: TimeScale, y: int) -> Iterator[str]:
     """A line for each advance of the commit index."""
     yield f'<text class="soft" x="1" y="{y + 10}">committed</text>'
     highest, taken = 0, -1.0
     for event in trace.events:
         if event.kind is Kind.COMMITTED and event.index > highest:
             highest = event.index
-            place = pacing.place(event.at_s)
-            if place - taken >= LEAST_BETWEEN:
+            place = scale.position(event.at_s)
+            if place - taken >= MIN_COMMIT_GAP:
                 x = _percent(place)
                 yield f'<line class="commit" x1="{x}" x2="{x}" y1="{y + 14}" y2="{y + 21}"/>'
                 taken = place
 
 
-def _letters(trace: Trace, pacing: Pace, tops: dict[str, int]) -> Iterator[str]:
+def _message_lines(trace: Trace, scale: TimeScale, tops: dict[str, int]) -> Iterator[str]:
     """A line for each sent or received message, for traces without roles."""
     for event in trace.events:
-        x, y = _percent(pacing.place(event.at_s)), tops[event.actor] + 17
+        x, y = _percent(scale.position(event.at_s)), tops[event.actor] + 17
         yield (
             f'<line class="letter" x1="{x}" x2="{x}" y1="{y}" y2="{y + BAR}">'
-            f"<title>{escape(sentence(event))}</title></line>"
+            f"<title>{escape(describe_event(event))}</title></line>"
         )
 
 
-def _times(pacing: Pace, y: int, kind: str) -> Iterator[str]:
+def _time_axis(scale: TimeScale, y: int, kind: str) -> Iterator[str]:
     """The axis, with as many round times as fit."""
     width = WIDTHS[kind]
-    taken = -TICK_ROOM
-    for one in pacing.stretches:
+    taken = -TICK_SPACING
+    for one in scale.stretches:
         second = (one.end - one.begin) * width / (one.end_s - one.begin_s)  # its width in pixels
-        step = _round_up(TICK_ROOM / second)
+        step = _round_up(TICK_SPACING / second)
         digits = max(0, -math.floor(math.log10(step)))
         for number in range(math.ceil(one.begin_s / step), math.floor(one.end_s / step) + 1):
             at_s = number * step
-            x = pacing.place(at_s) * width
-            if x - taken >= TICK_ROOM and x <= width - TICK_ROOM / 2:
+            x = scale.position(at_s) * width
+            if x - taken >= TICK_SPACING and x <= width - TICK_SPACING / 2:
                 taken = x
                 place = _percent(x / width)
                 yield (
@@ -185,6 +185,6 @@ def _legend(seen: Collection[str], y: int) -> Iterator[str]:
         if name in seen:
             yield f'<g class="{name}"><rect x="{x:.0f}" y="{y - 9}" width="10" height="10"/></g>'
             yield f'<text class="soft" x="{x + 14:.0f}" y="{y}">{name}</text>'
-            x += 26 + len(name) * LETTER * 0.92
+            x += 26 + len(name) * CHARACTER_WIDTH * 0.92
     yield f'<rect class="slow" x="1" y="{y + 8}" width="10" height="10"/>'
     yield f'<text class="soft" x="15" y="{y + 17}">time is stretched here</text>'

@@ -13,10 +13,10 @@ from raycons.charts.events import Event, Kind
 from raycons.errors import BadArgument
 from raycons.member.monitoring.message_text import HEARTBEAT
 from raycons.trace import chrome, elections, page, shiviz, timeline
-from raycons.trace.pairing import whole_messages
+from raycons.trace.pairing import drop_partial_messages
 from raycons.trace.spans import state_at
-from raycons.trace.text import story
-from raycons.trace.time_scale import pace
+from raycons.trace.text import event_log
+from raycons.trace.time_scale import make_time_scale
 
 FORMATS: dict[str, Callable[[Trace], str]] = {
     ".html": page.document,
@@ -24,7 +24,7 @@ FORMATS: dict[str, Callable[[Trace], str]] = {
     ".json": chrome.trace_json,
     ".log": lambda trace: shiviz.log(trace.events),
 }
-SHORTEST_S = 0.001  # the minimum duration, to avoid a division by zero
+MIN_DURATION_S = 0.001  # the minimum duration, to avoid a division by zero
 CHART_EVENTS = 400  # the maximum for a readable chart
 
 
@@ -60,7 +60,7 @@ class Trace:
         self.events: list[Event] = list(events)
         self.begin_s = begin_s or 0.0
         last_s = max((event.at_s for event in events), default=0.0)
-        self.end_s = max(self.begin_s + SHORTEST_S, last_s if end_s is None else end_s)
+        self.end_s = max(self.begin_s + MIN_DURATION_S, last_s if end_s is None else end_s)
 
     @property
     def members(self) -> list[str]:
@@ -82,7 +82,7 @@ class Trace:
                 " as in trace[1.0:1.2]"
             )
         part = [event for event in self.events if begin_s <= event.at_s <= end_s]
-        events = [*state_at(self.events, begin_s), *whole_messages(part, self.events)]
+        events = [*state_at(self.events, begin_s), *drop_partial_messages(part, self.events)]
         return Trace(events, begin_s=begin_s, end_s=end_s)
 
     def chart(self, *, heartbeats: bool = False) -> Chart:
@@ -92,12 +92,12 @@ class Trace:
         if not heartbeats:
             events = [event for event in events if not event.text.startswith(HEARTBEAT)]
         if len(events) > CHART_EVENTS:
-            pacing = pace(self.events, self.begin_s, self.end_s)
-            events = [event for event in events if pacing.is_slow(event.at_s)][-CHART_EVENTS:]
+            scale = make_time_scale(self.events, self.begin_s, self.end_s)
+            events = [event for event in events if scale.is_slow(event.at_s)][-CHART_EVENTS:]
             title = "Messages around faults and elections"
             if events and len(events) == CHART_EVENTS:
                 title += f", from {events[0].at_s:.3f} s on"
-        return Chart(whole_messages(events, self.events), self.members, title, since_s=0.0)
+        return Chart(drop_partial_messages(events, self.events), self.members, title, since_s=0.0)
 
     def _belongs_in_chart(self, event: Event) -> bool:
         """Whether it is neither an initial role nor a commit."""
@@ -124,7 +124,7 @@ class Trace:
         return page.html(self)
 
     def __str__(self) -> str:
-        return "\n".join(story(self))
+        return "\n".join(event_log(self))
 
     def __repr__(self) -> str:
         return f"<Trace of {len(self.members)} members, {self.begin_s:g} to {self.end_s:g} s>"

@@ -8,7 +8,7 @@ import weakref
 from collections import deque
 
 
-class Callers:
+class ClientIds:
     """Numbers for the calling tasks and threads; thread-safe.
 
     A caller keeps its number until it ends; then another caller gets it. A number with an operation
@@ -22,11 +22,13 @@ class Callers:
         self._fresh = first
         self._freed: deque[int] = deque()  # for finalizers, which must not take the lock
         self._lock = threading.Lock()
-        self._numbers: weakref.WeakKeyDictionary[object, _Held] = weakref.WeakKeyDictionary()
+        self._numbers: weakref.WeakKeyDictionary[object, _ClientIdLease] = (
+            weakref.WeakKeyDictionary()
+        )
 
     def begin(self) -> int:
         """The number for an operation that the present task or thread starts now."""
-        caller = _present()
+        caller = _current_caller()
         with self._lock:
             held = self._numbers.get(caller)
             if held is not None and not held.busy:
@@ -34,7 +36,7 @@ class Callers:
                 return held.number
             number = self._free_number()
             if held is None:
-                self._numbers[caller] = held = _Held(number)
+                self._numbers[caller] = held = _ClientIdLease(number)
                 held.end = weakref.finalize(caller, self._freed.append, number)
             return number
 
@@ -46,7 +48,7 @@ class Callers:
 
     def end(self, number: int, *, known: bool) -> None:
         """The operation of `number` has ended; `known`: whether its outcome is known."""
-        caller = _present()
+        caller = _current_caller()
         with self._lock:
             held = self._numbers.get(caller)
             if held is None or held.number != number:
@@ -60,7 +62,7 @@ class Callers:
                     held.end.detach()
 
 
-class _Held:
+class _ClientIdLease:
     """A caller's number."""
 
     def __init__(self, number: int) -> None:
@@ -69,7 +71,7 @@ class _Held:
         self.end: weakref.finalize[..., object] | None = None
 
 
-def _present() -> object:
+def _current_caller() -> object:
     try:
         task = asyncio.current_task()
     except RuntimeError:

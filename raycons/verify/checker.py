@@ -2,8 +2,8 @@
 
 Each object is searched separately (`Model.partition`), small ones first. If a search makes no
 progress for a while, it is interrupted to check whether the last few operations cannot be explained
-from any state at all (`window.cut`). That settles the question without searching everything before
-them.
+from any state at all (`window.smallest_window`). That settles the question without searching
+everything before them.
 """
 
 from __future__ import annotations
@@ -16,14 +16,23 @@ from typing import Literal
 from raycons.errors import BadHistory
 from raycons.verify.history import Operation
 from raycons.verify.models import KeyValue, Model
-from raycons.verify.search import OutOfTime, Search
+from raycons.verify.search import LinearizationSearch, SearchTimeout
 from raycons.verify.violation import Violation, violation
-from raycons.verify.window import PATIENCE, SMALL, Trial, Window, cut, needed, shrunk, up_to
+from raycons.verify.window import (
+    MAX_STEPS_WITHOUT_PROGRESS,
+    SMALL,
+    Window,
+    WindowSearch,
+    drop_irrelevant,
+    shrink,
+    smallest_window,
+    up_to,
+)
 
 Answer = Literal["linearizable", "not linearizable", "undecided"]
 
-SHRINKING_S = 10.0  # the time limit for shrinking a violation, which is optional
-PATIENCE_FACTOR = 4  # the factor by which a search may run longer after each interruption
+SHRINK_TIMEOUT_S = 10.0  # the time limit for shrinking a violation, which is optional
+BUDGET_FACTOR = 4  # the factor by which a search may run longer after each interruption
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,42 +75,42 @@ def check(
     undecided = 0
     for ops in sorted(objects.values(), key=len):
         try:
-            window = _unexplained(ops, Trial(model, lambda: clock() >= end))
-        except OutOfTime:
+            window = _find_violating_window(ops, WindowSearch(model, lambda: clock() >= end))
+        except SearchTimeout:
             undecided += 1
             continue
         if window is not None:
-            small = _small(window, model, clock)
+            small = _minimize(window, model, clock)
             shown = violation(small, model, len(ops))
             return Verdict("not linearizable", len(history), len(objects), undecided, shown)
     answer: Answer = "undecided" if undecided else "linearizable"
     return Verdict(answer, len(history), len(objects), undecided, None)
 
 
-def _unexplained(ops: Sequence[Operation], trial: Trial) -> Window | None:
+def _find_violating_window(ops: Sequence[Operation], trial: WindowSearch) -> Window | None:
     """Operations among `ops` that no order explains, or None; raises OutOfTime."""
     if trial.late():
-        raise OutOfTime
+        raise SearchTimeout
     model = trial.model
-    search = Search(model.simplified(ops), model, model.initial(), trial.late)
-    patience = PATIENCE
+    search = LinearizationSearch(model.simplified(ops), model, model.initial(), trial.late)
+    patience = MAX_STEPS_WITHOUT_PROGRESS
     while (found := search.run(patience)) is None:
-        near = cut(ops, search, trial)
+        near = smallest_window(ops, search, trial)
         if near is not None:
             return near
-        patience *= PATIENCE_FACTOR
+        patience *= BUDGET_FACTOR
     if found.complete:
         return None
     whole = up_to(ops, search)
-    near = cut(ops, search, trial) if len(whole.ops) > SMALL else None
+    near = smallest_window(ops, search, trial) if len(whole.ops) > SMALL else None
     return near or whole
 
 
-def _small(window: Window, model: Model, clock: Callable[[], float]) -> Window:
-    end = clock() + SHRINKING_S
-    trial = Trial(model, lambda: clock() >= end)
+def _minimize(window: Window, model: Model, clock: Callable[[], float]) -> Window:
+    end = clock() + SHRINK_TIMEOUT_S
+    trial = WindowSearch(model, lambda: clock() >= end)
     try:
-        window = shrunk(window, trial)
-        return needed(window, trial)
-    except OutOfTime:
+        window = shrink(window, trial)
+        return drop_irrelevant(window, trial)
+    except SearchTimeout:
         return window

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 
-class Ring:
+class DancingLinks:
     """Numbers from 0 to `size` - 1, in a given order.
 
-    >>> ring = Ring([2, 0, 1], 3)
-    >>> ring.lift(0)
+    >>> ring = DancingLinks([2, 0, 1], 3)
+    >>> ring.remove(0)
     >>> list(ring)
     [2, 1]
-    >>> ring.put_back(0)
+    >>> ring.restore(0)
     >>> list(ring)
     [2, 0, 1]
     """
@@ -39,13 +39,13 @@ class Ring:
             yield member
             member = self._next[member]
 
-    def lift(self, member: int) -> None:
+    def remove(self, member: int) -> None:
         """Remove a number."""
         before, after = self._previous[member], self._next[member]
         self._next[before] = after
         self._previous[after] = before
 
-    def put_back(self, member: int) -> None:
-        """Undo the last `lift` that is not undone yet, which must have been of this number."""
+    def restore(self, member: int) -> None:
+        """Undo the last `remove` that is not undone yet, which must have been of this number."""
         self._next[self._previous[member]] = member
         self._previous[self._next[member]] = member

@@ -11,13 +11,13 @@ BAR = 32  # characters from the first call to the last return
 NS_PER_MS = 1e6
 
 
-def story(violation: Violation) -> list[str]:
+def explain(violation: Violation) -> list[str]:
     r"""The lines to print.
 
     >>> from raycons.verify import Operation, check
     >>> put = Operation(0, "put", "x", 0, 1_000_000, "1")
     >>> get = Operation(1, "get", "x", 2_000_000, 4_000_000)
-    >>> print("\n".join(story(check([put, get]).violation)))
+    >>> print("\n".join(explain(check([put, get]).violation)))
     x: nothing explains these 2 of 2 operations
     <BLANKLINE>
       client  operation    from ms  to ms

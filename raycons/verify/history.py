@@ -33,7 +33,7 @@ from typing import Any
 import msgspec
 
 from raycons.errors import BadHistory
-from raycons.verify.json_input import decoded, objects, tidy
+from raycons.verify.json_input import decode_fields, normalize, read_objects
 
 SHOWN_BYTES = 60  # the shown part of an invalid line
 
@@ -61,7 +61,7 @@ _encode = msgspec.json.Encoder().encode
 
 # The fields that an operation of the key-value store needs; with an unknown outcome there is no
 # `out`.
-_NEEDED = {
+_REQUIRED_FIELDS = {
     "put": ("value",),
     "append": ("value",),
     "cas": ("value", "old"),
@@ -69,7 +69,7 @@ _NEEDED = {
     "delete": (),
 }
 _ANSWERS = {"get": ("out",), "cas": ("out",)}
-KEY_VALUE_OPERATIONS = frozenset(_NEEDED)
+KEY_VALUE_OPERATIONS = frozenset(_REQUIRED_FIELDS)
 
 
 def encoded(operation: Operation) -> bytes:
@@ -107,8 +107,8 @@ def read_history(
         data = Path(path).read_bytes()
     except OSError as error:
         raise BadHistory(f"the file cannot be read: {error.strerror}") from error
-    lines = list(objects(data))
-    history = [_operation(number, line, operations) for number, line in lines]
+    lines = list(read_objects(data))
+    history = [_parse_operation(number, line, operations) for number, line in lines]
     for (number, _), operation in zip(lines, history, strict=True):
         if text := objection(operation):
             raise BadHistory(f"line {number}: {text}")
@@ -116,9 +116,9 @@ def read_history(
     return history
 
 
-def _operation(number: int, line: bytes, operations: Collection[str]) -> Operation:
+def _parse_operation(number: int, line: bytes, operations: Collection[str]) -> Operation:
     try:
-        fields = decoded(line)
+        fields = decode_fields(line)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         shown = line[:SHOWN_BYTES].decode(errors="backslashreplace")
         raise BadHistory(f"line {number}: not a JSON object ({error}): {shown!r}") from error
@@ -126,7 +126,7 @@ def _operation(number: int, line: bytes, operations: Collection[str]) -> Operati
         raise _too_deep(number) from error
     try:
         _check_fields(fields, operations)
-        tidy(fields)
+        normalize(fields)
         operation = msgspec.convert(fields, Operation)
         _check_times(operation)
         if operations == KEY_VALUE_OPERATIONS:
@@ -171,7 +171,7 @@ def _check_times(operation: Operation) -> None:
 def _check_key_value(operation: Operation, fields: dict[str, Any]) -> None:
     name, out = operation.op, operation.out
     answers = () if operation.unknown else _ANSWERS.get(name, ())
-    for field in (*_NEEDED[name], *answers):
+    for field in (*_REQUIRED_FIELDS[name], *answers):
         if field not in fields:
             raise ValueError(f"a {name} without {field!r}")
     if name == "cas" and not operation.unknown and not isinstance(out, bool):

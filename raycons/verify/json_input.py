@@ -15,13 +15,13 @@ from typing import Any
 
 import msgspec
 
-EXACT = 2**53  # above it, a float may differ from the integer that it was
-_AROUND = re.compile(r"[\s,\[\]]*")  # what separates the objects of an array
+MAX_EXACT_FLOAT = 2**53  # above it, a float may differ from the integer that it was
+_SEPARATORS = re.compile(r"[\s,\[\]]*")  # what separates the objects of an array
 _end_of = json.JSONDecoder().raw_decode
 _decode = msgspec.json.Decoder(dict[str, Any]).decode
 
 
-def objects(data: bytes) -> Iterator[tuple[int, bytes]]:
+def read_objects(data: bytes) -> Iterator[tuple[int, bytes]]:
     """Each object of a file, with the number of its first line, from 1.
 
     What is no object is returned as well, up to the end of its line or of the file.
@@ -32,14 +32,14 @@ def objects(data: bytes) -> Iterator[tuple[int, bytes]]:
     lines = [(number, line) for number, line in enumerate(data.splitlines(), 1) if line.strip()]
     if not lines or re.fullmatch(rb"\s*\{.*\}\s*", lines[0][1]):
         return iter(lines)
-    return _over_lines(data.decode(errors="surrogateescape"))
+    return _multiline_objects(data.decode(errors="surrogateescape"))
 
 
-def _over_lines(text: str) -> Iterator[tuple[int, bytes]]:
+def _multiline_objects(text: str) -> Iterator[tuple[int, bytes]]:
     """The objects of an array, or those that take several lines each."""
     line, at = 1, 0
     while True:
-        begin = _AROUND.match(text, at).end()  # type: ignore[union-attr]  # it matches nothing, too
+        begin = _SEPARATORS.match(text, at).end()  # type: ignore[union-attr]  # it matches nothing, too
         line += text.count("\n", at, begin)
         if begin == len(text):
             break
@@ -53,10 +53,10 @@ def _over_lines(text: str) -> Iterator[tuple[int, bytes]]:
         yield line, b"[ without its end"
 
 
-def decoded(line: bytes) -> dict[str, Any]:
+def decode_fields(line: bytes) -> dict[str, Any]:
     """The fields of an object; raises msgspec.DecodeError, UnicodeDecodeError and RecursionError.
 
-    >>> decoded(b'{"call": 4, "return": NaN}')
+    >>> decode_fields(b'{"call": 4, "return": NaN}')
     {'call': 4, 'return': None}
     """
     try:
@@ -69,22 +69,22 @@ def decoded(line: bytes) -> dict[str, Any]:
         return _decode(whole)
 
 
-def tidy(fields: dict[str, Any]) -> None:
+def normalize(fields: dict[str, Any]) -> None:
     """Give the fields their usual types. Raises ValueError if a time was rounded.
 
     >>> fields = {"client": "0", "key": 7.0, "out": 4.0, "call": 12.0, "return": None}
-    >>> tidy(fields)
+    >>> normalize(fields)
     >>> fields
     {'client': 0, 'key': '7', 'out': 4, 'call': 12, 'return': None}
     """
     for name, value in fields.items():
         if type(value) in _WITH_NUMBERS:
-            fields[name] = _whole(value)
+            fields[name] = _floats_to_ints(value)
     for name in ("client", "call", "return"):
         value = fields[name]
         if type(value) is str and value.isascii() and value.isdigit():
             fields[name] = int(value)
-        elif type(value) is float and abs(value) >= EXACT:
+        elif type(value) is float and abs(value) >= MAX_EXACT_FLOAT:
             raise ValueError(f"{name!r} is {value}, which was rounded; write it as an integer")
     if type(fields["key"]) is int:
         fields["key"] = str(fields["key"])
@@ -93,12 +93,12 @@ def tidy(fields: dict[str, Any]) -> None:
 _WITH_NUMBERS = (float, list, dict)
 
 
-def _whole(value: Any) -> Any:
+def _floats_to_ints(value: Any) -> Any:
     """The same value, with integers for whole numbers."""
-    if type(value) is float and value.is_integer() and abs(value) < EXACT:
+    if type(value) is float and value.is_integer() and abs(value) < MAX_EXACT_FLOAT:
         return int(value)
     if type(value) is list:
-        return [_whole(item) for item in value]
+        return [_floats_to_ints(item) for item in value]
     if type(value) is dict:
-        return {name: _whole(item) for name, item in value.items()}
+        return {name: _floats_to_ints(item) for name, item in value.items()}
     return value

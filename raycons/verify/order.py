@@ -23,7 +23,7 @@ from raycons.verify.history import Operation
 NOT_RETURNED = -1
 
 
-class Order:
+class RealTimeOrder:
     """The real-time order of operations, which are identified by their index in `ops`.
 
     Attributes:

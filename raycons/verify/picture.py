@@ -10,7 +10,7 @@ from html import escape
 from pathlib import Path
 
 from raycons.errors import BadArgument
-from raycons.verify.explanation import NS_PER_MS, remark, span, story
+from raycons.verify.explanation import NS_PER_MS, explain, remark, span
 from raycons.verify.history import Operation
 from raycons.verify.violation import Violation
 
@@ -50,7 +50,7 @@ def check_name(path: Path) -> None:
 def page(violation: Violation, picture: str) -> str:
     """A self-contained HTML page with the picture and the story."""
     title = f"{escape(violation.key)}: not linearizable"
-    text = escape("\n".join(story(violation)))
+    text = escape("\n".join(explain(violation)))
     return (
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}</title>'
         f"<body>{picture}<pre>{text}</pre></body></html>\n"
@@ -114,20 +114,20 @@ def _bar(violation: Violation, place: int, y: int) -> str:
     width = max(right - x, 3)
     note = remark(violation, place)
     return (
-        f"<g><title>{escape(_hint(violation, op, begin, note))}</title>"
-        f'<rect class="{_kind(op, note)}" x="{x:.1f}" y="{y + 18}" width="{width:.1f}"'
+        f"<g><title>{escape(_tooltip(violation, op, begin, note))}</title>"
+        f'<rect class="{_css_class(op, note)}" x="{x:.1f}" y="{y + 18}" width="{width:.1f}"'
         f' height="{BAR}" rx="3"/>'
         f'<text x="{x + 5:.1f}" y="{y + 33}">{escape(violation.told(op))}</text></g>'
     )
 
 
-def _kind(op: Operation, note: str) -> str:
+def _css_class(op: Operation, note: str) -> str:
     if note == "impossible":
         return "impossible"
     return "open" if op.unknown else "bar"
 
 
-def _hint(violation: Violation, op: Operation, begin: int, note: str) -> str:
+def _tooltip(violation: Violation, op: Operation, begin: int, note: str) -> str:
     since = f"{(op.call - begin) / NS_PER_MS:.6f} ms"
     until = "?" if op.returned is None else f"{(op.returned - begin) / NS_PER_MS:.6f} ms"
     text = f"client {op.client}: {violation.told(op)}, {since} to {until}"

@@ -33,12 +33,12 @@ def _is_unrecorded(options: dict[str, Any], recorder: Recorder) -> bool:
     return in_session and not recorder.sessions
 
 
-def _removed(answer: object) -> bool | None:
+def _delete_output(answer: object) -> bool | None:
     """The recorded answer of a delete that returns a count, or whether it removed the key."""
     return bool(answer) if isinstance(answer, bool | int) else None
 
 
-def _check_ended(call: Call, answer: object) -> None:
+def _check_not_awaitable(call: Call, answer: object) -> None:
     """Refuse an answer that must still be awaited: the operation would be recorded as complete."""
     if inspect.isawaitable(answer):
         if inspect.iscoroutine(answer):
@@ -50,21 +50,21 @@ def _check_ended(call: Call, answer: object) -> None:
         )
 
 
-def _nothing(answer: object) -> None:
+def _no_output(answer: object) -> None:
     """The recorded answer of a put."""
 
 
-def _as_told(answer: Any) -> Any:
+def _identity(answer: Any) -> Any:
     return answer
 
 
 # Converts an answer to its form in a history.
 _OUTPUT_OF: dict[str, Callable[[Any], Any]] = {
-    "put": _nothing,
-    "append": _nothing,
-    "get": _as_told,
+    "put": _no_output,
+    "append": _no_output,
+    "get": _identity,
     "cas": bool,
-    "delete": _removed,
+    "delete": _delete_output,
 }
 
 
@@ -78,28 +78,28 @@ class RecordedKv:
     def put(self, key: str | bytes, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `put`."""
         call = self._recorder.begin("put", key, value)
-        return self._recorded(call, lambda: self._kv.put(key, value, **options))
+        return self._record(call, lambda: self._kv.put(key, value, **options))
 
     def append(self, key: str | bytes, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `append`."""
         call = self._recorder.begin("append", key, value)
-        return self._recorded(call, lambda: self._kv.append(key, value, **options))
+        return self._record(call, lambda: self._kv.append(key, value, **options))
 
     def delete(self, key: str | bytes, **options: Any) -> Any:
         """Record the wrapped handle's `delete`."""
         call = self._recorder.begin("delete", key)
-        return self._recorded(call, lambda: self._kv.delete(key, **options))
+        return self._record(call, lambda: self._kv.delete(key, **options))
 
     def compare_and_swap(self, key: str | bytes, *, expect: Any, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `compare_and_swap`."""
         call = self._recorder.begin("cas", key, value, expect)
         swap = self._kv.compare_and_swap
-        return self._recorded(call, lambda: swap(key, expect=expect, value=value, **options))
+        return self._record(call, lambda: swap(key, expect=expect, value=value, **options))
 
     def cas(self, key: str | bytes, old: Any, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `cas`."""
         call = self._recorder.begin("cas", key, value, old)
-        return self._recorded(call, lambda: self._kv.cas(key, old, value, **options))
+        return self._record(call, lambda: self._kv.cas(key, old, value, **options))
 
     def get(self, key: str | bytes, *, default: Any = None, **options: Any) -> Any:
         """Record the wrapped handle's `get`, unless the read may be stale.
@@ -110,13 +110,13 @@ class RecordedKv:
             answer = self._kv.get(key, **options)
         else:
             call = self._recorder.begin("get", key)
-            answer = self._recorded(call, lambda: self._kv.get(key, **options))
+            answer = self._record(call, lambda: self._kv.get(key, **options))
         return default if answer is None else answer
 
-    def _recorded(self, call: Call, ask: Callable[[], Any]) -> Any:
+    def _record(self, call: Call, ask: Callable[[], Any]) -> Any:
         try:
             answer = ask()
-            _check_ended(call, answer)
+            _check_not_awaitable(call, answer)
             out = _OUTPUT_OF[call.op](answer)
             self._recorder.done(call, out)
         except BaseException as error:
@@ -135,17 +135,17 @@ class AsyncRecordedKv:
     async def put(self, key: str | bytes, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `put`."""
         call = self._recorder.begin("put", key, value)
-        return await self._recorded(call, lambda: self._kv.put(key, value, **options))
+        return await self._record(call, lambda: self._kv.put(key, value, **options))
 
     async def append(self, key: str | bytes, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `append`."""
         call = self._recorder.begin("append", key, value)
-        return await self._recorded(call, lambda: self._kv.append(key, value, **options))
+        return await self._record(call, lambda: self._kv.append(key, value, **options))
 
     async def delete(self, key: str | bytes, **options: Any) -> Any:
         """Record the wrapped handle's `delete`."""
         call = self._recorder.begin("delete", key)
-        return await self._recorded(call, lambda: self._kv.delete(key, **options))
+        return await self._record(call, lambda: self._kv.delete(key, **options))
 
     async def compare_and_swap(
         self, key: str | bytes, *, expect: Any, value: Any, **options: Any
@@ -153,12 +153,12 @@ class AsyncRecordedKv:
         """Record the wrapped handle's `compare_and_swap`."""
         call = self._recorder.begin("cas", key, value, expect)
         swap = self._kv.compare_and_swap
-        return await self._recorded(call, lambda: swap(key, expect=expect, value=value, **options))
+        return await self._record(call, lambda: swap(key, expect=expect, value=value, **options))
 
     async def cas(self, key: str | bytes, old: Any, value: Any, **options: Any) -> Any:
         """Record the wrapped handle's `cas`."""
         call = self._recorder.begin("cas", key, value, old)
-        return await self._recorded(call, lambda: self._kv.cas(key, old, value, **options))
+        return await self._record(call, lambda: self._kv.cas(key, old, value, **options))
 
     async def get(self, key: str | bytes, *, default: Any = None, **options: Any) -> Any:
         """Record the wrapped handle's `get`, unless the read may be stale.
@@ -169,10 +169,10 @@ class AsyncRecordedKv:
             answer = await self._kv.get(key, **options)
         else:
             call = self._recorder.begin("get", key)
-            answer = await self._recorded(call, lambda: self._kv.get(key, **options))
+            answer = await self._record(call, lambda: self._kv.get(key, **options))
         return default if answer is None else answer
 
-    async def _recorded(self, call: Call, ask: Callable[[], Awaitable[Any]]) -> Any:
+    async def _record(self, call: Call, ask: Callable[[], Awaitable[Any]]) -> Any:
         try:
             answer = await ask()
             out = _OUTPUT_OF[call.op](answer)

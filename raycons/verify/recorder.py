@@ -26,7 +26,7 @@ from typing import Any, Self
 import msgspec
 
 from raycons.errors import BadArgument, Closed, NotApplied, Refused
-from raycons.verify.callers import Callers
+from raycons.verify.callers import ClientIds
 from raycons.verify.history import Operation, encoded
 from raycons.verify.recorded import AsyncRecordedKv, RecordedKv, is_async
 
@@ -62,8 +62,8 @@ class Recorder:
         clock: Callable[[], int] = time.monotonic_ns,
     ) -> None:
         # It contains the values, so a new file is for this user alone. See `close`.
-        self._file = open(path, "wb", buffering=BUFFER_BYTES, opener=_private)  # noqa: SIM115
-        self._callers = Callers(first_client)
+        self._file = open(path, "wb", buffering=BUFFER_BYTES, opener=_open_private)  # noqa: SIM115
+        self._callers = ClientIds(first_client)
         self._without_effect = (*WITHOUT_EFFECT, *without_effect)
         self.sessions = sessions
         self._clock = clock
@@ -179,7 +179,7 @@ def as_json(value: Any) -> Any:
         ) from error
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 

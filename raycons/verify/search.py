@@ -41,23 +41,23 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from raycons.verify.dancing_links import Ring
+from raycons.verify.dancing_links import DancingLinks
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import IMPOSSIBLE, SEVERAL, Model
-from raycons.verify.order import Order
-from raycons.verify.unknowns import Unknowns, hashable
+from raycons.verify.order import RealTimeOrder
+from raycons.verify.unknowns import UnknownOperations, hashable
 
-LOOK_AT_CLOCK_EVERY = 256  # turns
+CLOCK_CHECK_INTERVAL = 256  # turns
 _NO_MORE = -1
 _NOTHING: Final = object()  # `before`, if the outcome of the last operation is known
 
 
-class OutOfTime(Exception):
+class SearchTimeout(Exception):
     """The deadline passed before there was an answer."""
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class SearchResult:
     """The end of a search."""
 
     complete: bool  # whether all returned operations are explained; if not, no order explains all
@@ -72,7 +72,7 @@ class Path(NamedTuple):
     earlier: Path | None
 
 
-class Point(NamedTuple):
+class SearchState(NamedTuple):
     """The state of a linearization."""
 
     position: int  # the number of returns that were passed
@@ -81,16 +81,16 @@ class Point(NamedTuple):
     before: Any  # the state before the last operation, if its outcome is unknown (rule 3)
 
 
-class Frame(NamedTuple):
+class StackFrame(NamedTuple):
     """A point of the current path, with the options not tried yet."""
 
-    point: Point
+    point: SearchState
     path: Path | None
     length: int
     options: Iterator[tuple[int, Any]]  # an operation, and the state after it
 
 
-class Search:
+class LinearizationSearch:
     """One search through the operations of one object.
 
     Args:
@@ -103,29 +103,31 @@ class Search:
     def __init__(
         self, ops: Sequence[Operation], model: Model, start: Any, late: Callable[[], bool]
     ) -> None:
-        self.order = Order(ops)
+        self.order = RealTimeOrder(ops)
         self.ops = ops
         self._step = model.stepping(ops)
         self._late = late
         self._reads = [model.only_reads(op) for op in ops]
-        self._waiting = Ring(self.order.known, len(ops))  # known, but not linearized; by their call
-        self._unknowns = Unknowns(ops, self.order, model)
+        self._waiting = DancingLinks(
+            self.order.known, len(ops)
+        )  # known, but not linearized; by their call
+        self._unknowns = UnknownOperations(ops, self.order, model)
         self._requires = [hashable(model.requires(op)) for op in ops]
         self._leads_elsewhere = [model.leads_to(op) is SEVERAL for op in ops]
         self._begin(start)
 
     def _begin(self, state: Any) -> None:
-        point = Point(0, 0, state, _NOTHING)
-        self._best = Frame(point, None, 0, self._options(point))
+        point = SearchState(0, 0, state, _NOTHING)
+        self._best = StackFrame(point, None, 0, self._options(point))
         self._frames = [self._best]
-        self._seen = {_memory(point)}
+        self._seen = {_cache_key(point)}
 
     @property
     def position(self) -> int:
         """The number of returns that the longest explanation so far covers."""
         return self._best.point.position
 
-    def run(self, patience: int | None = None) -> Found | None:
+    def run(self, patience: int | None = None) -> SearchResult | None:
         """Search until an explanation is complete, or no option is left.
 
         Args:
@@ -140,31 +142,31 @@ class Search:
         turns = 0
         while frames and self.position < last:
             turns += 1
-            if not turns % LOOK_AT_CLOCK_EVERY and self._late():
-                raise OutOfTime
+            if not turns % CLOCK_CHECK_INTERVAL and self._late():
+                raise SearchTimeout
             frame = frames[-1]
             op, state = next(frame.options, (_NO_MORE, None))
             if op == _NO_MORE:
                 frames.pop()
                 if frame.path is not None:
-                    self._put_back(frame.path.op)
+                    self._restore(frame.path.op)
                 continue
-            point = self._after(frame.point, op, state)
-            memory = _memory(point)
+            point = self._next_state(frame.point, op, state)
+            memory = _cache_key(point)
             if memory in seen:
                 continue
             seen.add(memory)
-            self._lift(op)
+            self._remove(op)
             options = self._options(point)
-            frames.append(Frame(point, Path(op, frame.path), frame.length + 1, options))
+            frames.append(StackFrame(point, Path(op, frame.path), frame.length + 1, options))
             if _progress(frames[-1]) > _progress(self._best):
                 self._best = frames[-1]
                 limit = len(seen) + patience if patience is not None else None
             if limit is not None and len(seen) > limit:
                 return None
-        return Found(self.position == last, _listed(self._best.path), self.position)
+        return SearchResult(self.position == last, _path_to_tuple(self._best.path), self.position)
 
-    def possible_next(self, found: Found) -> list[int]:
+    def possible_next(self, found: SearchResult) -> list[int]:
         """Every known operation that real time allows after the explanation found."""
         done = set(found.linearized)
         opens = self.order.opens
@@ -172,9 +174,9 @@ class Search:
 
     # --- one point --------------------------------------------------------------------------------
 
-    def _options(self, at: Point) -> Iterator[tuple[int, Any]]:
+    def _options(self, at: SearchState) -> Iterator[tuple[int, Any]]:
         step, ops = self._step, self.ops
-        known = self._open(at)
+        known = self._candidates(at)
         for op in known:
             if self._reads[op]:
                 state = step(at.state, ops[op])
@@ -186,7 +188,7 @@ class Search:
                 state = step(at.state, ops[op])
                 if state is not IMPOSSIBLE and self._needs_before(at, op, state):
                     yield op, state
-        for op in self._helpful(at, known) if self._unknowns else ():
+        for op in self._enabling_unknowns(at, known) if self._unknowns else ():
             if not self._is_held_back(op, at):
                 state = step(at.state, ops[op])
                 if state is IMPOSSIBLE or state == at.state:
@@ -194,7 +196,7 @@ class Search:
                 if self._needs_before(at, op, state):
                     yield op, state
 
-    def _helpful(self, at: Point, known: Sequence[int]) -> Iterator[int]:
+    def _enabling_unknowns(self, at: SearchState, known: Sequence[int]) -> Iterator[int]:
         """The unknown operations that one of the `known` operations may need before it.
 
         By rule 3, each sequence of unknown operations is followed by a known one that needs the
@@ -211,7 +213,7 @@ class Search:
                 return self._unknowns.all(at.position)
         return self._unknowns.leading_to(wanted, at.position)
 
-    def _open(self, at: Point) -> list[int]:
+    def _candidates(self, at: SearchState) -> list[int]:
         """The known operations that real time allows to be next."""
         opens, position = self.order.opens, at.position
         found: list[int] = []
@@ -222,7 +224,7 @@ class Search:
                 found.append(op)
         return found
 
-    def _is_held_back(self, op: int, at: Point) -> bool:
+    def _is_held_back(self, op: int, at: SearchState) -> bool:
         """Whether it must wait for an operation of its client that returned at the same instant."""
         order = self.order
         earlier = order.predecessor.get(op)
@@ -230,35 +232,35 @@ class Search:
             return False
         return not at.taken & order.bit[earlier]
 
-    def _needs_before(self, at: Point, op: int, state: Any) -> bool:
+    def _needs_before(self, at: SearchState, op: int, state: Any) -> bool:
         """Rule 3, if the last operation has an unknown outcome; otherwise true."""
         if at.before is _NOTHING:
             return True
         without = self._step(at.before, self.ops[op])
         return without is IMPOSSIBLE or bool(without != state)
 
-    def _after(self, at: Point, op: int, state: Any) -> Point:
+    def _next_state(self, at: SearchState, op: int, state: Any) -> SearchState:
         taken = at.taken | self.order.bit[op]
         if op in self._unknowns:
-            return Point(at.position, taken, state, at.state)
-        return Point(*self.order.advance(at.position, taken), state, _NOTHING)
+            return SearchState(at.position, taken, state, at.state)
+        return SearchState(*self.order.advance(at.position, taken), state, _NOTHING)
 
-    def _lift(self, op: int) -> None:
-        (self._unknowns if op in self._unknowns else self._waiting).lift(op)
+    def _remove(self, op: int) -> None:
+        (self._unknowns if op in self._unknowns else self._waiting).remove(op)
 
-    def _put_back(self, op: int) -> None:
-        (self._unknowns if op in self._unknowns else self._waiting).put_back(op)
+    def _restore(self, op: int) -> None:
+        (self._unknowns if op in self._unknowns else self._waiting).restore(op)
 
 
-def _memory(point: Point) -> Hashable:
+def _cache_key(point: SearchState) -> Hashable:
     return point.position, point.taken, hashable(point.state)
 
 
-def _progress(frame: Frame) -> tuple[int, int]:
+def _progress(frame: StackFrame) -> tuple[int, int]:
     return frame.point.position, frame.length
 
 
-def _listed(path: Path | None) -> tuple[int, ...]:
+def _path_to_tuple(path: Path | None) -> tuple[int, ...]:
     ops: list[int] = []
     while path is not None:
         ops.append(path.op)

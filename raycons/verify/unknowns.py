@@ -6,13 +6,13 @@ from collections.abc import Hashable, Iterator, Sequence
 from typing import Any
 
 from raycons.errors import BadArgument
-from raycons.verify.dancing_links import Ring
+from raycons.verify.dancing_links import DancingLinks
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import SEVERAL, Model
-from raycons.verify.order import Order
+from raycons.verify.order import RealTimeOrder
 
 
-class Unknowns:
+class UnknownOperations:
     """Groups of operations that differ only in the times of their calls, and how many are placed.
 
     Args:
@@ -21,7 +21,7 @@ class Unknowns:
         model: the specification.
     """
 
-    def __init__(self, ops: Sequence[Operation], order: Order, model: Model) -> None:
+    def __init__(self, ops: Sequence[Operation], order: RealTimeOrder, model: Model) -> None:
         self._opens = order.opens
         self._group_of: dict[int, int] = {}
         groups: dict[Hashable, list[int]] = {}
@@ -36,7 +36,7 @@ class Unknowns:
         for place, group in enumerate(self._groups):
             self._group_of.update(dict.fromkeys(group, place))
         self._used = [0] * len(self._groups)
-        self._unused = Ring(range(len(self._groups)), len(self._groups))
+        self._unused = DancingLinks(range(len(self._groups)), len(self._groups))
         self._index([ops[group[0]] for group in self._groups], model)
 
     def _index(self, ops: Sequence[Operation], model: Model) -> None:
@@ -80,18 +80,18 @@ class Unknowns:
         if used < len(group) and self._opens[group[used]] <= position:
             yield group[used]
 
-    def lift(self, op: int) -> None:
+    def remove(self, op: int) -> None:
         """Place an operation, which was the first one left in its group."""
         place = self._group_of[op]
         self._used[place] += 1
         if self._used[place] == len(self._groups[place]):
-            self._unused.lift(place)
+            self._unused.remove(place)
 
-    def put_back(self, op: int) -> None:
-        """Undo the last `lift` that is not undone yet, which must have been of this operation."""
+    def restore(self, op: int) -> None:
+        """Undo the last `remove` that is not undone yet, which must have been of this operation."""
         place = self._group_of[op]
         if self._used[place] == len(self._groups[place]):
-            self._unused.put_back(place)
+            self._unused.restore(place)
         self._used[place] -= 1
 
 
@@ -107,11 +107,11 @@ def hashable(state: Any) -> Hashable:
     try:
         hash(state)
     except TypeError:
-        return _rebuilt(state)
+        return _freeze(state)
     return state  # type: ignore[no-any-return]
 
 
-def _rebuilt(state: Any) -> Hashable:
+def _freeze(state: Any) -> Hashable:
     match state:
         case list() | tuple():
             return type(state), tuple(hashable(item) for item in state)

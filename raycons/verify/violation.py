@@ -9,10 +9,10 @@ import msgspec
 
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import IMPOSSIBLE, Model
-from raycons.verify.search import Found, Search
-from raycons.verify.window import Trial, Window
+from raycons.verify.search import LinearizationSearch, SearchResult
+from raycons.verify.window import Window, WindowSearch
 
-LONG = 48  # the shown part of a value, in characters
+MAX_VALUE_CHARACTERS = 48  # the shown part of a value, in characters
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,23 +63,27 @@ def describe(op: Operation) -> str:
     """An operation and its answer, as in `cas "1" -> "2": true`."""
     text = op.op
     if op.op == "cas":
-        text += f" {shown(op.old)} -> {shown(op.value)}"
+        text += f" {format_value(op.old)} -> {format_value(op.value)}"
     elif op.value is not None:
-        text += f" {shown(op.value)}"
+        text += f" {format_value(op.value)}"
     if op.unknown:
         return f"{text}: unknown"
     if op.out is not None or op.op in ("get", "dequeue"):
-        text += f": {shown(op.out)}"
+        text += f": {format_value(op.out)}"
     return text
 
 
-def shown(value: Any) -> str:
+def format_value(value: Any) -> str:
     """A value as JSON; null is "absent", and long values are shortened in the middle."""
-    return "absent" if value is None else _short(msgspec.json.encode(value).decode())
+    return "absent" if value is None else _shorten(msgspec.json.encode(value).decode())
 
 
-def _short(text: str) -> str:
-    return text if len(text) <= LONG else f"{text[: LONG // 2]}...{text[-LONG // 4 :]}"
+def _shorten(text: str) -> str:
+    return (
+        text
+        if len(text) <= MAX_VALUE_CHARACTERS
+        else f"{text[: MAX_VALUE_CHARACTERS // 2]}...{text[-MAX_VALUE_CHARACTERS // 4 :]}"
+    )
 
 
 def violation(window: Window, model: Model, of: int) -> Violation:
@@ -95,16 +99,16 @@ def violation(window: Window, model: Model, of: int) -> Violation:
     ops = tuple(window.ops[place] for place in order)
     # A loosened operation keeps its position in the picture, unless it was before the cut.
     told = Window(ops, loose if window.is_cut else frozenset(), window.is_cut)
-    stuck = Trial(model, lambda: False).stuck(told, None)
+    stuck = WindowSearch(model, lambda: False).best_failed_start(told, None)
     assert stuck is not None, "a window that has an explanation"
     start, search, found = stuck
-    explained, simple_state, state = _replayed(told, model, start, search, found)
+    explained, simple_state, state = _replay(told, model, start, search, found)
     return Violation(
         key=", ".join(sorted({printable(op.key) for op in ops})),
         operations=ops,
         loose=told.loose,
         impossible=ops[search.order.by_return[found.position]],
-        start=_short(model.shown(start)),
+        start=_shorten(model.shown(start)),
         is_cut=window.is_cut,
         explained=explained,
         dead_ends=tuple(
@@ -115,8 +119,8 @@ def violation(window: Window, model: Model, of: int) -> Violation:
     )
 
 
-def _replayed(
-    window: Window, model: Model, start: Any, search: Search, found: Found
+def _replay(
+    window: Window, model: Model, start: Any, search: LinearizationSearch, found: SearchResult
 ) -> tuple[tuple[Step, ...], Any, Any]:
     """The steps of an explanation, with the state after each, as searched and as written."""
     simple = state = start
@@ -126,11 +130,11 @@ def _replayed(
         state = model.step(state, window.ops[place])
         # The start state is the simplified one of the search, so a read of it may look different.
         state = simple if state is IMPOSSIBLE else state
-        steps.append(Step(window.ops[place], _short(model.shown(state))))
+        steps.append(Step(window.ops[place], _shorten(model.shown(state))))
     return tuple(steps), simple, state
 
 
 def _reason(model: Model, simple_state: Any, simple: Operation, state: Any) -> str:
     if model.step(simple_state, simple) is IMPOSSIBLE:
-        return f"not possible where the state is {_short(model.shown(state))}"
+        return f"not possible where the state is {_shorten(model.shown(state))}"
     return "possible, but no order continues from there"

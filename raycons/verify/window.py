@@ -22,9 +22,9 @@ import msgspec
 
 from raycons.verify.history import Operation
 from raycons.verify.models.contract import Model
-from raycons.verify.search import Found, Search
+from raycons.verify.search import LinearizationSearch, SearchResult
 
-PATIENCE = 20_000  # points without progress after which a search counts as hard
+MAX_STEPS_WITHOUT_PROGRESS = 20_000  # points without progress after which a search counts as hard
 # the number of operations to keep before the one that cannot be explained
 CUT_SIZES = (8, 32, 128, 512)
 SMALL = 24  # up to this many operations are shown from the beginning, without a cut
@@ -40,23 +40,26 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class WindowSearch:
     """Short searches through windows of one model."""
 
     model: Model
     late: Callable[[], bool]
 
-    def stuck(
-        self, window: Window, patience: int | None = PATIENCE
-    ) -> tuple[Any, Search, Found] | None:
+    def best_failed_start(
+        self, window: Window, patience: int | None = MAX_STEPS_WITHOUT_PROGRESS
+    ) -> tuple[Any, LinearizationSearch, SearchResult] | None:
         """The best start state, from which the search still fails; None if it may succeed."""
         ops = self.model.simplified(
-            [loosened(op) if place in window.loose else op for place, op in enumerate(window.ops)]
+            [
+                with_unknown_outcome(op) if place in window.loose else op
+                for place, op in enumerate(window.ops)
+            ]
         )
         starts = self.model.states(ops) if window.is_cut else [self.model.initial()]
-        best: tuple[Any, Search, Found] | None = None
+        best: tuple[Any, LinearizationSearch, SearchResult] | None = None
         for start in starts or ():
-            search = Search(ops, self.model, start, self.late)
+            search = LinearizationSearch(ops, self.model, start, self.late)
             found = search.run(patience)
             if found is None or found.complete:
                 return None
@@ -65,12 +68,14 @@ class Trial:
         return best
 
 
-def loosened(op: Operation) -> Operation:
+def with_unknown_outcome(op: Operation) -> Operation:
     """A copy of the operation with an unknown outcome."""
     return msgspec.structs.replace(op, returned=None, out=None)
 
 
-def cut(ops: Sequence[Operation], search: Search, trial: Trial) -> Window | None:
+def smallest_window(
+    ops: Sequence[Operation], search: LinearizationSearch, trial: WindowSearch
+) -> Window | None:
     """The smallest window before the point at which `search` through `ops` is stuck, if there is
     one.
     """
@@ -82,7 +87,7 @@ def cut(ops: Sequence[Operation], search: Search, trial: Trial) -> Window | None
         time = ops[order.by_return[position - size]].returned
         assert time is not None
         window = _since(time, [ops[place] for place in near], trial.model)
-        if trial.stuck(window) is not None:
+        if trial.best_failed_start(window) is not None:
             return window
     return None
 
@@ -101,14 +106,14 @@ def _since(time: int, ops: Sequence[Operation], model: Model) -> Window:
     return Window(tuple(kept), frozenset(loose), True)
 
 
-def up_to(ops: Sequence[Operation], search: Search) -> Window:
+def up_to(ops: Sequence[Operation], search: LinearizationSearch) -> Window:
     """Everything that was called before the return that `search` through `ops` cannot pass."""
     opens = search.order.opens
     kept = tuple(op for place, op in enumerate(ops) if opens[place] <= search.position)
     return Window(kept, frozenset(), False)
 
 
-def shrunk(window: Window, trial: Trial) -> Window:
+def shrink(window: Window, trial: WindowSearch) -> Window:
     """The window with as many operations as possible loosened or left out.
 
     Reads come first, because they have no effect. A loosened write must be shown if its value is
@@ -116,11 +121,11 @@ def shrunk(window: Window, trial: Trial) -> Window:
     """
     already = [place for place, op in enumerate(window.ops) if op.unknown]
     window = _without(window, already, trial.model)
-    window = _halving(window, trial, trial.model.only_reads)
-    return _halving(window, trial, lambda op: True)
+    window = _bisect(window, trial, trial.model.only_reads)
+    return _bisect(window, trial, lambda op: True)
 
 
-def _halving(window: Window, trial: Trial, may_go: Callable[[Operation], bool]) -> Window:
+def _bisect(window: Window, trial: WindowSearch, may_go: Callable[[Operation], bool]) -> Window:
     """Loosen chunks of the operations in `may_go`: halves, quarters and so on, older ones first.
 
     Zeller and Hildebrandt 2002, "Simplifying and isolating failure-inducing input".
@@ -135,7 +140,7 @@ def _halving(window: Window, trial: Trial, may_go: Callable[[Operation], bool]) 
             if not fixed:
                 continue
             smaller = _without(window, fixed, trial.model)
-            if trial.stuck(smaller) is not None:
+            if trial.best_failed_start(smaller) is not None:
                 place -= len(window.ops) - len(smaller.ops)
                 window = smaller
         size //= 2
@@ -156,28 +161,28 @@ def _without(window: Window, places: Sequence[int], model: Model) -> Window:
     return Window(tuple(kept), frozenset(loose), window.is_cut)
 
 
-def needed(window: Window, trial: Trial) -> Window:
+def drop_irrelevant(window: Window, trial: WindowSearch) -> Window:
     """The window without the loosened operations that do not matter for the violation.
 
     The remaining ones are shown, because others depend on them, such as a read on the write of its
     value. The search explains as many operations with them as with all.
     """
-    stuck = trial.stuck(window, None)
+    stuck = trial.best_failed_start(window, None)
     assert stuck is not None
     used = set(stuck[2].linearized)
-    window = _only(
+    window = _subset(
         window, [place not in window.loose or place in used for place in range(len(window.ops))]
     )
     for place in reversed(range(len(window.ops))):
         if place in window.loose:
-            smaller = _only(window, [other != place for other in range(len(window.ops))])
-            without = trial.stuck(smaller)
+            smaller = _subset(window, [other != place for other in range(len(window.ops))])
+            without = trial.best_failed_start(smaller)
             if without is not None and without[2].position == stuck[2].position:
                 window = smaller
     return window
 
 
-def _only(window: Window, keep: Sequence[bool]) -> Window:
+def _subset(window: Window, keep: Sequence[bool]) -> Window:
     places = [place for place, kept in enumerate(keep) if kept]
     loose = {new for new, place in enumerate(places) if place in window.loose}
     return Window(tuple(window.ops[place] for place in places), frozenset(loose), window.is_cut)

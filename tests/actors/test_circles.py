@@ -11,7 +11,7 @@ from raycons.actors.deadlocks import WaitCycle, WaitEdge, find_cycle
 from raycons.actors.waits import AwaitedCall
 
 
-class Town:
+class LocalCluster:
     """Actors whose methods wait for calls of others."""
 
     def __init__(self, **waits: str) -> None:
@@ -50,4 +50,4 @@ class Town:
 def test_an_actor_finds_the_circles_that_it_belongs_to(
     waits: Mapping[str, str], circle: list[str]
 ) -> None:
-    assert Town(**waits).circle("a") == circle
+    assert LocalCluster(**waits).circle("a") == circle

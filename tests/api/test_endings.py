@@ -7,7 +7,7 @@ import sys
 
 import ray
 
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 PROGRAM = """
 import atexit
@@ -28,11 +28,11 @@ lock.acquire()
 """
 
 
-def test_a_lock_is_free_before_its_program_leaves_ray(yard: Yard) -> None:
-    yard.start(storage="memory", replicas=1)
+def test_a_lock_is_free_before_its_program_leaves_ray(cluster_factory: ClusterFactory) -> None:
+    cluster_factory.start(storage="memory", replicas=1)
     address = ray.get_runtime_context().gcs_address
     done = subprocess.run(
-        [sys.executable, "-c", PROGRAM, address, yard.name],
+        [sys.executable, "-c", PROGRAM, address, cluster_factory.name],
         check=False,
         capture_output=True,
         text=True,

@@ -14,7 +14,7 @@ import pytest
 import ray
 
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 pytestmark = pytest.mark.long
 END_S = 20.0  # gunicorn kills workers that take longer than 30 s, and Celery waits forever
@@ -56,10 +56,12 @@ if __name__ == "__main__":
 
 
 @pytest.fixture
-def cluster(yard: Yard, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
+def cluster(
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> Cluster:
     monkeypatch.setenv("RAY_ADDRESS", ray._private.worker.global_worker.node.gcs_address)
     monkeypatch.chdir(tmp_path)
-    return yard.start(storage="memory", replicas=1)
+    return cluster_factory.start(storage="memory", replicas=1)
 
 
 def end_in_time(server: subprocess.Popen[bytes]) -> None:

@@ -16,22 +16,22 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
 from raycons.config import MIB, MemberSettings, RaftSettings
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 BOUNDS = MemberSettings(max_value_bytes=4 * MIB)
 
 
 @pytest.fixture(scope="module")
-def place(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def place(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFactory]:
     """One cluster for all tests of this file that do not end it."""
-    yard = Yard(tmp_path_factory.mktemp("misuse"))
-    yield yard
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("misuse"))
+    yield cluster_factory
+    cluster_factory.clear()
 
 
 @pytest.fixture(scope="module")
-def cluster(place: Yard) -> Cluster:
+def cluster(place: ClusterFactory) -> Cluster:
     return place.start(storage="memory", replicas=3, member=BOUNDS)
 
 
@@ -45,9 +45,9 @@ def test_the_digest_of_a_member_that_does_not_exist(cluster: Cluster) -> None:
 
 @pytest.mark.long
 def test_values_up_to_the_bound_that_the_cluster_was_started_with(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(storage="memory", member=BOUNDS, transport=transport)
+    cluster = cluster_factory.start(storage="memory", member=BOUNDS, transport=transport)
     kv, largest = recordings.wrap(cluster.kv()), b"x" * (4 * MIB)
     for key in ("a", "b", "c", "d", "e"):
         kv.put(key, largest)
@@ -58,10 +58,12 @@ def test_values_up_to_the_bound_that_the_cluster_was_started_with(
     with pytest.raises(errors.BadArgument, match="at most 4194304"):
         kv.put("a", largest + b"1")
     with pytest.raises(errors.BadArgument, match="at most 4194304"):
-        recordings.wrap(raycons.connect(yard.name).kv()).put("a", largest + b"1")
+        recordings.wrap(raycons.connect(cluster_factory.name).kv()).put("a", largest + b"1")
 
 
-def test_other_settings_for_a_running_cluster_are_refused(place: Yard, cluster: Cluster) -> None:
+def test_other_settings_for_a_running_cluster_are_refused(
+    place: ClusterFactory, cluster: Cluster
+) -> None:
     same = {"storage": "memory", "replicas": 3, "member": BOUNDS}
     with pytest.raises(errors.ClusterExists, match=r"repair_grace is 30.0, asked for 5.0"):
         place.start(**same, repair_grace=5.0)
@@ -92,20 +94,20 @@ def test_timeouts_that_make_no_sense(cluster: Cluster) -> None:
 
 
 def test_a_handle_finds_its_cluster_again_after_a_stop_elsewhere(
-    yard: Yard, recordings: Recordings, caplog: pytest.LogCaptureFixture
+    cluster_factory: ClusterFactory, recordings: Recordings, caplog: pytest.LogCaptureFixture
 ) -> None:
-    cluster = yard.start(replicas=1)
+    cluster = cluster_factory.start(replicas=1)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
-    stop_elsewhere(yard.name, yard.root)
-    words = rf"{yard.name!r} has no members: it was stopped or ended; raycons\.start"
+    stop_elsewhere(cluster_factory.name, cluster_factory.root)
+    words = rf"{cluster_factory.name!r} has no members: it was stopped or ended; raycons\.start"
     with pytest.raises(errors.Unavailable, match=words):
         kv.put("a", b"2", timeout=3)
     for _ in range(2):  # also when the handle knows already
         with pytest.raises(errors.Unavailable, match=words):
             cluster.status()
-    (yard.store(1) / "secret").unlink()  # as an earlier release leaves it
-    yard.start(replicas=1)
+    (cluster_factory.store(1) / "secret").unlink()  # as an earlier release leaves it
+    cluster_factory.start(replicas=1)
     assert kv.get("a") == b"1"
     kv.put("a", b"2")
     assert cluster.status().leader == 1

@@ -23,15 +23,15 @@ from raycons import aio
 from raycons.api import shared_clients
 from raycons.api.blocking import Cluster
 from raycons.kv.handle import AsyncKv
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses keys of its own."""
-    yard = Yard(tmp_path_factory.mktemp("passing"))
-    yield yard.start(storage="memory", replicas=3)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("passing"))
+    yield cluster_factory.start(storage="memory", replicas=3)
+    cluster_factory.clear()
 
 
 @ray.remote(num_cpus=0)
@@ -198,27 +198,29 @@ def test_without_ray_the_error_says_so(cluster: Cluster, tmp_path: Path) -> None
     assert "no Ray runs here" in ended.stderr
 
 
-def test_a_worker_that_served_the_destroyed_cluster_says_so_too(yard: Yard) -> None:
+def test_a_worker_that_served_the_destroyed_cluster_says_so_too(
+    cluster_factory: ClusterFactory,
+) -> None:
     @ray.remote(num_cpus=0)
     class Worker:
         def read(self, kv: Any) -> Any:
             return kv.get("a", level="session")
 
-    worker, kv = Worker.remote(), yard.start(replicas=1).kv()
+    worker, kv = Worker.remote(), cluster_factory.start(replicas=1).kv()
     kv.put("a", b"1")
     assert ray.get(worker.read.remote(kv)) == b"1"
     sent = pickle.dumps(kv)
-    raycons.stop(yard.name, destroy=True)
+    raycons.stop(cluster_factory.name, destroy=True)
     with pytest.raises(raycons.ClusterLost, match=r"was stopped or destroyed"):
         ray.get(worker.read.remote(pickle.loads(sent)))
 
 
-def test_after_the_cluster_was_destroyed_the_error_says_so(yard: Yard) -> None:
-    first = yard.start(replicas=1)
+def test_after_the_cluster_was_destroyed_the_error_says_so(cluster_factory: ClusterFactory) -> None:
+    first = cluster_factory.start(replicas=1)
     sent = pickle.dumps(first.kv())
-    raycons.stop(yard.name, destroy=True)
+    raycons.stop(cluster_factory.name, destroy=True)
     with pytest.raises(raycons.ClusterLost, match=r"was stopped or destroyed"):
         pickle.loads(sent).get("a")
-    yard.start(storage="memory", replicas=1)
+    cluster_factory.start(storage="memory", replicas=1)
     with pytest.raises(raycons.ClusterLost, match="another one was started under its name"):
         pickle.loads(sent).get("a")

@@ -14,7 +14,7 @@ import ray
 
 import raycons
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 # A server loads the program, which connects, and forks its workers.
 SERVER = """
@@ -43,9 +43,9 @@ print(raycons.connect(sys.argv[1]).kv().get("here"))
 
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    yard = Yard(tmp_path_factory.mktemp("processes"))
-    yield yard.start(storage="memory", replicas=1)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("processes"))
+    yield cluster_factory.start(storage="memory", replicas=1)
+    cluster_factory.clear()
 
 
 @pytest.fixture(autouse=True)

@@ -32,7 +32,7 @@ class Killed(SystemExit):
 
 
 @contextmanager
-def house(**settings: Any) -> Iterator[BlockingClient]:
+def in_memory_client(**settings: Any) -> Iterator[BlockingClient]:
     """A client of a new cluster."""
     cluster = Cluster()
     cluster.version = 3
@@ -48,13 +48,13 @@ def house(**settings: Any) -> Iterator[BlockingClient]:
         client.close()
 
 
-def stored(function: Callable[[Any], Any]) -> bytes:
+def serialized_function(function: Callable[[Any], Any]) -> bytes:
     """A function without the text of all tests, which this process has imported."""
     with mock.patch("raycons.batches.code.functions._user_modules", tuple):
         return serialize_function(function).data
 
 
-def make(
+def create_batch(
     client: BlockingClient,
     name: str,
     function: Callable[[Any], Any],
@@ -63,7 +63,7 @@ def make(
     per_key: int = 7,
 ) -> str:
     """Store a batch; returns its identity."""
-    code = stored(function)
+    code = serialized_function(function)
 
     async def store(client: AsyncClient) -> str:
         batches = BatchCatalog(client)
@@ -82,7 +82,7 @@ def make(
     return client.run(store)
 
 
-async def take(starting: BatchStarter, inputs: Iterable[Any]) -> None:
+async def add_inputs(starting: BatchStarter, inputs: Iterable[Any]) -> None:
     """Give a start its next inputs."""
     for each in inputs:
         starting.add(each)

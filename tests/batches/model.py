@@ -30,7 +30,7 @@ class Batch(NamedTuple):
     done: int = 0  # so many units have answers when the model begins
 
 
-class Shelf:
+class ModelStore:
     """The store, with the records and the coverage of each page."""
 
     def __init__(self, batch: Batch) -> None:
@@ -87,7 +87,7 @@ class Worker:
             case ExecuteUnit(unit):
                 world.executed(unit)
                 if unit in world.batch.deadly:
-                    raise Died
+                    raise WorkerDied
                 failed = unit in world.batch.raising
                 self.execution.answered(UnitResult(b"%d" % unit, failed), world.now)
             case StoreResults():
@@ -101,7 +101,7 @@ class Worker:
         return None
 
 
-class Died(Exception):
+class WorkerDied(Exception):
     """The worker is dead."""
 
 
@@ -116,7 +116,7 @@ class Coordinator:
         self.workers: list[Worker] = []
         self.waiting: list[Run] = []
 
-    def hand_out(self) -> None:
+    def dispatch(self) -> None:
         """Start the runs for which there are slots."""
         while run := self.planner.next_run(self.world.now):
             self.waiting.append(run)
@@ -138,7 +138,7 @@ class World:
         self.slots = slots
         self.draw = random.Random(seed)
         self.now = 0.0
-        self.shelf = Shelf(batch)
+        self.shelf = ModelStore(batch)
         self.executions: Counter[int] = Counter()
         self.repeated: list[int] = []  # units that ran again although they had an answer
         self.given_up: list[int] = []
@@ -156,12 +156,12 @@ class World:
     def step(self) -> Worker | None:
         """Let a random worker take its next step; returns it if it goes on."""
         for coordinator in self.coordinators:
-            coordinator.hand_out()
+            coordinator.dispatch()
         coordinator = self.draw.choice([each for each in self.coordinators if each.workers])
         worker = self.draw.choice([*coordinator.workers, *self.orphans])
         try:
             report = worker.step()
-        except Died:
+        except WorkerDied:
             self.kill(worker)
             return None
         if report is not None and worker in self.orphans:

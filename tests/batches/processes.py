@@ -39,7 +39,7 @@ from raycons.errors import BadArgument, OutcomeUnknown, RayconsError
 from raycons.kv.handle import AsyncKv
 from raycons.serialization.pickles import dumps, loads
 from raycons.transport.contract import PeerId
-from tests.batches.in_memory import take
+from tests.batches.in_memory import add_inputs
 from tests.client.cluster import ADDRESSES, Cluster, FakeTransport
 
 Page = tuple[str, int]  # the key, and the version of the content
@@ -51,7 +51,7 @@ CODES = b"a", b"b", b"c"  # versions of the function
 IF_CHANGED: tuple[IfChanged, ...] = "keep", "redo", "raise"
 
 
-class Instant(selectors.SelectSelector):
+class VirtualTimeSelector(selectors.SelectSelector):
     """Lets the clock jump to the next timer instead of waiting."""
 
     now = 1000.0
@@ -67,7 +67,7 @@ class Instant(selectors.SelectSelector):
 @contextmanager
 def virtual_time() -> Iterator[asyncio.Runner]:
     """Runs coroutines on a loop with a clock of its own."""
-    selector = Instant()
+    selector = VirtualTimeSelector()
     with (
         patch.object(time, "monotonic", lambda: selector.now),
         patch.object(time, "clock_gettime", lambda _: selector.now),
@@ -76,7 +76,7 @@ def virtual_time() -> Iterator[asyncio.Runner]:
         yield runner
 
 
-class Wire(FakeTransport):
+class DelayingTransport(FakeTransport):
     """Delivers in order, sometimes late, and also what a process has sent before its death."""
 
     process: Process
@@ -110,8 +110,8 @@ class Process:
             self._transport, ADDRESSES, None, ClientSettings(), world.draw.randrange(1 << 30)
         )
 
-    def _transport(self, handler: Any) -> Wire:
-        wire = Wire(self.world.cluster, handler, asyncio.get_running_loop())
+    def _transport(self, handler: Any) -> DelayingTransport:
+        wire = DelayingTransport(self.world.cluster, handler, asyncio.get_running_loop())
         wire.process = self
         return wire
 
@@ -127,7 +127,7 @@ class Process:
             task.cancel()
 
 
-class Tasks:
+class ProcessExecutor:
     """Hands whose workers are processes."""
 
     def __init__(self, world: World, id: str) -> None:
@@ -195,7 +195,9 @@ async def coordinate(process: Process) -> None:
         present = await retry_until_served(batches.all)
         for id, description in present.items():
             if id not in known:
-                conductor = BatchScheduler(process.client, id, description, Tasks(world, id))
+                conductor = BatchScheduler(
+                    process.client, id, description, ProcessExecutor(world, id)
+                )
                 process.start(conductor.conduct())
             elif known[id][1] != description:
                 conductor = known[id][0]
@@ -245,7 +247,7 @@ class World:
         await starting.begin()
         try:
             for first in range(0, len(pages), 15):
-                await take(starting, pages[first : first + 15])
+                await add_inputs(starting, pages[first : first + 15])
                 await asyncio.sleep(self.draw.uniform(0, 0.05))
             return *await starting.end(), starting.stale
         finally:
@@ -278,7 +280,7 @@ class World:
 
     # --- the story --------------------------------------------------------------------------------
 
-    async def tell(self) -> None:
+    async def run_random_steps(self) -> None:
         """Let programs do this and that, kill some processes, and check what is left."""
         draw, programs = self.draw, list[Process]()
         deeds = [self.start_changed] * 4 + [self.retry, self.cancel, self.forget]
@@ -376,12 +378,12 @@ async def answers(reading: ResultReader) -> list[tuple[Page, bool, bytes]]:
     return found
 
 
-def check_story(seed: int) -> None:
+def check_seed(seed: int) -> None:
     """Tell the story of this seed; raises AssertionError if a promise is broken."""
 
     async def tell() -> None:
         async with asyncio.timeout(LONGEST_S):
-            await World(seed).tell()
+            await World(seed).run_random_steps()
 
     with virtual_time() as runner:
         try:

@@ -24,7 +24,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.serialization.pickles import loads
-from tests.batches.in_memory import house, stored, take
+from tests.batches.in_memory import add_inputs, in_memory_client, serialized_function
 from tests.batches.test_scheduler import Threads, units_of
 
 Page = tuple[str, Any]  # its name, which is the key, and its content
@@ -39,7 +39,7 @@ def read(page: Page) -> Page:
 
 
 async def begun(client: AsyncClient) -> BatchStarter:
-    function = stored(read)
+    function = serialized_function(read)
     starting = BatchStarter(client, BatchSpec("a", 0), function, lambda page: page[0])
     await starting.begin()
     return starting
@@ -48,7 +48,7 @@ async def begun(client: AsyncClient) -> BatchStarter:
 async def start(client: AsyncClient, pages: Sequence[Page]) -> tuple[str, BatchSpec]:
     starting = await begun(client)
     try:
-        await take(starting, pages)
+        await add_inputs(starting, pages)
         return await starting.end()
     finally:
         await starting.close()
@@ -75,7 +75,7 @@ def finished(client: BlockingClient, pages: Sequence[Page]) -> list[Page]:
 def test_new_inputs_run_and_vanished_ones_are_left_out() -> None:
     ran.clear()
     pages = [(f"page {n}", n) for n in range(1200)]
-    with house() as client:
+    with in_memory_client() as client:
         assert finished(client, pages) == pages
         changed = pages[100:] + [(f"new {n}", n) for n in range(50)]
         random.Random(1).shuffle(changed)
@@ -87,7 +87,7 @@ def test_new_inputs_run_and_vanished_ones_are_left_out() -> None:
 def test_a_shorter_list_loses_no_results() -> None:
     ran.clear()
     pages = [(f"page {n}", n) for n in range(30)]
-    with house() as client:
+    with in_memory_client() as client:
         for some in (pages, pages[:3], pages[::-1]):
             assert finished(client, some) == some
     assert set(ran.values()) == {1}
@@ -97,7 +97,7 @@ def test_an_input_with_another_content_runs() -> None:
     ran.clear()
     pages = [(f"page {n}", "text") for n in range(30)]
     edited = [*pages[:7], ("page 7", "edited"), *pages[8:]]
-    with house() as client:
+    with in_memory_client() as client:
         for some in (pages, edited, pages):
             assert finished(client, some) == some
     assert ran == Counter([name for name, _ in pages] + ["page 7"])
@@ -106,7 +106,7 @@ def test_an_input_with_another_content_runs() -> None:
 def test_the_same_content_in_other_bytes_does_not_run_again() -> None:
     ran.clear()
     words = [f"word {n}" for n in range(50)]
-    with house() as client:
+    with in_memory_client() as client:
         for order in (words, words[::-1]):
             finished(client, [("page", (dict.fromkeys(order), float("nan")))])
     assert ran == {"page": 1}
@@ -122,7 +122,7 @@ def test_a_start_writes_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> Non
 
     monkeypatch.setattr(BatchRecords, "add_inputs", add_inputs)
     pages = [(f"page {n}", n) for n in range(2500)]
-    with house() as client:
+    with in_memory_client() as client:
         first = client.run(lambda client: start(client, pages))
         assert stored == [1000, 1000, 500]
         assert client.run(lambda client: start(client, pages)) == first
@@ -134,12 +134,12 @@ def test_a_start_goes_on_after_a_killed_one() -> None:
     async def killed(client: AsyncClient) -> int:
         await start(client, pages[:5])
         starting = await begun(client)
-        await take(starting, pages)  # stores the first 1,000 of the new ones
+        await add_inputs(starting, pages)  # stores the first 1,000 of the new ones
         id, _ = await start(client, pages)
         return len([each async for each in AsyncKv(client).scan(DATA + id.encode() + b"/in/")])
 
     pages = [(f"page {n}", n) for n in range(1500)]
-    with house() as client:
+    with in_memory_client() as client:
         assert client.run(killed) == 3
 
 
@@ -147,8 +147,8 @@ def test_programs_that_add_the_same_inputs_share_them() -> None:
     async def scenario(client: AsyncClient) -> None:
         for pages in ([("a", 1), ("b", 2)], [("b", 2), ("c", {1, 2}), ("d", 4)]):
             one, two = await begun(client), await begun(client)
-            await take(one, pages)
-            await take(two, [*pages, ("e", 5)])
+            await add_inputs(one, pages)
+            await add_inputs(two, [*pages, ("e", 5)])
             (id, first), (same, second) = await one.end(), await two.end()
             assert id == same
             units = [
@@ -161,7 +161,7 @@ def test_programs_that_add_the_same_inputs_share_them() -> None:
                 len({entry.key.split(b"/")[3] async for entry in AsyncKv(client).scan(DATA)}) == 1
             )
 
-    with house() as client:
+    with in_memory_client() as client:
         client.run(scenario)
 
 
@@ -184,7 +184,7 @@ def test_readers_learn_that_their_inputs_have_vanished(monkeypatch: pytest.Monke
             with pytest.raises(InputsReplaced, match="without some of these inputs"):
                 await reading
 
-    with house() as client:
+    with in_memory_client() as client:
         client.run(scenario)
 
 
@@ -201,7 +201,7 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
         return len({entry.key.split(b"/")[5] async for entry in long})
 
     pages = [(f"page {n}", n) for n in range(1000)]
-    with house() as client:
+    with in_memory_client() as client:
         assert client.run(scenario) == 1
 
 
@@ -218,9 +218,9 @@ def test_keys_are_unique_and_stable() -> None:
 
 def test_a_batch_keeps_or_lacks_its_keys() -> None:
     async def start_without(client: AsyncClient) -> None:
-        await BatchStarter(client, BatchSpec("a", 0), stored(read)).begin()
+        await BatchStarter(client, BatchSpec("a", 0), serialized_function(read)).begin()
 
-    with house() as client:
+    with in_memory_client() as client:
         client.run(lambda client: start(client, [("a", 1)]))
         with pytest.raises(BadArgument, match="has keys; start it as before"):
             client.run(start_without)
@@ -238,11 +238,11 @@ def test_a_handle_keeps_its_inputs_and_the_store_one_function() -> None:
                 client, BatchSpec("a", 0), bytes([number]) * 5000, itemgetter(0)
             )
             await starting.begin()
-            await take(starting, [("new", 0), *pages[::-1]])
+            await add_inputs(starting, [("new", 0), *pages[::-1]])
             await starting.end()
             sizes.add(len(await kv.range(prefix=DATA)))
         assert len(sizes) == 1
         assert (await BatchRecords(client, id).selection(reversed_)).total == 1000
 
-    with house() as client:
+    with in_memory_client() as client:
         client.run(story)

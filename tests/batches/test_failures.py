@@ -19,7 +19,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
-from tests.batches.in_memory import house, make, results, run_all
+from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
 from tests.batches.test_scheduler import Killed, Threads, units_of
 
 ran: Counter[int] = Counter()  # a global, so that the pickled function counts here
@@ -49,8 +49,8 @@ def test_failed_units_run_again_and_no_others() -> None:
     ran.clear()
     bad.clear()
     bad.update({0, 7, 8, 500, 999, 1000, 1009})
-    with house() as client:
-        id = make(client, "counts", count, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(TOTAL))
         run_all(client, id, TOTAL)
         assert failed(client, id) == sorted(bad)
         assert [client.run(lambda client: retry(client, id)) for _ in range(2)] == [len(bad), 0]
@@ -71,8 +71,8 @@ def test_failed_units_run_again_and_no_others() -> None:
 def test_failures_are_those_of_the_present_inputs() -> None:
     bad.clear()
     bad.update({1, 3})
-    with house() as client:
-        id = make(client, "counts", count, range(5))
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(5))
         run_all(client, id, 5)
         found = client.run(
             lambda client: list_failures(BatchRecords(client, id), UnitSelection([(3, 2), (0, 1)]))
@@ -84,8 +84,8 @@ def test_a_late_release_changes_nothing() -> None:
     """Another program released the unit, which ran and failed again in the meantime."""
     bad.clear()
     bad.add(3)
-    with house() as client:
-        id = make(client, "counts", count, range(5))
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(5))
         run_all(client, id, 5)
         until = client.run(lambda client: BatchRecords(client, id).revision())
         assert client.run(lambda client: retry(client, id)) == 1
@@ -119,8 +119,8 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
     ran.clear()
     bad.clear()
     bad.update({1, 500, 1001, 1005})
-    with house() as client:
-        id = make(client, "counts", count, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(TOTAL))
         run_all(client, id, TOTAL)
         bad.clear()
         with monkeypatch.context() as patch:

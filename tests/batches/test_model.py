@@ -9,7 +9,7 @@ import pytest
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.planner import MIN_DEATHS, RUN_S
 from tests.batches.model import UNIT_S, Batch, World
-from tests.batches.processes import check_story
+from tests.batches.processes import check_seed
 
 # The units around the end of a page; the others are done.
 BATCH = Batch(total=PAGE + 12, done=PAGE - 12)
@@ -120,11 +120,11 @@ def test_a_unit_that_kills_its_workers_is_given_up_alone(attempts: int) -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_programs_change_a_batch_while_processes_die(seed: int) -> None:
-    check_story(seed)
+    check_seed(seed)
 
 
 @pytest.mark.long
 def test_many_stories() -> None:
     first = random.SystemRandom().randrange(1 << 40)
     for seed in range(first, first + 300):
-        check_story(seed)
+        check_seed(seed)

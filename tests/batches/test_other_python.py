@@ -17,12 +17,12 @@ from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.errors import PythonMismatch
 from raycons.serialization import bytecode
 from raycons.serialization.pickles import dumps, dumps_with_references, loads
-from tests.batches.in_memory import house, make, results, stored
+from tests.batches.in_memory import create_batch, in_memory_client, results, serialized_function
 
 
 def test_a_batch_waits_for_the_next_map(monkeypatch: pytest.MonkeyPatch) -> None:
-    with house() as client:
-        id = make(client, "squares", lambda number: number * number, range(3))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", lambda number: number * number, range(3))
         monkeypatch.setattr(bytecode, "PYTHON", "3.99")
         with pytest.raises(CannotRun, match=r"cannot run in Python 3\.99: call map again"):
             BatchWorker(client, id, attempts=1).carry_out(Run(1, 0, 0b111, {}))
@@ -31,7 +31,7 @@ def test_a_batch_waits_for_the_next_map(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_the_python_of_a_function_from_an_earlier_release_is_recognized() -> None:
     def as_released(version: str) -> bytes:
-        _, modules, pickled, *_ = msgspec.msgpack.decode(zlib.decompress(stored(abs)))
+        _, modules, pickled, *_ = msgspec.msgpack.decode(zlib.decompress(serialized_function(abs)))
         folders = [b"/jobs", f"/usr/lib/python{version.replace('.', '')}.zip".encode()]
         return zlib.compress(msgspec.msgpack.encode([folders, modules, pickled]))
 

@@ -10,7 +10,7 @@ import pytest
 
 from raycons.batches.storage.outcomes import decode_failure, encode_failure
 from raycons.errors import UnitFailed
-from tests.batches.in_memory import house, make, results, run_all
+from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
 
 
 class Rejected(Exception):
@@ -41,8 +41,8 @@ def end(number: int) -> int:
 
 def test_a_unit_may_raise_what_is_no_error() -> None:
     total = len(ENDINGS) + 3
-    with house() as client:
-        id = make(client, "endings", end, range(total))
+    with in_memory_client() as client:
+        id = create_batch(client, "endings", end, range(total))
         run_all(client, id, total)
         found = results(client, id)
     assert [str(each) for each in found] == [

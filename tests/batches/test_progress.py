@@ -12,7 +12,7 @@ from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import Deleted
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
-from tests.batches.in_memory import house, make, run_all
+from tests.batches.in_memory import create_batch, in_memory_client, run_all
 
 
 def inverse(number: int) -> float:
@@ -35,8 +35,8 @@ def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
         with pytest.raises(Deleted):
             await progress_of(records, everything)
 
-    with house() as client:
-        id = make(client, "inverses", inverse, range(10))
+    with in_memory_client() as client:
+        id = create_batch(client, "inverses", inverse, range(10))
         run_all(client, id, 4)
         client.run(story)
 
@@ -52,8 +52,8 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
         await records.put_pace(Throughput(2.0))
         assert "full" in (await progress_of(records, everything)).trouble
 
-    with house() as client:
-        id = make(client, "inverses", inverse, range(10))
+    with in_memory_client() as client:
+        id = create_batch(client, "inverses", inverse, range(10))
         client.run(story)
 
 

@@ -34,7 +34,15 @@ from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
-from tests.batches.in_memory import Killed, house, make, results, run_all, stored, take
+from tests.batches.in_memory import (
+    Killed,
+    add_inputs,
+    create_batch,
+    in_memory_client,
+    results,
+    run_all,
+    serialized_function,
+)
 
 
 def label(code: str, value: Any) -> str:
@@ -57,10 +65,10 @@ class Program:
         wanted = BatchSpec("a", 0, source=more.pop("source", ""), fingerprint=code)
 
         async def start(client: AsyncClient) -> StaleResultCount:
-            function = stored(partial(label, code))
+            function = serialized_function(partial(label, code))
             starting = BatchStarter(client, wanted, function, if_changed=if_changed, **more)
             await starting.begin()
-            await take(starting, inputs)
+            await add_inputs(starting, inputs)
             self.id, _ = await starting.end()
             await starting.close()
             return starting.stale
@@ -84,7 +92,7 @@ class Program:
 
 @pytest.fixture
 def program() -> Iterator[Program]:
-    with house(max_value_bytes=4000) as client:
+    with in_memory_client(max_value_bytes=4000) as client:
         yield Program(client)
 
 
@@ -169,7 +177,7 @@ def test_a_change_survives_the_death_of_its_program_at_each_write(
         return write
 
     for writes in range(1, 5 if if_changed == "redo" else 3):
-        with house() as client:
+        with in_memory_client() as client:
             program, left, total = Program(client), writes, PAGE + 3
             program.start("a", range(total))
             program.run(PAGE + 1)
@@ -231,7 +239,7 @@ def test_a_worker_stores_only_while_its_function_is_the_present_one(program: Pro
 
 def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> None:
     for first_source, stale in (("", 0), ("edited", 2)):
-        program.id = make(program.client, "a", partial(label, "a"), range(4))
+        program.id = create_batch(program.client, "a", partial(label, "a"), range(4))
         program.run(2)
         assert program.start("a", range(4), source=first_source) == (stale, 0)
         program.run(3)

@@ -16,7 +16,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection, encode
 from raycons.batches.storage.spec import BatchSpec, Cancelled, Deleted
 from raycons.client.shell import AsyncClient
-from tests.batches.in_memory import house, make
+from tests.batches.in_memory import create_batch, in_memory_client
 from tests.batches.test_scheduler import square, units_of
 
 TEN = BatchSpec("squares", 10)
@@ -46,8 +46,8 @@ def test_a_reader_goes_on_in_the_middle_of_a_record() -> None:
         async with asyncio.timeout(10):
             assert [await each for each in waiting] == [[6, 7, 8, 9]] * 2
 
-    with house() as client:
-        id = make(client, "squares", square, range(10))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(10))
         client.run(scenario)
 
 
@@ -63,8 +63,8 @@ def test_any_selection_is_read_in_its_order(monkeypatch: pytest.MonkeyPatch) -> 
         assert await units_of(OrderedReader(records, selected)) == units
         assert sorted(await units_of(AsCompletedReader(records, selected))) == sorted(units)
 
-    with house() as client:
-        id = make(client, "squares", square, range(10))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(10))
         client.run(scenario)
 
 
@@ -82,6 +82,6 @@ def test_the_outlook_is_bad_for_a_cancelled_or_deleted_batch() -> None:
         with pytest.raises(Deleted):
             await outlook.check()
 
-    with house() as client:
-        id = make(client, "squares", square, range(10))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(10))
         client.run(scenario)

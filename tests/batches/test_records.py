@@ -20,7 +20,7 @@ from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom
 from raycons.kv.handle import AsyncKv
 from raycons.locks.lease import AsyncLease
-from tests.batches.in_memory import Killed, house, make, results, run_all
+from tests.batches.in_memory import Killed, create_batch, in_memory_client, results, run_all
 
 
 def square(number: int) -> int:
@@ -49,9 +49,9 @@ def end_once(number: int) -> int:
 
 
 def test_a_batch_runs_and_is_read_back() -> None:
-    with house() as client:
+    with in_memory_client() as client:
         total = PAGE + 50
-        id = make(client, "squares", square, range(total), per_key=300)
+        id = create_batch(client, "squares", square, range(total), per_key=300)
         assert results(client, id) == []
         run_all(client, id, total)
         assert results(client, id) == [square(n) for n in range(total)]
@@ -68,8 +68,8 @@ def test_a_unit_that_raises_is_recorded_with_its_traceback() -> None:
             raise ValueError(f"{number} is odd")
         return number / 2
 
-    with house() as client:
-        id = make(client, "halves", halve, range(4), attempts=2)
+    with in_memory_client() as client:
+        id = create_batch(client, "halves", halve, range(4), attempts=2)
         run_all(client, id, 4, attempts=2)
         zero, one, two, _ = results(client, id)
         assert (zero, two) == (0.0, 1.0)
@@ -78,8 +78,8 @@ def test_a_unit_that_raises_is_recorded_with_its_traceback() -> None:
 
 
 def test_the_end_of_a_worker_is_no_failure_of_its_unit() -> None:
-    with house() as client:
-        id = make(client, "ends", end_once, range(4))
+    with in_memory_client() as client:
+        id = create_batch(client, "ends", end_once, range(4))
         with pytest.raises(SystemExit):
             run_all(client, id, 4)
         run_all(client, id, 4)
@@ -98,8 +98,8 @@ def test_answers_wait_for_room_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(BatchRecords, "store", store)
     monkeypatch.setattr(worker, "DISK_FULL_RETRY_S", 0.0)
     ran.clear()
-    with house() as client:
-        id = make(client, "counts", count, range(3))
+    with in_memory_client() as client:
+        id = create_batch(client, "counts", count, range(3))
         run_all(client, id, 3)
         assert results(client, id) == [0, 1, 2]
     assert refusals == []
@@ -110,16 +110,16 @@ def test_values_over_the_limit_are_stored_in_parts() -> None:
     def double(text: bytes) -> bytes:
         return text * 2
 
-    with house(max_value_bytes=1000) as client:
+    with in_memory_client(max_value_bytes=1000) as client:
         texts = [b"short", b"x" * 3000, b"y" * 999]
-        id = make(client, "long", double, texts)
+        id = create_batch(client, "long", double, texts)
         run_all(client, id, 3)
         assert results(client, id) == [text * 2 for text in texts]
 
 
 def test_records_stay_within_the_limit_for_values() -> None:
-    with house(max_value_bytes=1000) as client:
-        id = make(client, "squares", square, range(2000), per_key=50)
+    with in_memory_client(max_value_bytes=1000) as client:
+        id = create_batch(client, "squares", square, range(2000), per_key=50)
         run_all(client, id, 2000)
         assert results(client, id) == [square(n) for n in range(2000)]
 
@@ -136,21 +136,21 @@ def test_values_share_the_definition_of_their_class() -> None:
         found = AsyncKv(client, "bytes").scan(DATA + id.encode() + b"/")
         return sum([len(entry.value or b"") async for entry in found])
 
-    with house() as client:
-        id = make(client, "pages", turned, [Page(n) for n in range(500)], per_key=100)
+    with in_memory_client() as client:
+        id = create_batch(client, "pages", turned, [Page(n) for n in range(500)], per_key=100)
         run_all(client, id, 500)
         assert [page.number for page in results(client, id)] == [-n for n in range(500)]
         assert client.run(stored_bytes) < 500 * 200  # a definition has some thousand
 
 
 def test_nothing_is_written_for_a_deleted_batch() -> None:
-    with house() as client:
-        id = make(client, "squares", square, range(3))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
         page = client.run(lambda _: records.page(0))
         assert client.run(lambda client: BatchCatalog(client).delete("squares", id))
         assert not client.run(lambda client: BatchCatalog(client).delete("squares", id))
-        again = make(client, "squares", square, range(3))
+        again = create_batch(client, "squares", square, range(3))
         late = StoreResults(DoneBitmap(1), [ResultRecord(0, [UnitResult(b"=late")])])
         with pytest.raises(Deleted):
             client.run(lambda _: records.store(0, page, late))
@@ -165,8 +165,8 @@ def test_nothing_is_written_for_a_deleted_batch() -> None:
 
 
 def test_a_unit_has_one_answer() -> None:
-    with house() as client:
-        id = make(client, "squares", square, range(3))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(3))
         records = client.run(lambda client: _opened(client, id))
         before = client.run(lambda _: records.page(0))
         first = StoreResults(DoneBitmap(0b01), [ResultRecord(0, [UnitResult(b"=first")])])
@@ -193,8 +193,8 @@ def test_an_unfinished_batch_is_swept_away() -> None:
             await batches.make(draft, BatchSpec("late", 2))
         assert len(await kv.range(prefix=DATA + draft.id.encode())) == 0
 
-    with house() as client:
-        id = make(client, "kept", square, range(3))
+    with in_memory_client() as client:
+        id = create_batch(client, "kept", square, range(3))
         client.run(scenario)
         run_all(client, id, 3)
         assert results(client, id) == [0, 1, 4]
@@ -215,8 +215,8 @@ async def loop_of(number: int) -> tuple[int, int]:
 
 
 def test_the_units_of_an_async_function_are_awaited_on_one_loop() -> None:
-    with house() as client:
-        batch = make(client, "a", loop_of, range(3))
+    with in_memory_client() as client:
+        batch = create_batch(client, "a", loop_of, range(3))
         run_all(client, batch, 3)
         numbers, loops = zip(*results(client, batch), strict=True)
         assert (numbers, len({*loops})) == ((0, 1, 2), 1)

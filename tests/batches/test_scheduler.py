@@ -21,7 +21,7 @@ from raycons.batches.storage.spec import BatchSpec, Deleted
 from raycons.client.blocking import BlockingClient
 from raycons.client.shell import AsyncClient
 from raycons.errors import NoRoom, UnitFailed
-from tests.batches.in_memory import Killed, house, make, results
+from tests.batches.in_memory import Killed, create_batch, in_memory_client, results
 
 TOTAL = 40
 SQUARES = BatchSpec("squares", TOTAL)
@@ -69,8 +69,8 @@ def conducted(
     refuse: Callable[[], None] = lambda: None,
 ) -> list[Any]:
     """Conduct a batch during a story; returns its answers."""
-    with house() as client:
-        id = make(client, "squares", function, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", function, range(TOTAL))
         hands = Threads(client, id, refuse)
 
         async def scenario(client: AsyncClient) -> None:
@@ -193,8 +193,8 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
         assert conductor.trouble == ""
         task.cancel()
 
-    with house() as client:
-        id = make(client, "squares", square, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(TOTAL))
         hands = Instance(client, id, lambda: None)
         client.run(scenario)
 
@@ -267,8 +267,8 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
             await read(client, records, conductor)
         task.cancel()
 
-    with house() as client:
-        id = make(client, "squares", square, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square, range(TOTAL))
         hands = OneHangs(client, id, lambda: None)
         client.run(scenario)
 
@@ -313,8 +313,8 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
             await conduct_until_failed(client, msgspec.structs.replace(one, retried=until))
             assert hands.deaths == MIN_DEATHS  # `retry` counts anew
 
-    with house() as client:
-        id = make(client, "squares", square_or_die, range(TOTAL))
+    with in_memory_client() as client:
+        id = create_batch(client, "squares", square_or_die, range(TOTAL))
         hands = Deadly(client, id, lambda: None)
         hands.slots = lambda _: asyncio.sleep(0, 1)  # type: ignore[method-assign, assignment]
         client.run(scenario)

@@ -21,7 +21,13 @@ from raycons.errors import BadArgument
 from raycons.kv.handle import AsyncKv
 from raycons.serialization import bytecode
 from raycons.serialization.pickles import loads
-from tests.batches.in_memory import house, results, run_all, stored, take
+from tests.batches.in_memory import (
+    add_inputs,
+    in_memory_client,
+    results,
+    run_all,
+    serialized_function,
+)
 
 
 def double(value: Any) -> Any:
@@ -30,7 +36,7 @@ def double(value: Any) -> Any:
 
 
 async def begin(client: AsyncClient, name: str = "a") -> BatchStarter:
-    starting = BatchStarter(client, BatchSpec(name, 0), stored(double))
+    starting = BatchStarter(client, BatchSpec(name, 0), serialized_function(double))
     await starting.begin()
     return starting
 
@@ -39,7 +45,7 @@ async def start(client: AsyncClient, inputs: Iterable[Sequence[Any]]) -> tuple[s
     starting = await begin(client)
     try:
         for some in inputs:
-            await take(starting, some)
+            await add_inputs(starting, some)
         id, description = await starting.end()
     finally:
         await starting.close()
@@ -52,7 +58,7 @@ def started(client: BlockingClient, *inputs: Sequence[Any]) -> tuple[str, int]:
 
 def test_the_same_program_finds_its_batch_again() -> None:
     inputs = [{"page": n, "tags": {"a", "b"}} for n in range(2500)]
-    with house() as client:
+    with in_memory_client() as client:
         first = started(client, inputs[:1000], inputs[1000:])
         assert first[1] == 2500
         assert started(client, inputs[:700], inputs[700:1900], inputs[1900:]) == first
@@ -60,7 +66,7 @@ def test_the_same_program_finds_its_batch_again() -> None:
 
 def test_long_and_short_inputs_are_stored() -> None:
     inputs = [b"", b"x" * 700, b"y" * 100, b"z" * 5000, *[b"w" * 50] * 100]
-    with house(max_value_bytes=1000) as client:
+    with in_memory_client(max_value_bytes=1000) as client:
         id, total = started(client, inputs)
         assert started(client, inputs) == (id, total)
         run_all(client, id, total)
@@ -80,7 +86,7 @@ def test_long_and_short_inputs_are_stored() -> None:
 def test_other_inputs_are_refused_with_the_first_difference(
     inputs: list[int], message: str
 ) -> None:
-    with house() as client:
+    with in_memory_client() as client:
         started(client, [1, 2], [3])
         with pytest.raises(BadArgument, match=re.escape(message)):
             started(client, inputs)
@@ -90,7 +96,7 @@ def test_other_inputs_are_refused_with_the_first_difference(
 
 def test_the_rows_of_a_table_are_found_again_by_their_content() -> None:
     table = pandas.DataFrame({"id": [1, 2], "text": ["a", "b"]})
-    with house() as client:
+    with in_memory_client() as client:
         first = started(client, [*table.itertuples()])
         assert started(client, [*table.itertuples()]) == first
         table.loc[1, "text"] = "c"
@@ -110,7 +116,7 @@ def test_a_row_has_the_same_few_bytes_in_each_run() -> None:
 
 def test_rows_whose_class_was_stored_by_value_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
     table = pandas.DataFrame({"id": [1, 2]})
-    with house() as client:
+    with in_memory_client() as client:
         with monkeypatch.context() as patch:
             patch.setattr(InputHasher, "_define_row", lambda *_: None)
             first = started(client, [*table.itertuples()])
@@ -120,7 +126,7 @@ def test_rows_whose_class_was_stored_by_value_are_found(monkeypatch: pytest.Monk
 def test_inputs_get_the_bytecode_of_a_new_python(monkeypatch: pytest.MonkeyPatch) -> None:
     page = type("Page", (int,), {"__module__": "__main__", "__mul__": lambda page, n: -page})
     inputs = [page(n) for n in range(200)]
-    with house() as client:
+    with in_memory_client() as client:
         with monkeypatch.context() as patch:
             patch.setattr(sys.modules["__main__"], "Page", page, raising=False)
             with monkeypatch.context() as earlier:
@@ -136,8 +142,8 @@ def test_two_programs_that_start_the_same_batch_share_it() -> None:
     async def scenario(client: AsyncClient) -> None:
         one, two, other = [await begin(client) for _ in range(3)]
         for each in (one, two):
-            await take(each, [1, 2, 3])
-        await take(other, [1, 5])
+            await add_inputs(each, [1, 2, 3])
+        await add_inputs(other, [1, 5])
         assert await one.end() == await two.end()
         with pytest.raises(BadArgument, match="its input 1 was 2 and is 5"):
             await other.end()
@@ -146,26 +152,28 @@ def test_two_programs_that_start_the_same_batch_share_it() -> None:
         left = [entry.key.split(b"/")[3] async for entry in AsyncKv(client).scan(DATA)]
         assert len({*left}) == 1
 
-    with house() as client:
+    with in_memory_client() as client:
         client.run(scenario)
 
 
 def test_a_batch_without_inputs_has_nothing_to_do() -> None:
-    with house() as client:
+    with in_memory_client() as client:
         id, total = started(client)
         assert (total, results(client, id)) == (0, [])
 
 
 def test_a_changed_function_runs_the_units_that_are_left() -> None:
     async def renew(client: AsyncClient) -> int:
-        starting = BatchStarter(client, BatchSpec("a", 0, source="new"), stored(triple))
+        starting = BatchStarter(
+            client, BatchSpec("a", 0, source="new"), serialized_function(triple)
+        )
         await starting.begin()
-        await take(starting, [1, 2])
+        await add_inputs(starting, [1, 2])
         _, description = await starting.end()
         await starting.close()
         return description.code
 
-    with house() as client:
+    with in_memory_client() as client:
         id, total = started(client, [1, 2])
         assert client.run(renew) == client.run(renew)
         run_all(client, id, total)
@@ -183,14 +191,14 @@ def test_an_input_is_stored_as_it_was_when_it_was_given() -> None:
         for row[0] in range(3):  # as a reader does that has one buffer
             yield row
 
-    with house() as client:
+    with in_memory_client() as client:
         id, total = client.run(lambda client: start(client, [rows()]))  # type: ignore[list-item]
         run_all(client, id, total)
         assert results(client, id) == [[0, 0], [1, 1], [2, 2]]
 
 
 def test_large_inputs_do_not_pile_up_and_a_bad_one_is_named() -> None:
-    with house() as client:
+    with in_memory_client() as client:
         starting = client.run(begin)
         assert [starting.add(bytes(3 << 20)) for _ in range(2)] == [False, True]
         with pytest.raises(BadArgument, match=r"input 2, <generator .* cannot be stored"):

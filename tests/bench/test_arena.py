@@ -47,7 +47,7 @@ def test_what_an_interrupted_start_has_made_is_destroyed(monkeypatch: pytest.Mon
 
 def test_a_node_that_cannot_run_the_job_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def get(ready: list[object], timeout: float) -> None:
-        assert (ready, timeout) == (["a" * 56, "b" * 56], arena.READY_S)
+        assert (ready, timeout) == (["a" * 56, "b" * 56], arena.READY_TIMEOUT_S)
         raise ray.exceptions.RuntimeEnvSetupError("no route to\nthe packages.")
 
     class Task:
@@ -64,4 +64,4 @@ def test_a_node_that_cannot_run_the_job_is_reported(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(ray, "remote", lambda **options: lambda function: Task())
     monkeypatch.setattr(ray, "get", get)
     with pytest.raises(ClusterError, match=r"not all 2 Ray nodes .* no route to the packages\."):
-        arena.join_whole_ray()
+        arena.join_ray_and_await_nodes()

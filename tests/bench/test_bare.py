@@ -33,17 +33,17 @@ def test_a_users_job_gets_raycons_as_it_is_here() -> None:
 
 
 def test_only_a_job_without_packages_is_bare(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv(bare_hosts.IN_A_JOB, raising=False)
+    monkeypatch.delenv(bare_hosts.JOB_CONFIG_VARIABLE, raising=False)
     monkeypatch.setattr(bare_hosts, "runtime_env", lambda: {"pip": ["no-such-package>=1"]})
     assert not bare_hosts.in_bare_job()
-    monkeypatch.setenv(bare_hosts.IN_A_JOB, "{}")
+    monkeypatch.setenv(bare_hosts.JOB_CONFIG_VARIABLE, "{}")
     assert bare_hosts.in_bare_job()
     monkeypatch.setattr(bare_hosts, "runtime_env", lambda: {"pip": ["msgspec>=0.19", "caio>=0; x"]})
     assert not bare_hosts.in_bare_job()
 
 
 def test_a_job_whose_python_has_no_ray_says_what_to_do(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(bare_hosts.IN_A_JOB, "{}")
+    monkeypatch.setenv(bare_hosts.JOB_CONFIG_VARIABLE, "{}")
     monkeypatch.setattr(bare_hosts, "find_spec", lambda name: None)
     with pytest.raises(SystemExit, match="put that first on the PATH of `ray start`"):
         bare_hosts.in_bare_job()

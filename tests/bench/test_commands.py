@@ -10,7 +10,7 @@ import pytest
 
 from raycons.bench import failover, partition, reading, runs
 from raycons.cli import main
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 Bench = Callable[..., Any]
 BRIEFLY = ("--clients", "2", "--seconds", "0.2")
@@ -19,10 +19,10 @@ BRIEFLY = ("--clients", "2", "--seconds", "0.2")
 @pytest.fixture(scope="module")
 def name(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The option that selects the one cluster of this file."""
-    yard = Yard(tmp_path_factory.mktemp("benches"))
-    yard.start(fault_injection=True)
-    yield f"--name={yard.name}"
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("benches"))
+    cluster_factory.start(fault_injection=True)
+    yield f"--name={cluster_factory.name}"
+    cluster_factory.clear()
 
 
 @pytest.fixture

@@ -8,10 +8,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from raycons.bench.demo.results import keep
-from raycons.bench.suite.elections.timeline import watched
-from raycons.bench.suite.records import Records
-from raycons.bench.workload import Load
+from raycons.bench.demo.results import save_results
+from raycons.bench.suite.elections.timeline import failover_measurement
+from raycons.bench.suite.records import ResultStore
+from raycons.bench.workload import ClosedLoopResult
 from raycons.chaos.proofs import Proof
 from raycons.report import failovers
 from raycons.report.loading import read
@@ -27,13 +27,13 @@ def results(tmp_path: Path) -> Path:
     times_s = np.arange(0, 3, 1 / 50_000)
     fault_s = 1.5
     times_s = times_s[(times_s < fault_s) | (times_s > fault_s + SILENCE_S)]
-    keep(
-        Records(tmp_path),
+    save_results(
+        ResultStore(tmp_path),
         ENVIRONMENT,
-        load=Load(64, 250_000, 5.0, np.full(250_000, 0.00128)),
+        load=ClosedLoopResult(64, 250_000, 5.0, np.full(250_000, 0.00128)),
         kills_s=[SILENCE_S, 0.03],
         partition_s=0.3,
-        around_a_kill=watched(times_s, fault_s),
+        around_a_kill=failover_measurement(times_s, fault_s),
         proofs=[Proof("nothing is lost", True, "900 writes")],
     )
     return tmp_path

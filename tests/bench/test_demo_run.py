@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from raycons.bench.demo import run
-from raycons.bench.suite.records import Records
+from raycons.bench.suite.records import ResultStore
 from raycons.chaos.proofs import Proof
 from raycons.client.shell import AsyncClient
 from raycons.kv.handle import AsyncKv
@@ -46,10 +46,10 @@ class Harmless:
     def make(self, status: object) -> Harmless:
         return self
 
-    async def ready(self) -> object:
+    async def wait_until_ready(self) -> object:
         return None
 
-    whole = inject = lift = ready
+    wait_until_healthy = inject = heal = wait_until_ready
 
 
 def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,19 +72,19 @@ def test_all_steps_are_done_and_recorded(tmp_path: Path, monkeypatch: pytest.Mon
     async def went_on(cluster: object) -> Proof:
         return Proof("a job went on after kill -9 of its program", True, "")
 
-    monkeypatch.setattr(run, "job_goes_on", went_on)
+    monkeypatch.setattr(run, "check_job_resumes", went_on)
     monkeypatch.setattr(run, "aio", SimpleNamespace(start=start, stop=nothing))
-    monkeypatch.setattr(run, "observe", lambda: ENVIRONMENT)
-    monkeypatch.setattr(run, "until_whole", nothing)
+    monkeypatch.setattr(run, "describe_environment", lambda: ENVIRONMENT)
+    monkeypatch.setattr(run, "wait_until_healthy", nothing)
     monkeypatch.setattr(run, "fault_on_server", Harmless)
-    monkeypatch.setattr(run, "FaultsOnServer", Harmless)
-    monkeypatch.setattr(run, "equal_replicas", equal)
-    monkeypatch.setattr(run, "handovers", handovers)
-    monkeypatch.setattr(run, "never_two_holders", alone)
+    monkeypatch.setattr(run, "LeaderFaultInjector", Harmless)
+    monkeypatch.setattr(run, "check_replicas_equal", equal)
+    monkeypatch.setattr(run, "measure_handovers", handovers)
+    monkeypatch.setattr(run, "check_mutual_exclusion", alone)
     for name, seconds in {"LOAD_S": 0.2, "WATCHED_S": 0.2, "SETTLE_S": 0.02}.items():
         monkeypatch.setattr(run, name, seconds)
     steps: list[str] = []
-    report = asyncio.run(run.tell(steps.append, Records(tmp_path)))
+    report = asyncio.run(run.run_demo(steps.append, ResultStore(tmp_path)))
     assert report.verdict, report.proofs
     assert len(steps) == run.STEPS
     assert len(report.failover_ms.samples) == run.KILLS

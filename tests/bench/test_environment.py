@@ -10,15 +10,15 @@ import pytest
 
 from raycons.bench.suite.environment import (
     REVISION,
+    describe_environment,
     measure_sync_ms,
-    observe,
     revision,
 )
 from raycons.system.own import processor
 
 
 def test_this_machine_is_described() -> None:
-    seen = observe()
+    seen = describe_environment()
     assert seen.cores >= 1
     assert seen.memory_bytes > 2**28
     assert 0 < seen.sync_ms < 10_000

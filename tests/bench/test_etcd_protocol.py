@@ -7,9 +7,9 @@ import asyncio
 import pytest
 import uvloop
 
-from raycons.bench.suite.peers.cases import PeerCase, beside
+from raycons.bench.suite.peers.cases import PeerCase, comparison_cases
 from raycons.bench.suite.peers.grpc_client import DATA, PREFIX, frame
-from raycons.bench.suite.peers.serving import Peers
+from raycons.bench.suite.peers.serving import PeerRunner
 from raycons.bench.suite.peers.watching import Watches, WatchStream
 from raycons.bench.suite.runner import Measurement
 from raycons.errors import ClusterError
@@ -67,12 +67,16 @@ def test_a_change_waits_for_every_connection_and_faults_are_errors() -> None:
 @pytest.mark.usefixtures("ray_session")
 def test_the_gateway_and_etcd_are_measured_by_one_client() -> None:
     loads = {"operations": ("write", "watch"), "clients": (2,), "seconds": 0.3, "warm_up_s": 0.0}
-    cases = [case for case in beside(["gateway", "etcd"], **loads) if isinstance(case, PeerCase)]
+    cases = [
+        case
+        for case in comparison_cases(["gateway", "etcd"], **loads)
+        if isinstance(case, PeerCase)
+    ]
     assert [case.peer for case in cases] == ["gateway", "etcd"] * 2
     assert len({case.case.parameters["client"] for case in cases}) == 1
 
     async def measure() -> list[Measurement]:
-        async with Peers() as peers:
+        async with PeerRunner() as peers:
             return [await peers.measure(case, 0) for case in cases]
 
     for case, measured in zip(cases, uvloop.run(measure()), strict=True):

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from raycons.bench.failover import Recovery, Writer
+from raycons.bench.failover import RecoveryTimer, Writer
 from raycons.errors import ClusterError, Unavailable
 
 
@@ -32,7 +32,7 @@ class Clock:
 def test_an_answer_to_a_write_from_before_the_fault_does_not_end_the_trial() -> None:
     async def trial() -> float:
         clock = Clock()
-        recovery = Recovery(clock)
+        recovery = RecoveryTimer(clock)
         waiting = asyncio.create_task(recovery.after(FaultAt(clock, 0.002)))
         await asyncio.sleep(0)
         clock.now = 10.5
@@ -50,14 +50,14 @@ def test_an_answer_to_a_write_from_before_the_fault_does_not_end_the_trial() -> 
 
 
 def test_service_that_does_not_come_back_is_an_error() -> None:
-    recovery = Recovery()
+    recovery = RecoveryTimer()
     with pytest.raises(ClusterError, match=r"no write was acknowledged within 0.01 s"):
         asyncio.run(recovery.after(FaultAt(Clock(), 0.0), timeout_s=0.01))
 
 
 def test_the_writer_never_waits_for_an_answer() -> None:
     async def run() -> tuple[int, int]:
-        recovery = Recovery()
+        recovery = RecoveryTimer()
         never = asyncio.get_running_loop().create_future()
         enough = asyncio.Event()
 

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 import ray
 
-from raycons.bench.faults import FaultsOnServer
-from raycons.chaos.target import Target
+from raycons.bench.faults import LeaderFaultInjector
+from raycons.chaos.target import ClusterUnderTest
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 
@@ -43,14 +43,14 @@ class Leaderless:
 def test_without_a_leader_clients_are_moved_to_a_node_that_can_be_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def member(target: Target, replica: int) -> int:
+    async def member(target: ClusterUnderTest, replica: int) -> int:
         return replica
 
     cluster: Any = Leaderless()
-    nodes: Any = SimpleNamespace(mortal=lambda: {"node-2", "node-3"})
-    monkeypatch.setattr(Target, "member", member)
+    nodes: Any = SimpleNamespace(killable=lambda: {"node-2", "node-3"})
+    monkeypatch.setattr(ClusterUnderTest, "member", member)
     monkeypatch.setattr(ray, "kill", cluster.restart)
 
-    faults = FaultsOnServer(cluster, "node", 3, nodes)
-    assert asyncio.run(faults.ready()).server == 2
-    assert asyncio.run(faults.whole()).server == 2
+    faults = LeaderFaultInjector(cluster, "node", 3, nodes)
+    assert asyncio.run(faults.wait_until_ready()).server == 2
+    assert asyncio.run(faults.wait_until_healthy()).server == 2

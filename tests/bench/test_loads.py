@@ -11,40 +11,46 @@ import pytest
 import uvloop
 
 from raycons.bench.arena import Shape
-from raycons.bench.suite.dispatch import instruments
-from raycons.bench.suite.environment import observe
-from raycons.bench.suite.loads.cases import at_rate, closed, from_processes, lasting, mixed
-from raycons.bench.suite.loads.table import DRAWS, RECORDS, Table
-from raycons.bench.suite.loads.ycsb import CORE, Mix, draw
+from raycons.bench.suite.dispatch import measurement_dispatcher
+from raycons.bench.suite.environment import describe_environment
+from raycons.bench.suite.loads.cases import (
+    closed_loop_case,
+    multiprocess_case,
+    open_loop_case,
+    with_duration,
+    ycsb_case,
+)
+from raycons.bench.suite.loads.table import OPERATIONS_PER_ROUND, RECORDS, RecordTable
+from raycons.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix, draw
 from raycons.bench.suite.plan import Plan
-from raycons.bench.suite.records import Records
-from raycons.bench.suite.runner import begin, missing, take
-from raycons.bench.suite.summary import sum_up
+from raycons.bench.suite.records import ResultStore
+from raycons.bench.suite.runner import begin_suite, missing_rounds, run_rounds
+from raycons.bench.suite.summary import summarize_suite
 from raycons.config import Roles
 from raycons.kv.handle import AsyncKv
-from tests.safety.local_cluster import leave_ray_out, play, town
+from tests.safety.local_cluster import leave_ray_out, local_cluster, run_async
 
 ONE = Shape(replicas=1)
 CASES = (
-    closed("write", clients=4),
-    closed("read", clients=4, value_bytes=8192, shape=ONE),
-    mixed("d", CORE["d"]),
-    mixed("e", CORE["e"]),
-    mixed("f", CORE["f"]),
-    at_rate(100),
-    from_processes(2),
+    closed_loop_case("write", clients=4),
+    closed_loop_case("read", clients=4, value_bytes=8192, shape=ONE),
+    ycsb_case("d", CORE_WORKLOADS["d"]),
+    ycsb_case("e", CORE_WORKLOADS["e"]),
+    ycsb_case("f", CORE_WORKLOADS["f"]),
+    open_loop_case(100),
+    multiprocess_case(2),
 )
 PLAN = Plan(
     profile="quick",
-    cases=tuple(lasting(planned, seconds=1.0, warm_up_s=0.1) for planned in CASES),
+    cases=tuple(with_duration(planned, seconds=1.0, warm_up_s=0.1) for planned in CASES),
     rounds=2,
 )
 
 
 def test_separate_roles_appear_in_the_report_and_in_its_file_name(tmp_path: Path) -> None:
     roles = Roles(proposers=2, acceptors=5, replicas=3)
-    case = closed("write", shape=Shape(protocol="multipaxos", roles=roles)).case
-    assert Records(tmp_path).result(case.name) is None
+    case = closed_loop_case("write", shape=Shape(protocol="multipaxos", roles=roles)).case
+    assert ResultStore(tmp_path).result(case.name) is None
     assert case.parameters.items() >= msgspec.structs.asdict(roles).items()
     assert case.durable == "synced to the disks of 3 of 5 acceptors"
 
@@ -56,10 +62,10 @@ def test_a_scan_is_one_question_for_the_records_that_were_drawn(
     asked: list[Any] = []
 
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found([1])
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap([1])
             client = members.client()
-            table = Table(AsyncKv(client), value_bytes=8)
+            table = RecordTable(AsyncKv(client), value_bytes=8)
             await table.fill()
             read = client.read
 
@@ -69,12 +75,17 @@ def test_a_scan_is_one_question_for_the_records_that_were_drawn(
                 return done, lag_s
 
             monkeypatch.setattr(client, "read", noted)
-            scan = table.operations(Mix(scan=1.0), seed=1)
+            scan = table.operations(OperationMix(scan=1.0), seed=1)
             for number in range(50):
                 await scan(number)
 
-    play(story)
-    drawn = draw(np.random.default_rng(1), Mix(scan=1.0), records=RECORDS, count=DRAWS)
+    run_async(story)
+    drawn = draw(
+        np.random.default_rng(1),
+        OperationMix(scan=1.0),
+        records=RECORDS,
+        count=OPERATIONS_PER_ROUND,
+    )
     assert [query.limit for query, _ in asked] == drawn.scanned[:50].tolist()
     for (query, done), record in zip(asked, drawn.records, strict=False):
         assert int(query.key.rpartition(b"/")[2]) == record
@@ -84,15 +95,17 @@ def test_a_scan_is_one_question_for_the_records_that_were_drawn(
 @pytest.mark.long
 @pytest.mark.usefixtures("ray_session")
 def test_every_kind_of_load_is_measured(tmp_path: Path) -> None:
-    records = Records(tmp_path / "out")
-    begin(records, PLAN, observe())
+    records = ResultStore(tmp_path / "out")
+    begin_suite(records, PLAN, describe_environment())
 
     async def run() -> None:
-        async with instruments() as measure:
-            await take(missing(PLAN, records), records, measure, progress=lambda over, name: None)
+        async with measurement_dispatcher() as measure:
+            await run_rounds(
+                missing_rounds(PLAN, records), records, measure, progress=lambda over, name: None
+            )
 
     uvloop.run(run())
-    summary = sum_up(records)
+    summary = summarize_suite(records)
     assert [(case.problem, case.rounds) for case in summary.cases] == [("", 2)] * len(PLAN.cases)
     for case in summary.cases:
         figures = {name: figure.median for name, figure in case.figures.items()}

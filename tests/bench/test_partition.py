@@ -12,16 +12,16 @@ from raycons.bench.partition import (
     CapReport,
     Cut,
     Line,
-    _Writes,
-    levels,
-    served,
+    _AcknowledgedWrites,
+    read_levels,
+    summarize_side,
 )
-from raycons.bench.partition_records import begin_records, keep
+from raycons.bench.partition_records import begin_records, save_results
 from raycons.report import write
 
 
 def test_an_answer_ages_from_the_acknowledgement_of_the_next_write() -> None:
-    writes = _Writes()
+    writes = _AcknowledgedWrites()
     for revision, at in ((1, 1.0), (3, 4.0), (2, 3.0)):  # the answers came in another order
         writes.add(revision, at)
     assert [writes.age(revision, 5.0) for revision in (0, 1, 2, 3)] == [4.0, 2.0, 1.0, 0.0]
@@ -31,7 +31,7 @@ def test_an_answer_ages_from_the_acknowledgement_of_the_next_write() -> None:
 def requests(side: str) -> list[Line]:
     asked_s = np.arange(0.0, 7.0, 0.05)
     lines = []
-    for level in (WRITES, *levels(1.0)):
+    for level in (WRITES, *read_levels(1.0)):
         refused = (side == "minority") & (level != "stale") & (asked_s > 1) & (asked_s < 5)
         latencies = np.where(refused, np.nan, 0.002)
         lines.append(Line(side, level, np.stack((asked_s, latencies, 0 * latencies), axis=1)))
@@ -41,13 +41,13 @@ def requests(side: str) -> list[Line]:
 def test_what_was_measured_is_drawn_by_a_report(tmp_path: Path) -> None:
     cut = Cut(1.0, 5.0, [line for side in SIDES for line in requests(side)])
     report = CapReport(
-        served=tuple(served(line, cut.began_s, cut.healed_s) for line in cut.lines),
+        served=tuple(summarize_side(line, cut.began_s, cut.healed_s) for line in cut.lines),
         cut_off=1, cut_off_led=True, seconds=4.0, requests_per_second=20.0, timeout_ms=500.0,
         replicas=3, protocol="raft",
     )  # fmt: skip
     for _ in range(2):  # a second partition replaces the first
         records = begin_records(str(tmp_path / "cap"), seconds=4.0, rate=20.0, max_lag_s=1.0)
-        keep(records, report, cut)
+        save_results(records, report, cut)
     page = write(tmp_path / "cap", None, tmp_path / "report.html").page.read_text()
     assert page.count("<figure>") == 6
     assert "Clients with the minority: answered requests" in page

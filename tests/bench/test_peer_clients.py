@@ -16,9 +16,9 @@ from raycons.bench.suite.peers.grpc_client import (
     HEADERS,
     SETTINGS,
     WINDOW_UPDATE,
-    UnaryCalls,
+    GrpcConnection,
 )
-from raycons.bench.suite.peers.redis import Connection, Turns
+from raycons.bench.suite.peers.redis import Connection, PipelinePool
 from raycons.bench.suite.peers.zookeeper_client import Session
 
 Frame = tuple[int, int, int, bytes]  # kind, flags, stream, payload
@@ -48,9 +48,9 @@ class Wire(asyncio.Transport):
         return frames
 
 
-def on_a_wire(test: Callable[[UnaryCalls, Wire], Awaitable[None]]) -> None:
+def on_a_wire(test: Callable[[GrpcConnection, Wire], Awaitable[None]]) -> None:
     async def run() -> None:
-        wire, calls = Wire(), UnaryCalls("/service/method")
+        wire, calls = Wire(), GrpcConnection("/service/method")
         calls.connection_made(wire)
         wire.frames()
         await test(calls, wire)
@@ -69,7 +69,7 @@ def answer(stream: int, message: bytes) -> bytes:
 
 
 def test_answers_find_their_calls_however_they_are_cut() -> None:
-    async def test(calls: UnaryCalls, wire: Wire) -> None:
+    async def test(calls: GrpcConnection, wire: Wire) -> None:
         first, second = calls.call(b"one"), calls.call(b"two")
         await asyncio.sleep(0)
         data = [payload for kind, _, _, payload in wire.frames() if kind == DATA]
@@ -89,7 +89,7 @@ def test_no_more_is_sent_than_the_server_allows() -> None:
     def more(stream: int, size: int) -> bytes:
         return frame(WINDOW_UPDATE, 0, stream, size.to_bytes(4, "big"))
 
-    async def test(calls: UnaryCalls, wire: Wire) -> None:
+    async def test(calls: GrpcConnection, wire: Wire) -> None:
         calls.call(b"x" * 65535)  # five bytes more than a stream takes at first
         calls.call(b"y" * 95)
         await asyncio.sleep(0)
@@ -115,7 +115,7 @@ def test_no_more_is_sent_than_the_server_allows() -> None:
 
 
 def test_a_refused_call_and_a_lost_connection_are_errors() -> None:
-    async def test(calls: UnaryCalls, wire: Wire) -> None:
+    async def test(calls: GrpcConnection, wire: Wire) -> None:
         refused, lost = calls.call(b"one"), calls.call(b"two")
         await asyncio.sleep(0)
         calls.data_received(frame(HEADERS, 4 | END_STREAM, 1, b"why"))
@@ -157,9 +157,9 @@ def test_a_lost_pipeline_also_fails_later_requests() -> None:
     async def run() -> None:
         connection = Connection()
         connection.connection_made(Wire())
-        waiting = connection.ask([(b"GET", b"key")])
+        waiting = connection.request([(b"GET", b"key")])
         connection.connection_lost(None)
-        for answer in (waiting, connection.ask([(b"GET", b"key")])):
+        for answer in (waiting, connection.request([(b"GET", b"key")])):
             with pytest.raises(ConnectionResetError):
                 await asyncio.wait_for(answer, 1)
 
@@ -173,7 +173,7 @@ class Pipeline:
         self.asked: list[list[tuple[bytes, ...]]] = []
         self.answers: asyncio.Future[list[Any]]
 
-    def ask(self, commands: list[tuple[bytes, ...]]) -> asyncio.Future[list[Any]]:
+    def request(self, commands: list[tuple[bytes, ...]]) -> asyncio.Future[list[Any]]:
         self.asked.append(commands)
         self.answers = asyncio.get_running_loop().create_future()
         return self.answers
@@ -182,10 +182,10 @@ class Pipeline:
 def test_writes_share_a_pipeline_and_its_wait_for_a_replica() -> None:
     async def run() -> None:
         pipeline: Any = Pipeline()
-        turns = Turns([pipeline], ending=(b"WAIT",))
-        first, second = turns.ask((b"1",)), turns.ask((b"2",))
+        turns = PipelinePool([pipeline], ending=(b"WAIT",))
+        first, second = turns.request((b"1",)), turns.request((b"2",))
         await asyncio.sleep(0)
-        third = turns.ask((b"3",))
+        third = turns.request((b"3",))
         await asyncio.sleep(0)
         assert pipeline.asked == [[(b"1",), (b"2",), (b"WAIT",)]]
         pipeline.answers.set_result([b"one", b"two", 1])

@@ -17,14 +17,14 @@ import uvloop
 from raycons.bench.options import PEERS
 from raycons.bench.suite.loads.cases import LoadCase
 from raycons.bench.suite.peers import etcd, processes
-from raycons.bench.suite.peers.cases import PeerCase, beside
+from raycons.bench.suite.peers.cases import PeerCase, comparison_cases
 from raycons.bench.suite.peers.catalogue import CATALOGUE
-from raycons.bench.suite.peers.processes import LOOPBACK, Processes
-from raycons.bench.suite.peers.serving import Peers
-from raycons.bench.suite.plan import NotInstalled, Plan, Planned
-from raycons.bench.suite.records import Records
-from raycons.bench.suite.runner import Measurement, begin, missing, take
-from raycons.bench.suite.summary import sum_up
+from raycons.bench.suite.peers.processes import LOOPBACK, ProcessGroup
+from raycons.bench.suite.peers.serving import PeerRunner
+from raycons.bench.suite.plan import NotInstalled, Plan, PlannedCase
+from raycons.bench.suite.records import ResultStore
+from raycons.bench.suite.runner import Measurement, begin_suite, missing_rounds, run_rounds
+from raycons.bench.suite.summary import summarize_suite
 from raycons.errors import BadArgument, ClusterError
 from tests.bench.test_records import ENVIRONMENT
 from tests.cli.sandbox import Sandbox
@@ -34,7 +34,7 @@ QUICK_PEERS = ("etcd", "redis", "pysyncobj-tuned", "actor")  # the others are li
 
 
 def planned(name: str, operation: str = "write", clients: int = 4) -> PeerCase:
-    _, case = beside(
+    _, case = comparison_cases(
         [name], operations=(operation,), clients=(clients,), seconds=0.3, warm_up_s=0.1
     )
     assert isinstance(case, PeerCase)
@@ -46,7 +46,9 @@ def planned(name: str, operation: str = "write", clients: int = 4) -> PeerCase:
 
 def test_each_peer_gets_the_load_that_raycons_gets() -> None:
     cases = list(
-        beside(PEERS, operations=("write", "read"), clients=(1, 64), seconds=1, value_bytes=100)
+        comparison_cases(
+            PEERS, operations=("write", "read"), clients=(1, 64), seconds=1, value_bytes=100
+        )
     )
     ours = [case for case in cases if isinstance(case, LoadCase)]
     loads = [[case.case.parameters[name] for name in COMMON] for case in ours]
@@ -62,7 +64,7 @@ def test_each_peer_gets_the_load_that_raycons_gets() -> None:
 
 def test_an_unknown_peer_is_refused_with_those_that_there_are() -> None:
     with pytest.raises(BadArgument, match="no peer 'consul'; there are gateway, etcd, zookeeper, "):
-        list(beside(["etcd", "consul"], operations=("write",), clients=(1,), seconds=1))
+        list(comparison_cases(["etcd", "consul"], operations=("write",), clients=(1,), seconds=1))
 
 
 # --- what is absent or fails ----------------------------------------------------------------------
@@ -81,15 +83,17 @@ def test_an_absent_peer_is_a_row_that_says_what_to_install(
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     plan = Plan(profile="peers", cases=(planned(name),), rounds=2)
-    records = Records(tmp_path / "out")
-    begin(records, plan, ENVIRONMENT)
+    records = ResultStore(tmp_path / "out")
+    begin_suite(records, plan, ENVIRONMENT)
 
-    async def look(case: Planned, number: int) -> Measurement:
+    async def look(case: PlannedCase, number: int) -> Measurement:
         CATALOGUE[name].find()
         raise AssertionError("it was found")
 
-    asyncio.run(take(missing(plan, records), records, look, progress=lambda over, name: None))
-    summary = sum_up(records)
+    asyncio.run(
+        run_rounds(missing_rounds(plan, records), records, look, progress=lambda over, name: None)
+    )
+    summary = summarize_suite(records)
     assert re.search(remedy, summary.cases[0].problem)
     assert summary.failed == 0
 
@@ -98,10 +102,10 @@ def test_a_process_that_ends_is_quoted(tmp_path: Path) -> None:
     async def never() -> None:
         return None
 
-    with Processes("Consul", tmp_path) as running:
+    with ProcessGroup("Consul", tmp_path) as running:
         running.start("two", ("sh", "-c", "echo starting; echo the port is taken; echo; exit 3"))
         with pytest.raises(ClusterError) as caught:
-            asyncio.run(running.ready(never))
+            asyncio.run(running.wait_until_ready(never))
     told = "Consul has lost its process 'two' (exit code 3); its last output: the port is taken"
     assert told in str(caught.value)
 
@@ -109,15 +113,15 @@ def test_a_process_that_ends_is_quoted(tmp_path: Path) -> None:
 def test_a_peer_that_does_not_serve_in_time_is_quoted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "READY_S", 0.5)
+    monkeypatch.setattr(processes, "READY_TIMEOUT_S", 0.5)
 
     async def refused() -> None:
         raise ConnectionRefusedError
 
-    with Processes("Consul", tmp_path) as running:
+    with ProcessGroup("Consul", tmp_path) as running:
         running.start("one", ("sh", "-c", "echo no leader yet; sleep 60"))
         with pytest.raises(ClusterError, match=r"did not serve within .* one: no leader yet"):
-            asyncio.run(running.ready(refused))
+            asyncio.run(running.wait_until_ready(refused))
         process = running._running["one"]
     assert process.poll() is not None
 
@@ -133,9 +137,9 @@ from ray._private.state import state
 from ray.cluster_utils import Cluster
 
 from raycons.bench import bound
-from raycons.bench.placement import machines
-from raycons.bench.suite.peers.serving import Peers
-from raycons.bench.suite.plan import NotHere
+from raycons.bench.placement import host_count
+from raycons.bench.suite.peers.serving import PeerRunner
+from raycons.bench.suite.plan import NotMeasurable
 from tests.bench.test_peers import planned
 
 size = {"num_cpus": 1, "object_store_memory": 80 * 1024 * 1024}
@@ -145,16 +149,16 @@ ray.init(address=nodes.address, log_to_driver=False)
 
 
 async def main():
-    assert machines() == 2
+    assert host_count() == 2
     for _ in range(3):
-        async with bound.trio() as port:
+        async with bound.three_replicas() as port:
             await bound.measure(port, clients=1, seconds=0.1, value_bytes=64)
     places = [actor["Address"]["NodeID"] for actor in state.actor_table(None).values()]
     assert places == [ray.get_runtime_context().get_node_id()] * 9
-    async with Peers() as peers:
+    async with PeerRunner() as peers:
         try:
             await peers.measure(planned("actor"), 0)
-        except NotHere as error:
+        except NotMeasurable as error:
             assert "this Ray has 2 hosts" in str(error)
         else:
             raise AssertionError("it was measured")
@@ -199,7 +203,7 @@ def test_a_peer_answers_what_was_written_and_is_measured(name: str, tmp_path: Pa
     peer = CATALOGUE[name]
 
     async def ask() -> None:
-        with Processes(peer.subject, tmp_path) as running:
+        with ProcessGroup(peer.subject, tmp_path) as running:
             async with peer.serve(running, 1) as client:
                 for value in (b"old", b"v" * 65536):
                     await client.put(b"some-key", value)
@@ -213,7 +217,7 @@ def test_a_peer_answers_what_was_written_and_is_measured(name: str, tmp_path: Pa
             assert process.poll() is not None
 
     async def measure() -> list[Measurement]:
-        async with Peers() as peers:
+        async with PeerRunner() as peers:
             return [await peers.measure(planned(name), number) for number in range(2)]
 
     uvloop.run(ask())
@@ -230,7 +234,7 @@ def test_the_error_for_a_taken_port_names_the_peer_that_needs_it(
     need("etcd")
 
     async def measure() -> None:
-        async with Peers() as peers:
+        async with PeerRunner() as peers:
             await peers.measure(planned("etcd"), 0)
 
     with socket.create_server((LOOPBACK, 0)) as taken:
@@ -245,22 +249,24 @@ def test_a_peer_that_dies_costs_its_own_rows_alone(tmp_path: Path) -> None:
     need("redis")
     cases = (planned("redis"), planned("actor"))
     plan = Plan(profile="peers", cases=cases, rounds=3)
-    records = Records(tmp_path / "out")
-    begin(records, plan, ENVIRONMENT)
+    records = ResultStore(tmp_path / "out")
+    begin_suite(records, plan, ENVIRONMENT)
 
     async def run() -> None:
-        async with Peers() as peers:
+        async with PeerRunner() as peers:
 
-            async def measure(case: Planned, number: int) -> Measurement:
+            async def measure(case: PlannedCase, number: int) -> Measurement:
                 assert isinstance(case, PeerCase)
                 if case.peer == "redis" and number == 1:
                     running = peers._served["redis"].processes._running
                     os.kill(running["primary"].pid, signal.SIGKILL)
                 return await peers.measure(case, number)
 
-            await take(missing(plan, records), records, measure, progress=lambda over, name: None)
+            await run_rounds(
+                missing_rounds(plan, records), records, measure, progress=lambda over, name: None
+            )
 
     uvloop.run(run())
-    redis, actor = sum_up(records).cases
+    redis, actor = summarize_suite(records).cases
     assert (redis.rounds, actor.rounds, actor.problem) == (1, 3, "")
     assert "Redis has lost its process 'primary' (exit code -9)" in redis.problem

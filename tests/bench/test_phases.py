@@ -6,7 +6,7 @@ import platform
 
 import pytest
 
-from raycons.bench.phases import Interruption, Phases, phases
+from raycons.bench.phases import Interruption, Phases, split_into_phases
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.member.monitoring.report import RoleChange
 
@@ -42,7 +42,7 @@ def test_the_parts_add_up_to_the_whole() -> None:
          change(10.4, "leader", 2), change(11.0, "leader", 2)),
         (SINCE_LONG, change(10.25, "pre-candidate"), change(10.35, "follower")),
     )  # fmt: skip
-    parts = phases(OUTAGE, LOST, after)
+    parts = split_into_phases(OUTAGE, LOST, after)
     assert parts == pytest.approx(Phases(0.25, 0.15, 0.1))
     assert parts is not None
     assert sum(parts) == pytest.approx(OUTAGE.seconds)
@@ -53,7 +53,9 @@ def test_a_leader_that_did_not_last_counts_to_the_election() -> None:
         SINCE_LONG, change(10.1, "candidate"), change(10.2, "leader", 2),
         change(10.3, "candidate"), change(10.4, "leader", 2),
     )  # fmt: skip
-    assert phases(OUTAGE, LOST, status((), elected_twice)) == pytest.approx(Phases(0.1, 0.3, 0.1))
+    assert split_into_phases(OUTAGE, LOST, status((), elected_twice)) == pytest.approx(
+        Phases(0.1, 0.3, 0.1)
+    )
 
 
 ELECTION = (change(10.1, "candidate"), change(10.2, "leader", 2))
@@ -70,4 +72,4 @@ ELECTION = (change(10.1, "candidate"), change(10.2, "leader", 2))
     ],
 )
 def test_phases_that_no_member_reports_are_not_guessed(after: ClusterStatus) -> None:
-    assert phases(OUTAGE, LOST, after) is None
+    assert split_into_phases(OUTAGE, LOST, after) is None

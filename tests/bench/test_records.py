@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from raycons.bench.suite.records import Case, Environment, Records, Result, Round, Suite
+from raycons.bench.suite.records import Case, Environment, Result, ResultStore, Round, Suite
 from raycons.errors import BadArgument
 
 CASE = Case(
@@ -31,15 +31,15 @@ def suite(*cases: str) -> Suite:
 
 
 def test_rounds_and_their_samples_come_back(tmp_path: Path) -> None:
-    records = Records(tmp_path / "out")
+    records = ResultStore(tmp_path / "out")
     assert records.suite() is None
     records.begin(suite("write-64", "read-64"))
     rounds: tuple[Round, ...] = ()
     for number in range(2):
         rounds = (*rounds, Round(at_s=1.0, figures={"p50_ms": 1.0 + number}))
-        records.keep(Result(case=CASE, rounds=rounds), np.array([float(number)]))
+        records.save(Result(case=CASE, rounds=rounds), np.array([float(number)]))
 
-    again = Records(tmp_path / "out")
+    again = ResultStore(tmp_path / "out")
     assert again.suite() == suite("write-64", "read-64")
     [result] = again.results()  # nothing was measured of the other case
     assert result.values("p50_ms") == [1.0, 2.0]
@@ -52,17 +52,17 @@ def test_rounds_and_their_samples_come_back(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("damage", "read"),
     [
-        ("suite.json", Records.suite),
+        ("suite.json", ResultStore.suite),
         ("results/write-64.json", lambda records: records.result("write-64")),
         ("samples/write-64.npz", lambda records: records.samples("write-64")),
     ],
 )
 def test_a_damaged_file_is_named(
-    tmp_path: Path, damage: str, read: Callable[[Records], object]
+    tmp_path: Path, damage: str, read: Callable[[ResultStore], object]
 ) -> None:
-    records = Records(tmp_path)
+    records = ResultStore(tmp_path)
     records.begin(suite("write-64"))
-    records.keep(Result(case=CASE, rounds=(Round(at_s=0.0, figures={}),)), np.zeros(3))
+    records.save(Result(case=CASE, rounds=(Round(at_s=0.0, figures={}),)), np.zeros(3))
     file = tmp_path / damage
     whole = file.read_bytes()
     file.write_bytes(whole[:-10])
@@ -75,25 +75,25 @@ def test_a_damaged_file_is_named(
 
 
 def test_what_is_measured_again_has_no_old_samples(tmp_path: Path) -> None:
-    records = Records(tmp_path)
+    records = ResultStore(tmp_path)
     records.begin(suite("write-64"))
     taken = Round(at_s=0.0, figures={})
     for number in range(3):
-        records.keep(Result(case=CASE, rounds=(taken,) * (number + 1)), np.zeros(3))
+        records.save(Result(case=CASE, rounds=(taken,) * (number + 1)), np.zeros(3))
     (tmp_path / "results" / "write-64.json").unlink()
-    records.keep(Result(case=CASE, rounds=(taken,)), np.ones(1))
+    records.save(Result(case=CASE, rounds=(taken,)), np.ones(1))
     assert {key: list(array) for key, array in records.samples("write-64").items()} == {"0": [1.0]}
 
 
 def test_only_one_run_at_a_time_measures_into_a_directory(tmp_path: Path) -> None:
-    first, second = Records(tmp_path), Records(tmp_path)
-    with first.alone(), pytest.raises(BadArgument, match="wait for its end"), second.alone():
+    first, second = ResultStore(tmp_path), ResultStore(tmp_path)
+    with first.lock(), pytest.raises(BadArgument, match="wait for its end"), second.lock():
         pass
-    with second.alone():
+    with second.lock():
         pass
 
 
 def test_another_format_is_refused_whatever_else_it_has(tmp_path: Path) -> None:
     (tmp_path / "suite.json").write_text('{"format": 1, "profile": "quick", "cases": ["write-64"]}')
     with pytest.raises(BadArgument, match=r"suite\.json is of format 1, and this release reads 2"):
-        Records(tmp_path).suite()
+        ResultStore(tmp_path).suite()

@@ -10,7 +10,7 @@ import pytest
 
 from raycons.bench import bound, runs
 from raycons.bench.runs import Operation, Round, Spread, compare_rounds
-from raycons.bench.workload import Load, LoadReport
+from raycons.bench.workload import ClosedLoopResult, LoadReport
 
 
 def report(rate: int, p50_ms: float) -> LoadReport:
@@ -35,8 +35,8 @@ def test_the_named_operation_is_compared(
     operation: Operation, rate: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def load_at(operations: int) -> Any:
-        async def load(cluster: Any, **circumstances: Any) -> Load:
-            return Load(64, operations, 1.0, np.full(operations, 0.002))
+        async def load(cluster: Any, **circumstances: Any) -> ClosedLoopResult:
+            return ClosedLoopResult(64, operations, 1.0, np.full(operations, 0.002))
 
         return load
 
@@ -48,7 +48,7 @@ def test_the_named_operation_is_compared(
     begun: list[str] = []
     monkeypatch.setattr(runs, "write_load", load_at(40))
     monkeypatch.setattr(runs, "read_load", load_at(80))
-    monkeypatch.setattr(bound, "trio", trio)
+    monkeypatch.setattr(bound, "three_replicas", trio)
     monkeypatch.setattr(bound, "measure", load_at(100))
     cluster: Any = None
     done: list[int] = []

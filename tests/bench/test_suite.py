@@ -14,17 +14,21 @@ import pytest
 
 from raycons.bench.options import FAMILIES, PROFILES
 from raycons.bench.suite.loads import cases as loads
-from raycons.bench.suite.plan import NotInstalled, Plan, Planned
+from raycons.bench.suite.plan import NotInstalled, Plan, PlannedCase
 from raycons.bench.suite.profiles import plan_of
-from raycons.bench.suite.records import NAME, Records
-from raycons.bench.suite.runner import Measurement, begin, missing, take
-from raycons.bench.suite.summary import sum_up
+from raycons.bench.suite.records import NAME, ResultStore
+from raycons.bench.suite.runner import Measurement, begin_suite, missing_rounds, run_rounds
+from raycons.bench.suite.summary import summarize_suite
 from raycons.errors import BadArgument, StoreFull
 from tests.bench.test_records import ENVIRONMENT
 
 PLAN = Plan(
     profile="quick",
-    cases=(loads.closed("write"), loads.closed("read"), loads.at_rate(500)),
+    cases=(
+        loads.closed_loop_case("write"),
+        loads.closed_loop_case("read"),
+        loads.open_loop_case(500),
+    ),
     rounds=3,
 )
 WRITE, READ, RATE = (planned.case.name for planned in PLAN.cases)
@@ -38,7 +42,7 @@ class Meter:
         self.taken: list[tuple[str, int]] = []
         self._fail = fail
 
-    async def __call__(self, planned: Planned, number: int) -> Measurement:
+    async def __call__(self, planned: PlannedCase, number: int) -> Measurement:
         error = self._fail(planned.case.name, number)
         if error is not None:
             raise error
@@ -47,14 +51,14 @@ class Meter:
         return Measurement({"operations_per_second": figure}, np.array([figure]))
 
 
-def run(path: Path, meter: Meter, plan: Plan = PLAN) -> Records:
+def run(path: Path, meter: Meter, plan: Plan = PLAN) -> ResultStore:
     """One call of the command, as far as it needs no cluster."""
-    records = Records(path)
-    begin(records, plan, ENVIRONMENT, lambda: NOON)
+    records = ResultStore(path)
+    begin_suite(records, plan, ENVIRONMENT, lambda: NOON)
     seconds = itertools.count(60)
     asyncio.run(
-        take(
-            missing(plan, records),
+        run_rounds(
+            missing_rounds(plan, records),
             records,
             meter,
             progress=lambda over, name: None,
@@ -84,7 +88,7 @@ def test_profiles_are_those_that_the_command_offers() -> None:
 def test_what_takes_long_has_fewer_rounds() -> None:
     long = msgspec.structs.replace(PLAN.cases[0], most_rounds=1)
     plan = msgspec.structs.replace(PLAN, cases=(long, *PLAN.cases[1:]))
-    taken = [planned.case.name for _, planned in missing(plan, Records("nowhere"))]
+    taken = [planned.case.name for _, planned in missing_rounds(plan, ResultStore("nowhere"))]
     assert [taken.count(name) for name in (WRITE, READ, RATE)] == [1, 3, 3]
     assert PLAN.expected_s - plan.expected_s == 2 * long.round_s
     assert [one.case.name for one in plan.only(["rate"]).cases] == [RATE]
@@ -106,7 +110,7 @@ def test_rounds_are_taken_in_turns(tmp_path: Path) -> None:
 
 def test_no_two_cases_are_always_neighbours() -> None:
     plan = plan_of("full")
-    rounds = missing(plan, Records("nowhere"))
+    rounds = missing_rounds(plan, ResultStore("nowhere"))
     orders = [
         [planned.case.name for number, planned in rounds if number == each]
         for each in range(plan.rounds)
@@ -145,16 +149,16 @@ def test_a_case_that_fails_says_why_and_the_others_go_on(tmp_path: Path) -> None
     result = records.result(READ)
     assert result is not None
     assert (len(result.rounds), result.problem) == (1, "no space left in /data")
-    assert sum_up(records).failed == 1
+    assert summarize_suite(records).failed == 1
 
-    summary = sum_up(run(tmp_path, Meter()))  # there is room again
+    summary = summarize_suite(run(tmp_path, Meter()))  # there is room again
     assert (summary.failed, {case.rounds for case in summary.cases}) == (0, {3})
 
 
 def test_damaged_samples_cost_their_own_case_alone(tmp_path: Path) -> None:
     run(tmp_path, Meter(), msgspec.structs.replace(PLAN, rounds=1))
     (tmp_path / "samples" / f"{READ}.npz").write_bytes(b"PK")
-    cases = {case.name: case for case in sum_up(run(tmp_path, Meter())).cases}
+    cases = {case.name: case for case in summarize_suite(run(tmp_path, Meter())).cases}
     assert [cases[name].rounds for name in (WRITE, READ, RATE)] == [3, 1, 3]
     assert "remove it to go on without these samples" in cases[READ].problem
 
@@ -185,13 +189,13 @@ def test_a_directory_of_another_machine_or_disk_is_refused(
     run(tmp_path, Meter())
     elsewhere = msgspec.structs.replace(ENVIRONMENT, **{name: now, "sync_ms": 9.0})
     with pytest.raises(BadArgument, match=f"{name} was {was!r} and is {now!r}; new rounds could"):
-        begin(Records(tmp_path), PLAN, elsewhere)
+        begin_suite(ResultStore(tmp_path), PLAN, elsewhere)
 
 
 def test_rounds_of_other_settings_are_refused(tmp_path: Path) -> None:
     run(tmp_path, Meter())
     run(tmp_path, Meter(), msgspec.structs.replace(PLAN, rounds=4))  # more of the same are welcome
-    longer = loads.lasting(loads.closed("write"), seconds=60.0, warm_up_s=0.5)
+    longer = loads.with_duration(loads.closed_loop_case("write"), seconds=60.0, warm_up_s=0.5)
     with pytest.raises(
         BadArgument, match=rf"seconds was 1\.5 and is 60\.0 \({WRITE}\); new rounds could"
     ):
@@ -226,7 +230,7 @@ def test_what_is_no_suite_is_left_alone(tmp_path: Path) -> None:
     letter = tmp_path / "letter.txt"
     letter.write_text("Dear")
     with pytest.raises(BadArgument, match=r"holds no suite, but other files \(letter.txt"):
-        begin(Records(tmp_path), PLAN, ENVIRONMENT)
+        begin_suite(ResultStore(tmp_path), PLAN, ENVIRONMENT)
     with pytest.raises(BadArgument, match="cannot be read as a directory"):
-        begin(Records(letter), PLAN, ENVIRONMENT)
+        begin_suite(ResultStore(letter), PLAN, ENVIRONMENT)
     assert list(tmp_path.iterdir()) == [letter]

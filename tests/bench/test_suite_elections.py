@@ -10,8 +10,8 @@ import pytest
 from raycons.bench.failover import milliseconds
 from raycons.bench.runs import FailoverReport
 from raycons.bench.suite.elections import cases
-from raycons.bench.suite.elections.clusters import Elections, summed_up
-from raycons.bench.suite.elections.timeline import watched
+from raycons.bench.suite.elections.clusters import ElectionRunner, summarize_round
+from raycons.bench.suite.elections.timeline import failover_measurement
 from raycons.config import RaftSettings
 from raycons.errors import ClusterError
 
@@ -37,7 +37,7 @@ def report(**parts: list[float]) -> FailoverReport:
 
 def test_a_round_has_the_median_of_each_part() -> None:
     split = {"detection": [0.01, 0.03], "election": [0.2, 0.2], "first_commit": [0.005, 0.007]}
-    measured = summed_up(report(failover=[0.215, 0.237], **split))
+    measured = summarize_round(report(failover=[0.215, 0.237], **split))
     assert measured.samples.tolist() == [0.215, 0.237]
     assert measured.figures == {
         "p50_ms": 226.0,
@@ -50,21 +50,21 @@ def test_a_round_has_the_median_of_each_part() -> None:
 
 
 def test_parts_that_no_member_reported_are_left_out() -> None:
-    figures = summed_up(report(failover=[0.2, 0.3])).figures
+    figures = summarize_round(report(failover=[0.2, 0.3])).figures
     assert set(figures) == {"p50_ms", "max_ms", "restless_percent"}
 
 
 def test_a_failover_without_an_answer_after_the_fault_is_none() -> None:
     with pytest.raises(ClusterError, match="no write was acknowledged after the fault"):
-        watched(np.array([0.1, 0.2]), fault_at_s=0.3)
+        failover_measurement(np.array([0.1, 0.2]), fault_at_s=0.3)
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("ray_session")
 def test_a_leader_that_stands_still_is_noticed_by_the_timeout() -> None:
     async def measure() -> dict[str, float]:
-        async with Elections() as elections:
-            measured = await elections.elect(cases.election("pause", trials=1))
+        async with ElectionRunner() as elections:
+            measured = await elections.measure_elections(cases.election_case("pause", trials=1))
         return dict(measured.figures)
 
     figures = asyncio.run(measure())

@@ -7,7 +7,13 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from raycons.bench.workload import Load, OpenLoad, closed_loop, open_loop, summarize
+from raycons.bench.workload import (
+    ClosedLoopResult,
+    OpenLoopResult,
+    closed_loop,
+    open_loop,
+    summarize,
+)
 
 
 class ManualClock:
@@ -80,14 +86,14 @@ def test_no_clients_are_refused() -> None:
 
 def test_summary_of_known_latencies() -> None:
     latencies = np.arange(1, 101) / 1000.0
-    report = summarize(Load(4, 100, 2.0, latencies))
+    report = summarize(ClosedLoopResult(4, 100, 2.0, latencies))
     assert (report.operations_per_second, report.p50_ms, report.p99_ms) == (50, 50.5, 99.01)
     assert all(a <= b for a, b in pairwise((report.p50_ms, report.p99_ms)))
 
 
 async def at_rate(
     clock: ManualClock, operation: Callable[[int], Awaitable[object]], **arguments: float
-) -> OpenLoad:
+) -> OpenLoopResult:
     """An open loop of ten operations a second in virtual time."""
 
     async def pause(seconds: float) -> None:

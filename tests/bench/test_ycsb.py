@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from raycons.bench.suite.loads import ycsb
-from raycons.bench.suite.loads.ycsb import CORE, KINDS, Mix, draw
+from raycons.bench.suite.loads.ycsb import CORE_WORKLOADS, KINDS, OperationMix, draw
 
 COUNT = 200_000
 
@@ -28,7 +28,7 @@ def test_ranks_follow_the_law_of_zipf(random: np.random.Generator, items: int) -
 
 
 def test_popular_records_are_scattered(random: np.random.Generator) -> None:
-    records = ycsb.scrambled(random, 1000, COUNT)
+    records = ycsb.scrambled_zipfian(random, 1000, COUNT)
     assert (records.min() >= 0, records.max() < 1000) == (True, True)
     shares = np.bincount(records, minlength=1000) / COUNT
     popular = np.argsort(shares)[::-1]
@@ -46,20 +46,20 @@ def test_the_hash_is_fnv() -> None:
 
 
 def test_the_newest_are_read_most(random: np.random.Generator) -> None:
-    newer = draw(random, CORE["d"], records=1000, count=COUNT).records
+    newer = draw(random, CORE_WORKLOADS["d"], records=1000, count=COUNT).records
     assert np.bincount(newer).argmax() == 0
     assert np.median(newer) < 50
 
 
 def test_uniform_keys_are_all_alike(random: np.random.Generator) -> None:
-    mix = Mix(read=1.0, distribution="uniform")
+    mix = OperationMix(read=1.0, distribution="uniform")
     records = draw(random, mix, records=100, count=COUNT).records
     assert np.bincount(records, minlength=100) / COUNT == pytest.approx(0.01, rel=0.15)
 
 
-@pytest.mark.parametrize("name", CORE)
+@pytest.mark.parametrize("name", CORE_WORKLOADS)
 def test_a_mix_has_its_shares(random: np.random.Generator, name: str) -> None:
-    mix = CORE[name]
+    mix = CORE_WORKLOADS[name]
     draws = draw(random, mix, records=1000, count=COUNT)
     shares = np.bincount(draws.kinds, minlength=len(KINDS)) / COUNT
     assert shares == pytest.approx([getattr(mix, kind) for kind in KINDS], abs=0.01)

@@ -13,51 +13,53 @@ import pytest
 
 from raycons.chaos.etcd_client import EtcdClient
 from raycons.chaos.etcd_ledger import CLAIM, EtcdLedger
-from raycons.chaos.kinds import chosen
+from raycons.chaos.kinds import select_kinds
 from raycons.chaos.ledger import REFUSED, UNKNOWN
 from raycons.chaos.proofs import Proof
-from raycons.chaos.recorded_clients import Witnesses
-from raycons.chaos.run import Plan
+from raycons.chaos.recorded_clients import RecordedClients
+from raycons.chaos.run import ChaosPlan
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, OutcomeUnknown
 from raycons.etcd.schema import Message
 from tests.chaos.test_run import unleashed
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.etcd_http import free_port
-from tests.etcd.gateway_cluster import Site, site
+from tests.etcd.gateway_cluster import GatewayCluster, gateway_cluster
 
 NO_CLUSTER: Any = None  # these writers do not use the handle
 
 
 def test_gateways_are_killed_only_if_the_load_uses_them() -> None:
-    assert "gateway" in chosen((), ClusterSettings(), through_gateways=True)
-    assert "gateway" not in chosen((), ClusterSettings())
+    assert "gateway" in select_kinds((), ClusterSettings(), through_gateways=True)
+    assert "gateway" not in select_kinds((), ClusterSettings())
     with pytest.raises(BadArgument, match="does not go through etcd's protocol"):
-        chosen(["gateway"], ClusterSettings())
+        select_kinds(["gateway"], ClusterSettings())
 
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory: pytest.TempPathFactory) -> Any:
-    with site(tmp_path_factory.mktemp("site")) as made:
+    with gateway_cluster(tmp_path_factory.mktemp("gateway_cluster")) as made:
         yield made
 
 
-def test_recorded_clients_of_two_gateways_are_linearizable(members: Site, tmp_path: Path) -> None:
+def test_recorded_clients_of_two_gateways_are_linearizable(
+    members: GatewayCluster, tmp_path: Path
+) -> None:
     urls = [members.gateway().url for _ in range(2)]
     turns = iter(range(200))
 
     async def story() -> Proof:
         async with contextlib.aclosing(EtcdClient()) as client:
-            assert await client.reach(urls) == ""
-            with Witnesses(tmp_path / "history.jsonl", keep_in=tmp_path) as witnesses:
+            assert await client.add_gateways(urls) == ""
+            with RecordedClients(tmp_path / "history.jsonl", keep_in=tmp_path) as recorded_clients:
                 await asyncio.gather(
                     *(
-                        witnesses.run(lambda: client, id, lambda: next(turns, None) is None)
+                        recorded_clients.run(lambda: client, id, lambda: next(turns, None) is None)
                         for id in range(4)
                     )
                 )
-                return (await witnesses.testify()).proof
+                return (await recorded_clients.check_history()).proof
 
     proof = asyncio.run(story())
     assert proof.holds, proof.detail
@@ -85,15 +87,15 @@ class Breaking(EtcdClient):
     [(0, "3 transactions; streams: "), (1, "1 changes were not given"), (-1, "do not rise")],
 )
 def test_the_watch_proves_that_nothing_is_missed_or_repeated(
-    members: Site, shift: int, detail: str
+    members: GatewayCluster, shift: int, detail: str
 ) -> None:
     url = members.gateway().url
 
     async def story() -> Proof:
         async with contextlib.aclosing(Breaking(shift)) as client:
-            await client.reach([url])
+            await client.add_gateways([url])
             ledger = EtcdLedger(1, f"shift{shift}/", client)
-            async with ledger.watching():
+            async with ledger.watch_in_background():
                 for _ in range(3):
                     assert await ledger.write(NO_CLUSTER, 0)
                 return await ledger.watch_proof()
@@ -109,7 +111,9 @@ def test_a_write_is_refused_only_if_it_was_not_sent() -> None:
 
     async def outcomes(client: EtcdClient) -> list[list[int]]:
         async with contextlib.aclosing(client):
-            assert "does not serve" in await client.reach([f"http://127.0.0.1:{free_port()}"])
+            assert "does not serve" in await client.add_gateways(
+                [f"http://127.0.0.1:{free_port()}"]
+            )
             ledger = EtcdLedger(1, "", client)
             for _ in range(2):
                 assert not await ledger.write(NO_CLUSTER, 0)
@@ -121,12 +125,14 @@ def test_a_write_is_refused_only_if_it_was_not_sent() -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-def test_all_proofs_hold_after_members_and_gateways_were_killed(yard: Yard) -> None:
-    yard.start().close()
+def test_all_proofs_hold_after_members_and_gateways_were_killed(
+    cluster_factory: ClusterFactory,
+) -> None:
+    cluster_factory.start().close()
     with pytest.raises(BadArgument, match="has to answer etcd's protocol"):
-        unleashed(yard, Plan(0.0, etcd=True))
-    yard.start(etcd=free_port()).close()
-    report = unleashed(yard, Plan(30.0, ("gateway", "kill", "stop"), etcd=True))
+        unleashed(cluster_factory, ChaosPlan(0.0, etcd=True))
+    cluster_factory.start(etcd=free_port()).close()
+    report = unleashed(cluster_factory, ChaosPlan(30.0, ("gateway", "kill", "stop"), etcd=True))
     assert [proof for proof in report.proofs if not proof.holds] == []
     assert [one.note for one in report.incidents if one.note] == []
     assert "gateway" in {one.kind for one in report.faults}

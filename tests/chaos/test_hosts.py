@@ -15,10 +15,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.chaos.hosts import Cut
-from raycons.chaos.kinds import chosen, fault
-from raycons.chaos.namespaces import BOTH_WAYS, SUBNET_6, Chain, Namespaces, missing
-from raycons.chaos.schedule import Planned
+from raycons.chaos.hosts import HostPartition
+from raycons.chaos.kinds import create_fault, select_kinds
+from raycons.chaos.namespaces import BOTH_WAYS, SUBNET_6, Chain, Namespaces, missing_requirement
+from raycons.chaos.schedule import PlannedFault
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, ClusterError
 from raycons.transport.ports import listen_on_first_free, wildcard_host
@@ -29,7 +29,9 @@ KINDS = ("host-cut", "host-deaf", "host-mute")
 MINUTES = 0.4
 SEED = 1
 
-on_linux_as_root = pytest.mark.skipif(bool(missing()), reason=missing() or "none")
+on_linux_as_root = pytest.mark.skipif(
+    bool(missing_requirement()), reason=missing_requirement() or "none"
+)
 
 
 class FakeHosts:
@@ -71,14 +73,14 @@ def under(target: FakeTarget, kind: str, leader: int) -> tuple[int, bool]:
     )
     now = msgspec.structs.replace(before, replicas=replicas, leader=leader)
     anything: Any = target
-    made, victim = fault(Planned(kind, False, 0.0), anything, now, {})
+    made, victim = create_fault(PlannedFault(kind, False, 0.0), anything, now, {})
 
     async def begin_and_end() -> None:
         await made.inject()
-        await made.lift()
+        await made.heal()
 
     asyncio.run(begin_and_end())
-    return victim, isinstance(made, Cut)
+    return victim, isinstance(made, HostPartition)
 
 
 @pytest.mark.parametrize(
@@ -99,18 +101,18 @@ def test_the_host_of_the_head_stays_and_gives_the_lead_away() -> None:
 
 
 def test_a_cut_that_dropped_no_packet_is_reported() -> None:
-    cut = Cut(FakeHosts(dropped=0), "10.0.0.2")
+    cut = HostPartition(FakeHosts(dropped=0), "10.0.0.2")
     asyncio.run(cut.inject())
     with pytest.raises(ClusterError, match="dropped nothing in INPUT, OUTPUT"):
-        asyncio.run(cut.lift())
+        asyncio.run(cut.heal())
 
 
 def test_hosts_are_cut_off_only_where_they_were_made_for_it() -> None:
     settings = ClusterSettings()
-    assert not set(KINDS) & set(chosen((), settings))
-    assert set(KINDS) <= set(chosen((), settings, on_own_hosts=True))
+    assert not set(KINDS) & set(select_kinds((), settings))
+    assert set(KINDS) <= set(select_kinds((), settings, on_own_hosts=True))
     with pytest.raises(BadArgument, match="no hosts were created for the run"):
-        chosen(("host-cut",), settings)
+        select_kinds(("host-cut",), settings)
 
 
 def interfaces() -> set[str]:
@@ -151,7 +153,7 @@ def test_a_cable_is_cut_both_ways_and_each_way_and_healed() -> None:
             assert reaches(server)
 
 
-@pytest.mark.skipif(bool(missing("ip")), reason=missing("ip") or "none")
+@pytest.mark.skipif(bool(missing_requirement("ip")), reason=missing_requirement("ip") or "none")
 def test_what_is_reached_at_an_ipv6_address_listens_there() -> None:
     with Namespaces(2, SUBNET_6) as space:
         first, second = space.addresses

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from raycons.chaos import membership
-from raycons.chaos.membership import Churn, Transfer
+from raycons.chaos.membership import LeadershipTransfer, MembershipChurn
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import ChangeInProgress, NoSuchMember, OutcomeUnknown, Unavailable
 
@@ -54,14 +54,14 @@ class FakeCluster:
 
 def churned(cluster: Any, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     async def churn() -> None:
-        fault = Churn(cluster, 1)
+        fault = MembershipChurn(cluster, 1)
         try:
             await fault.inject()
         finally:
-            await fault.lift()
+            await fault.heal()
 
     monkeypatch.setattr(membership, "PAUSE_S", 0.0)
-    monkeypatch.setattr(membership, "ADDED_S", 0.05)
+    monkeypatch.setattr(membership, "ADD_TIMEOUT_S", 0.05)
     with contextlib.suppress(Unavailable, TimeoutError):
         asyncio.run(churn())
     return list(cluster.ids)
@@ -130,5 +130,5 @@ def test_the_lead_goes_to_another_where_the_planned_one_was_replaced(
 
     fake: Any = Fake()
     with nullcontext() if leads else pytest.raises(NoSuchMember):
-        asyncio.run(Transfer(fake, 3, taken).inject())
+        asyncio.run(LeadershipTransfer(fake, 3, taken).inject())
     assert fake.leader == (leads or 1)

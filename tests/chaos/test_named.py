@@ -10,7 +10,7 @@ import sys
 import pytest
 import ray
 
-from tests.cluster.cluster_factory import Yard, eventually, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(180)
@@ -20,15 +20,15 @@ SEED = 78  # its first round is short, and of both kinds at once, on different m
 
 @pytest.mark.long
 def test_a_running_cluster_is_left_healed_and_with_nothing_but_its_own(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(fault_injection=True)
+    cluster = cluster_factory.start(fault_injection=True)
     kv = recordings.wrap(cluster.kv())
     kv.put("mine", b"1")
     before = cluster.status()
     told = ("--minutes", "0.03", "--faults", "kill,deaf", "--seed", str(SEED), "--format", "json")
     done = subprocess.run(
-        [sys.executable, "-m", "raycons.cli", "chaos", "--name", yard.name, *told],
+        [sys.executable, "-m", "raycons.cli", "chaos", "--name", cluster_factory.name, *told],
         env=os.environ | {"RAY_ADDRESS": ray.get_runtime_context().gcs_address},
         capture_output=True,
         timeout=120,
@@ -44,7 +44,7 @@ def test_a_running_cluster_is_left_healed_and_with_nothing_but_its_own(
     assert report["acknowledged"] > 100
     assert report["recorded"] > 50
 
-    eventually(whole(cluster), within_s=30, what="all three serve")
+    eventually(is_healthy(cluster), within_s=30, what="all three serve")
     after = cluster.status()
     assert (after.uuid, after.voters) == (before.uuid, before.voters)
     assert {one.pid for one in after.replicas} != {one.pid for one in before.replicas}  # killed

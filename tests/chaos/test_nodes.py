@@ -14,9 +14,9 @@ import pytest
 
 from raycons.chaos import gcs
 from raycons.chaos.gcs import GcsOutage
-from raycons.chaos.kinds import chosen, fault
-from raycons.chaos.nodes import Reboot, Replacement
-from raycons.chaos.schedule import Planned
+from raycons.chaos.kinds import create_fault, select_kinds
+from raycons.chaos.nodes import NodeReplacement, Reboot
+from raycons.chaos.schedule import PlannedFault
 from raycons.cluster.settings import ClusterSettings
 from raycons.errors import BadArgument, Unavailable
 from tests.chaos.test_rounds import status
@@ -33,7 +33,7 @@ class FakeNodes:
     def __init__(self) -> None:
         self.done: list[str] = []
 
-    def mortal(self) -> frozenset[str]:
+    def killable(self) -> frozenset[str]:
         return frozenset({"node-of-3"})
 
     def empty_root(self) -> Path:
@@ -53,15 +53,15 @@ class FakeNodes:
         self.done.append("start gcs")
 
 
-@pytest.mark.parametrize(("kind", "disk"), [(Reboot, "disk"), (Replacement, "empty")])
+@pytest.mark.parametrize(("kind", "disk"), [(Reboot, "disk"), (NodeReplacement, "empty")])
 def test_what_comes_back(kind: type[Reboot], disk: str) -> None:
     nodes = FakeNodes()
     made = kind(nodes, "b")
 
     async def begin_and_end() -> None:
-        await made.lift()  # nothing was done yet, so there is nothing to undo
+        await made.heal()  # nothing was done yet, so there is nothing to undo
         await made.inject()
-        await made.lift()
+        await made.heal()
 
     asyncio.run(begin_and_end())
     assert nodes.done == ["kill b", f"add {disk}"]
@@ -70,22 +70,22 @@ def test_what_comes_back(kind: type[Reboot], disk: str) -> None:
 def test_the_control_plane_is_back_after_its_time_and_when_interrupted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(gcs, "AWAY_S", (0.05, 3600.0))
+    monkeypatch.setattr(gcs, "OUTAGE_S", (0.05, 3600.0))
     nodes = FakeNodes()
 
     async def interrupted(outage: GcsOutage) -> None:
         await outage.inject()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(0.01):
-                await outage.lift()
+                await outage.heal()
 
     async def begin_and_end() -> float:
-        await GcsOutage(nodes, 0.0).lift()
+        await GcsOutage(nodes, 0.0).heal()
         assert nodes.done == []
         began = time.monotonic()
         short = GcsOutage(nodes, 0.0)
         await short.inject()
-        await short.lift()
+        await short.heal()
         took_s = time.monotonic() - began
         await interrupted(GcsOutage(nodes, 1.0))
         return took_s
@@ -100,20 +100,20 @@ def test_the_node_of_the_head_is_left_alone(at_leader: bool) -> None:
     spread = [msgspec.structs.replace(one, node=f"node-of-{one.id}") for one in before.replicas]
     now = msgspec.structs.replace(before, replicas=tuple(spread))
     target: Any = type("Fake", (), {"name": "fake", "nodes": FakeNodes()})
-    made, victim = fault(Planned("node", at_leader, 0.0), target, now, {})
+    made, victim = create_fault(PlannedFault("node", at_leader, 0.0), target, now, {})
     assert isinstance(made, Reboot)
     assert victim == 3
     now = msgspec.structs.replace(now, replicas=tuple(spread[:2]))
     with pytest.raises(Unavailable):
-        fault(Planned("node", at_leader, 0.0), target, now, {})
+        create_fault(PlannedFault("node", at_leader, 0.0), target, now, {})
 
 
 def test_nodes_are_killed_only_where_they_were_started_for_it() -> None:
     settings = ClusterSettings()
-    assert "node" not in chosen((), settings)
-    assert {"node", "lost-node", "gcs"} <= set(chosen((), settings, on_own_nodes=True))
+    assert "node" not in select_kinds((), settings)
+    assert {"node", "lost-node", "gcs"} <= set(select_kinds((), settings, on_own_nodes=True))
     with pytest.raises(BadArgument, match="no Ray nodes were started for the run"):
-        chosen(("kill", "node"), settings)
+        select_kinds(("kill", "node"), settings)
 
 
 @pytest.mark.long
@@ -149,6 +149,6 @@ def test_clients_do_not_notice_that_the_control_plane_is_lost(
     assert len(outages) >= 2
     for one in outages:
         away_s = one["healed_s"] - one["began_s"]
-        assert away_s > gcs.AWAY_S[0]
+        assert away_s > gcs.OUTAGE_S[0]
         assert one["silence_ms"] < 1000 * away_s  # writes went on meanwhile
     assert any("kill" in one["kinds"] for one in report["incidents"])  # Ray still restarts members

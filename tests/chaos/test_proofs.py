@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from raycons.aio import AsyncCluster
-from raycons.chaos.proofs import equal_replicas
+from raycons.chaos.proofs import check_replicas_equal
 from raycons.errors import NoSuchMember
 
 
@@ -29,6 +29,6 @@ class Repaired:
 
 
 def test_a_member_that_was_replaced_meanwhile_is_not_asked_again() -> None:
-    proof = asyncio.run(equal_replicas(cast(AsyncCluster, Repaired())))
+    proof = asyncio.run(check_replicas_equal(cast(AsyncCluster, Repaired())))
     assert proof.holds
     assert proof.detail == "digest same on 3, at index 9"

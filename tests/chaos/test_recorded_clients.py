@@ -12,7 +12,14 @@ from raycons.bench.workload import LoadReport
 from raycons.chaos import recorded_clients
 from raycons.chaos.ledger import Ledger
 from raycons.chaos.proofs import Proof
-from raycons.chaos.recorded_clients import CLAIM, NAMES, SHARES, WITNESSES, Evidence, Witnesses
+from raycons.chaos.recorded_clients import (
+    CLAIM,
+    NAMES,
+    RECORDED_CLIENTS,
+    SHARES,
+    HistoryResult,
+    RecordedClients,
+)
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.verify import read_history
 from raycons.verify.history import KEY_VALUE_OPERATIONS
@@ -72,14 +79,16 @@ class FakeKv:
         return int(removed)
 
 
-async def evidence(path: Path, kv: FakeKv, restarted: FakeKv, timeout_s: float = 30.0) -> Evidence:
-    with Witnesses(path, keep_in=path.parent) as recorded:
+async def evidence(
+    path: Path, kv: FakeKv, restarted: FakeKv, timeout_s: float = 30.0
+) -> HistoryResult:
+    with RecordedClients(path, keep_in=path.parent) as recorded:
         async with asyncio.TaskGroup() as group:
-            for client in range(WITNESSES):
+            for client in range(RECORDED_CLIENTS):
                 group.create_task(recorded.run(lambda: kv, client, lambda: kv.turns >= TURNS))
         restarted.sound = True  # the faults are over
-        await recorded.look(restarted)
-        return await recorded.testify(timeout_s)
+        await recorded.final_reads(restarted)
+        return await recorded.check_history(timeout_s)
 
 
 @pytest.fixture(autouse=True)
@@ -106,7 +115,7 @@ def test_a_sound_store_holds(tmp_path: Path) -> None:
 def test_a_long_history_is_on_many_keys_each_looked_at_in_the_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recorded_clients, "TURNS_ON_A_KEY", 20)
+    monkeypatch.setattr(recorded_clients, "OPERATIONS_PER_KEY", 20)
     kv = FakeKv()
     assert asyncio.run(evidence(tmp_path / "history.jsonl", kv, kv)).proof.holds
     history = read_history(tmp_path / "history.jsonl")
@@ -118,7 +127,7 @@ def test_a_long_history_is_on_many_keys_each_looked_at_in_the_end(
 def test_what_is_lost_in_the_restart_fails_and_the_history_is_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(recorded_clients, "TURNS_ON_A_KEY", 25)
+    monkeypatch.setattr(recorded_clients, "OPERATIONS_PER_KEY", 25)
     told = asyncio.run(evidence(tmp_path / "history.jsonl", FakeKv(), FakeKv()))
     assert not told.proof.holds
     assert told.history is not None
@@ -137,7 +146,7 @@ def test_what_is_undecided_fails(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("holds", [True, False])
 def test_the_verdict_of_the_demo_is_also_theirs(holds: bool) -> None:
-    evidence = Evidence(Proof(CLAIM, holds, "detail"), 7, None if holds else "/kept.jsonl")
+    evidence = HistoryResult(Proof(CLAIM, holds, "detail"), 7, None if holds else "/kept.jsonl")
     load = LoadReport(1, 1.0, 1.0, 1, 1, 1.0)
     sound = [Proof("every acknowledged write is present", True, "")]
     report = run._report(Ledger(1), sound, evidence, load, [0.1], 0.1, [0.1], 0.1, 0.0)

@@ -10,16 +10,16 @@ import pytest
 
 from raycons import aio
 from raycons.chaos import run
-from raycons.chaos.ledger import LEDGER, REFUSED, TALLY, UNKNOWN, Ledger, Tally
+from raycons.chaos.ledger import LEDGER, REFUSED, TALLY, UNKNOWN, Ledger, TallyEntry
 from raycons.chaos.proofs import Proof
 from raycons.chaos.registers import CLAIM, disagreements, tally_proof
 from raycons.chaos.report import ChaosReport
-from raycons.chaos.run import Plan, unleash
-from raycons.chaos.target import Target
+from raycons.chaos.run import ChaosPlan, run_chaos
+from raycons.chaos.target import ClusterUnderTest
 from raycons.client.shell import AsyncClient
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import Flexible, Majority
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 OLD, NEW = Ballot(1, 1, 7), Ballot(2, 3, 7)
 
@@ -42,7 +42,7 @@ OLD, NEW = Ballot(1, 1, 7), Ballot(2, 3, 7)
 def test_a_tally_reveals_lost_repeated_and_disordered_puts(
     told: list[int], number: int, version: int, finding: str
 ) -> None:
-    proof = tally_proof([told], {0: Tally(number, version)} if version else {})
+    proof = tally_proof([told], {0: TallyEntry(number, version)} if version else {})
     assert proof.holds == (not finding)
     assert finding in proof.detail
 
@@ -63,11 +63,15 @@ def test_replicas_agree_where_a_quorum_holds_the_newest_and_a_ballot_has_one_val
     assert "different values of b'k'" in finding
 
 
-def unleashed(yard: Yard, plan: Plan) -> ChaosReport:
+def unleashed(cluster_factory: ClusterFactory, plan: ChaosPlan) -> ChaosReport:
     async def whole() -> ChaosReport:
-        async with await aio.connect(yard.name) as cluster:
-            return await unleash(
-                cluster, plan, scratch=yard.root, keep_in=yard.root, progress=lambda *_: None
+        async with await aio.connect(cluster_factory.name) as cluster:
+            return await run_chaos(
+                cluster,
+                plan,
+                scratch=cluster_factory.root,
+                keep_in=cluster_factory.root,
+                progress=lambda *_: None,
             )
 
     return asyncio.run(whole())
@@ -75,10 +79,10 @@ def unleashed(yard: Yard, plan: Plan) -> ChaosReport:
 
 @pytest.mark.timeout(180)
 def test_all_proofs_hold_of_registers_and_each_fails_where_its_claim_is_not_true(
-    yard: Yard, monkeypatch: pytest.MonkeyPatch
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    yard.start(protocol="caspaxos").close()
-    report = unleashed(yard, Plan(0.5, ("pause",), seed=1))
+    cluster_factory.start(protocol="caspaxos").close()
+    report = unleashed(cluster_factory, ChaosPlan(0.5, ("pause",), seed=1))
     assert [proof for proof in report.proofs if not proof.holds] == []
     assert [one.note for one in report.incidents if one.note] == []
     assert (report.protocol, report.acknowledged > 20, report.recorded > 20) == (
@@ -87,9 +91,9 @@ def test_all_proofs_hold_of_registers_and_each_fails_where_its_claim_is_not_true
         True,
     )
 
-    prove, inspect = run._proofs, AsyncClient.inspect
+    prove, inspect = run._run_checks, AsyncClient.inspect
 
-    async def sabotage(target: Target, ledger: Ledger, *rest: Any) -> list[Proof]:
+    async def sabotage(target: ClusterUnderTest, ledger: Ledger, *rest: Any) -> list[Proof]:
         kv, keys = target.kv(), f"{ledger.prefix}{LEDGER}"
         await kv.delete(f"{keys}000/00000000")  # acknowledged, and lost
         await kv.put(f"{keys}001/00000001", (await kv.get(f"{keys}001/00000001")) or b"")  # twice
@@ -106,9 +110,9 @@ def test_all_proofs_hold_of_registers_and_each_fails_where_its_claim_is_not_true
             said["registers"][0] = key, ballot, deleted, b"other"
         return said
 
-    monkeypatch.setattr(run, "_proofs", sabotage)
+    monkeypatch.setattr(run, "_run_checks", sabotage)
     monkeypatch.setattr(AsyncClient, "inspect", another)
-    report = unleashed(yard, Plan(0.0, ("pause",)))
+    report = unleashed(cluster_factory, ChaosPlan(0.0, ("pause",)))
     held = {proof.claim for proof in report.proofs if proof.holds}
     assert held == {"the cluster was whole again after every round"}
     assert CLAIM in {proof.claim for proof in report.proofs}

@@ -10,11 +10,11 @@ import pytest
 
 from raycons.chaos.picture import svg
 from raycons.chaos.proofs import Proof
-from raycons.chaos.report import ChaosReport, Incident, by_kind, recovered
+from raycons.chaos.report import ChaosReport, FaultRound, by_kind, recovered
 from raycons.chaos.timeline import Timeline
 
 
-def incident(*kinds: str, **fields: Any) -> Incident:
+def incident(*kinds: str, **fields: Any) -> FaultRound:
     usual: dict[str, Any] = {
         "victims": (1,),
         "at_leader": True,
@@ -24,7 +24,7 @@ def incident(*kinds: str, **fields: Any) -> Incident:
         "failover_ms": 100.0,
         "silence_ms": 120.0,
     }
-    return Incident(kinds=kinds, **(usual | fields))
+    return FaultRound(kinds=kinds, **(usual | fields))
 
 
 def timeline(*writes: tuple[float, float]) -> Timeline:

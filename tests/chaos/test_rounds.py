@@ -10,21 +10,23 @@ import msgspec
 import pytest
 
 from raycons.chaos import kinds, rounds
-from raycons.chaos.faults import is_whole
-from raycons.chaos.kinds import chosen
-from raycons.chaos.membership import Transfer
-from raycons.chaos.nodes import Replacement
-from raycons.chaos.report import Incident
-from raycons.chaos.rounds import Rounds
-from raycons.chaos.schedule import Planned, Round
-from raycons.chaos.target import present
+from raycons.chaos.faults import is_healthy
+from raycons.chaos.kinds import select_kinds
+from raycons.chaos.membership import LeadershipTransfer
+from raycons.chaos.nodes import NodeReplacement
+from raycons.chaos.report import FaultRound
+from raycons.chaos.rounds import Nemesis
+from raycons.chaos.schedule import PlannedFault, Round
+from raycons.chaos.target import running_members
 from raycons.chaos.timeline import Timeline
 from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
 from raycons.config import Roles
 from raycons.errors import BadArgument, Unavailable
 
-PAIR = Round((Planned("kill", True, 0.5), Planned("deaf", True, 0.5)), hold_s=0.0, rest_s=0.0)
+PAIR = Round(
+    (PlannedFault("kill", True, 0.5), PlannedFault("deaf", True, 0.5)), hold_s=0.0, rest_s=0.0
+)
 
 
 def status(*serving: int) -> ClusterStatus:
@@ -62,7 +64,7 @@ class FakeTarget:
     async def status(self) -> ClusterStatus:
         return status(*self.serving)
 
-    async def gateway_trouble(self, status: ClusterStatus) -> str:
+    async def gateway_error(self, status: ClusterStatus) -> str:
         return self.trouble
 
     async def heal_members(self) -> None:
@@ -78,7 +80,7 @@ class FakeFault:
     async def inject(self) -> None:
         await self._do("inject")
 
-    async def lift(self) -> None:
+    async def heal(self) -> None:
         await self._do("lift")
 
     async def _do(self, what: str) -> None:
@@ -89,18 +91,18 @@ class FakeFault:
 
 def carried_out(
     monkeypatch: pytest.MonkeyPatch, target: FakeTarget, refuses: dict[str, str]
-) -> tuple[Incident, list[str]]:
+) -> tuple[FaultRound, list[str]]:
     done: list[str] = []
 
-    def made(planned: Planned, *_: Any) -> tuple[FakeFault, int]:
+    def made(planned: PlannedFault, *_: Any) -> tuple[FakeFault, int]:
         return FakeFault(planned.kind, done, refuses.get(planned.kind, "")), 1
 
-    monkeypatch.setattr(rounds, "fault", made)
-    monkeypatch.setattr(rounds, "WHOLE_S", 0.05)
-    monkeypatch.setattr(rounds, "LOOK_S", 0.01)
+    monkeypatch.setattr(rounds, "create_fault", made)
+    monkeypatch.setattr(rounds, "RECOVERY_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(rounds, "POLL_INTERVAL_S", 0.01)
     whom: Any = target
-    carrier = Rounds(whom, Timeline(), begin=0.0, size=3)
-    return asyncio.run(carrier.carry_out(PAIR)), done
+    carrier = Nemesis(whom, Timeline(), begin=0.0, size=3)
+    return asyncio.run(carrier.run_round(PAIR)), done
 
 
 def test_faults_are_lifted_in_the_opposite_order(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,17 +125,17 @@ def test_a_fault_that_does_not_begin_is_noted_and_lifted(monkeypatch: pytest.Mon
 
 
 def test_a_fault_that_cannot_be_had_is_not_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    make = rounds.fault
+    make = rounds.create_fault
 
-    def refuse(one: Planned, *rest: Any) -> Any:
+    def refuse(one: PlannedFault, *rest: Any) -> Any:
         if one.kind == "deaf":
             raise Unavailable("not here")
         return make(one, *rest)
 
-    monkeypatch.setattr(rounds, "fault", refuse)
-    carrier = Rounds(FakeTarget(1, 2, 3), Timeline(), begin=0.0, size=3)  # type: ignore[arg-type]
-    only = Round((Planned("deaf", True, 0.5),), hold_s=0.0, rest_s=0.0)
-    incident = asyncio.run(carrier.carry_out(only))
+    monkeypatch.setattr(rounds, "create_fault", refuse)
+    carrier = Nemesis(FakeTarget(1, 2, 3), Timeline(), begin=0.0, size=3)  # type: ignore[arg-type]
+    only = Round((PlannedFault("deaf", True, 0.5),), hold_s=0.0, rest_s=0.0)
+    incident = asyncio.run(carrier.run_round(only))
     assert incident.kinds == ()
     assert incident.note == "deaf did not begin: not here"
 
@@ -166,7 +168,9 @@ def test_a_member_has_one_fault_of_its_network_and_one_of_its_disk_at_a_time() -
     whom: Any = FakeTarget()
 
     def victim(kind: str, taken: dict[int, list[str]], *, at_leader: bool = True) -> int:
-        return kinds.fault(Planned(kind, at_leader, 0.0), whom, status(1, 2, 3), taken)[1]
+        return kinds.create_fault(PlannedFault(kind, at_leader, 0.0), whom, status(1, 2, 3), taken)[
+            1
+        ]
 
     assert victim("deaf", {}) == 1
     assert victim("deaf", {1: ["mute"]}) == 2
@@ -181,8 +185,10 @@ def test_the_lead_goes_to_no_member_that_has_another_fault() -> None:
     whom: Any = FakeTarget()
 
     def heir(taken: dict[int, list[str]]) -> int:
-        made, _ = kinds.fault(Planned("transfer", True, 0.0), whom, status(1, 2, 3), taken)
-        assert isinstance(made, Transfer)
+        made, _ = kinds.create_fault(
+            PlannedFault("transfer", True, 0.0), whom, status(1, 2, 3), taken
+        )
+        assert isinstance(made, LeadershipTransfer)
         return made.to
 
     assert heir({}) == 2
@@ -193,18 +199,18 @@ def test_the_lead_goes_to_no_member_that_has_another_fault() -> None:
 
 def test_what_a_cluster_cannot_have_is_refused_by_name_and_left_out_otherwise() -> None:
     plain = ClusterSettings()
-    assert "kill" in chosen((), plain)
-    assert "deaf" not in chosen((), plain)
+    assert "kill" in select_kinds((), plain)
+    assert "deaf" not in select_kinds((), plain)
     with pytest.raises(BadArgument, match="'deaf': the cluster was started without"):
-        chosen(("kill", "deaf"), plain)
+        select_kinds(("kill", "deaf"), plain)
     with pytest.raises(BadArgument, match="there is no fault 'flood'; choose from kill"):
-        chosen(("flood",), plain)
-    assert chosen(("deaf", "kill"), ClusterSettings(fault_injection=True)) == ("deaf", "kill")
-    assert "kill" not in chosen((), ClusterSettings(storage="memory"))
+        select_kinds(("flood",), plain)
+    assert select_kinds(("deaf", "kill"), ClusterSettings(fault_injection=True)) == ("deaf", "kill")
+    assert "kill" not in select_kinds((), ClusterSettings(storage="memory"))
     registers = ClusterSettings(protocol="caspaxos")
-    assert set(chosen((), plain)) - set(chosen((), registers)) == {"transfer"}
+    assert set(select_kinds((), plain)) - set(select_kinds((), registers)) == {"transfer"}
     with pytest.raises(BadArgument, match="'transfer': caspaxos has no leader"):
-        chosen(("transfer",), registers)
+        select_kinds(("transfer",), registers)
 
 
 def test_without_a_leader_faults_hit_the_member_that_clients_use() -> None:
@@ -214,15 +220,15 @@ def test_without_a_leader_faults_hit_the_member_that_clients_use() -> None:
         led, protocol="caspaxos", leader=0, term=0, asked=3, replicas=replicas
     )
     whom: Any = FakeTarget()
-    assert kinds.fault(Planned("deaf", True, 0.0), whom, registers, {})[1] == 3
-    assert kinds.fault(Planned("deaf", False, 0.0), whom, registers, {})[1] == 1
-    assert is_whole(registers, 3)
-    assert not is_whole(registers, 4)
-    assert not is_whole(msgspec.structs.replace(registers, protocol="raft"), 3)
+    assert kinds.create_fault(PlannedFault("deaf", True, 0.0), whom, registers, {})[1] == 3
+    assert kinds.create_fault(PlannedFault("deaf", False, 0.0), whom, registers, {})[1] == 1
+    assert is_healthy(registers, 3)
+    assert not is_healthy(registers, 4)
+    assert not is_healthy(msgspec.structs.replace(registers, protocol="raft"), 3)
 
 
 def test_a_node_is_not_lost_for_good_where_a_majority_lies_on_it() -> None:
-    def aim(*nodes: str) -> kinds.Aim:
+    def aim(*nodes: str) -> kinds.FaultContext:
         seen = status(1, 2, 3)
         replicas = tuple(
             msgspec.structs.replace(one, node=node)
@@ -230,10 +236,10 @@ def test_a_node_is_not_lost_for_good_where_a_majority_lies_on_it() -> None:
         )
         spread = msgspec.structs.replace(seen, replicas=replicas)
         target: Any = SimpleNamespace(name="fake", nodes=object())
-        return kinds.Aim(target, spread, replicas[0], 0.0)
+        return kinds.FaultContext(target, spread, replicas[0], 0.0)
 
     make = kinds.KINDS["lost-node"].make
-    assert isinstance(make(aim("x", "y", "z")), Replacement)
+    assert isinstance(make(aim("x", "y", "z")), NodeReplacement)
     with pytest.raises(Unavailable, match="replicas 1, 3"):
         make(aim("x", "y", "x"))
 
@@ -255,9 +261,9 @@ def test_where_roles_are_apart_faults_find_all_of_them() -> None:
     )
     apart = msgspec.structs.replace(seen, voters=(3,), replicas=members)
     settings = ClusterSettings(protocol="multipaxos", roles=roles)
-    assert is_whole(apart, settings.size)
-    assert not is_whole(msgspec.structs.replace(apart, replicas=members[1:]), settings.size)
-    assert [one.duty for one in present(apart)] == named
-    assert "churn" not in chosen((), settings)
+    assert is_healthy(apart, settings.size)
+    assert not is_healthy(msgspec.structs.replace(apart, replicas=members[1:]), settings.size)
+    assert [one.duty for one in running_members(apart)] == named
+    assert "churn" not in select_kinds((), settings)
     with pytest.raises(BadArgument, match="members in each role"):
-        chosen(("churn",), settings)
+        select_kinds(("churn",), settings)

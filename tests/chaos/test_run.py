@@ -14,25 +14,29 @@ from raycons.chaos import run
 from raycons.chaos.ledger import LEDGER, REFUSED, Ledger
 from raycons.chaos.proofs import Proof
 from raycons.chaos.report import ChaosReport
-from raycons.chaos.run import Plan, unleash
-from raycons.chaos.target import Target
+from raycons.chaos.run import ChaosPlan, run_chaos
+from raycons.chaos.target import ClusterUnderTest
 from raycons.errors import Unavailable
 from raycons.verify import read_history
 from raycons.verify.history import KEY_VALUE_OPERATIONS
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 pytestmark = pytest.mark.timeout(180)
 
 
-def unleashed(yard: Yard, plan: Plan) -> ChaosReport:
-    """Run the plan on the yard's cluster; no key of it may be left if all is well."""
+def unleashed(cluster_factory: ClusterFactory, plan: ChaosPlan) -> ChaosReport:
+    """Run the plan on the cluster factory's cluster; no key of it may be left if all is well."""
 
     async def whole() -> ChaosReport:
-        async with await aio.connect(yard.name) as cluster:
-            report = await unleash(
-                cluster, plan, scratch=yard.root, keep_in=yard.root, progress=lambda *_: None
+        async with await aio.connect(cluster_factory.name) as cluster:
+            report = await run_chaos(
+                cluster,
+                plan,
+                scratch=cluster_factory.root,
+                keep_in=cluster_factory.root,
+                progress=lambda *_: None,
             )
-        async with await aio.connect(yard.name) as cluster:
+        async with await aio.connect(cluster_factory.name) as cluster:
             left = await cluster.kv().range(prefix="chaos/")
         assert bool(left) is not report.verdict
         return report
@@ -40,26 +44,26 @@ def unleashed(yard: Yard, plan: Plan) -> ChaosReport:
     return asyncio.run(whole())
 
 
-def test_all_proofs_hold_after_a_few_faults(yard: Yard) -> None:
-    yard.start(fault_injection=True).close()
-    report = unleashed(yard, Plan(7.0, ("kill", "deaf", "pause", "stop"), seed=2))
+def test_all_proofs_hold_after_a_few_faults(cluster_factory: ClusterFactory) -> None:
+    cluster_factory.start(fault_injection=True).close()
+    report = unleashed(cluster_factory, ChaosPlan(7.0, ("kill", "deaf", "pause", "stop"), seed=2))
     assert [proof for proof in report.proofs if not proof.holds] == []
     assert report.verdict
     assert [one.note for one in report.incidents if one.note] == []
     assert report.acknowledged > 200
     assert report.recorded > 200
-    history = read_history(yard.root / "history.jsonl")
+    history = read_history(cluster_factory.root / "history.jsonl")
     assert {one.op for one in history if not one.unknown} == KEY_VALUE_OPERATIONS
     assert sum(report.acknowledged_per_second) == pytest.approx(report.acknowledged, abs=50)
 
 
 def test_each_proof_fails_where_its_claim_is_not_true(
-    yard: Yard, monkeypatch: pytest.MonkeyPatch
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    yard.start().close()
-    prove, digest = run._proofs, AsyncCluster.digest
+    cluster_factory.start().close()
+    prove, digest = run._run_checks, AsyncCluster.digest
 
-    async def sabotage(target: Target, ledger: Ledger, *rest: Any) -> list[Proof]:
+    async def sabotage(target: ClusterUnderTest, ledger: Ledger, *rest: Any) -> list[Proof]:
         kv, keys = target.kv(), f"{ledger.prefix}{LEDGER}"
         await kv.delete(f"{keys}000/00000000")  # acknowledged, and lost
         await kv.put(f"{keys}001/00000001", (await kv.get(f"{keys}001/00000001")) or b"")  # twice
@@ -74,9 +78,9 @@ def test_each_proof_fails_where_its_claim_is_not_true(
         index, state = await digest(cluster, member)
         return index, state if member != 2 else "other"
 
-    monkeypatch.setattr(run, "_proofs", sabotage)
+    monkeypatch.setattr(run, "_run_checks", sabotage)
     monkeypatch.setattr(AsyncCluster, "digest", another)
-    report = unleashed(yard, Plan(0.0, ("transfer",)))
+    report = unleashed(cluster_factory, ChaosPlan(0.0, ("transfer",)))
     assert not report.verdict
     assert {proof.claim for proof in report.proofs if proof.holds} == {
         "the cluster was whole again after every round",  # see test_report
@@ -86,18 +90,18 @@ def test_each_proof_fails_where_its_claim_is_not_true(
     }
     assert len(report.proofs) == 10
     assert report.history is not None
-    assert Path(report.history).parent == yard.root
+    assert Path(report.history).parent == cluster_factory.root
 
 
 def test_what_cannot_be_read_in_the_end_is_a_proof_that_fails(
-    yard: Yard, monkeypatch: pytest.MonkeyPatch
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def nobody_answers(*_: Any) -> list[Proof]:
         raise Unavailable("no leader answered")
 
-    yard.start(storage="memory").close()
-    monkeypatch.setattr(run, "_proofs", nobody_answers)
-    report = unleashed(yard, Plan(0.0, ("transfer",)))
+    cluster_factory.start(storage="memory").close()
+    monkeypatch.setattr(run, "_run_checks", nobody_answers)
+    report = unleashed(cluster_factory, ChaosPlan(0.0, ("transfer",)))
     assert not report.verdict
     failed = [proof for proof in report.proofs if not proof.holds]
     assert [proof.detail for proof in failed[:1]] == ["no leader answered"]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter
 from itertools import islice
 
-from raycons.chaos.kinds import ALONE, KINDS
-from raycons.chaos.schedule import HOLD_S, REST_S, Round, rounds
+from raycons.chaos.kinds import EXCLUSIVE_KINDS, KINDS
+from raycons.chaos.schedule import FAULT_DURATION_S, REST_S, Round, rounds
 
 NAMES = tuple(KINDS)
 
 
 def first(count: int, seed: int = 3, kinds: tuple[str, ...] = NAMES) -> list[Round]:
-    return list(islice(rounds(seed, kinds, ALONE), count))
+    return list(islice(rounds(seed, kinds, EXCLUSIVE_KINDS), count))
 
 
 def test_a_seed_gives_the_same_rounds_again_and_another_others() -> None:
@@ -33,12 +33,12 @@ def test_some_rounds_are_pairs_of_different_kinds_and_never_with_one_that_stands
     for pair in pairs:
         kinds = {planned.kind for planned in pair.faults}
         assert len(kinds) == 2
-        assert not kinds & ALONE
+        assert not kinds & EXCLUSIVE_KINDS
 
 
 def test_times_are_within_their_bounds_and_both_leaders_and_others_are_hit() -> None:
     many = first(200)
-    assert all(HOLD_S[0] <= one.hold_s <= HOLD_S[1] for one in many)
+    assert all(FAULT_DURATION_S[0] <= one.hold_s <= FAULT_DURATION_S[1] for one in many)
     assert all(REST_S[0] <= one.rest_s <= REST_S[1] for one in many)
     at_leader = Counter(planned.at_leader for one in many for planned in one.faults)
     assert at_leader[True] > 80

@@ -9,20 +9,28 @@ import psycopg
 import pytest
 
 from raycons import errors
-from raycons.chaos.transactions.accounts import Book, proofs
-from raycons.chaos.transactions.bank_client import Reply, read_journal, reply_of
+from raycons.chaos.transactions.accounts import DatabaseContents, proofs
+from raycons.chaos.transactions.bank_client import TransferOutcome, outcome_of, read_journal
 from raycons.chaos.transactions.run import KINDS
 from raycons.cli.main import run
 from tests.cli.sandbox import Sandbox
 from tests.simulation.seeds import first_seed
 
-LEFT = Book({0: -12, 1: 0}, {"a": (0, -5), "b+": (0, -7)})
-RIGHT = Book({0: 12, 1: 0}, {"a": (0, 5), "b+": (0, 7)})
-REPLIES = {"a": Reply.COMMITTED, "b+": Reply.UNKNOWN, "c": Reply.UNDONE, "d": Reply.UNKNOWN}
+LEFT = DatabaseContents({0: -12, 1: 0}, {"a": (0, -5), "b+": (0, -7)})
+RIGHT = DatabaseContents({0: 12, 1: 0}, {"a": (0, 5), "b+": (0, 7)})
+REPLIES = {
+    "a": TransferOutcome.COMMITTED,
+    "b+": TransferOutcome.UNKNOWN,
+    "c": TransferOutcome.UNDONE,
+    "d": TransferOutcome.UNKNOWN,
+}
 
 
 def failing(
-    left: Book = LEFT, right: Book = RIGHT, facts: tuple[str, ...] = ("b+",), **replies: Reply
+    left: DatabaseContents = LEFT,
+    right: DatabaseContents = RIGHT,
+    facts: tuple[str, ...] = ("b+",),
+    **replies: TransferOutcome,
 ) -> dict[str, str]:
     found = proofs(left, right, facts, REPLIES | replies)
     return {each.claim: each.detail.partition(": ")[2] for each in found if not each.holds}
@@ -31,26 +39,38 @@ def failing(
 def test_each_proof_fails_where_its_claim_is_not_true() -> None:
     money, whole = "no money appeared or vanished", "each transfer is everywhere or nowhere"
     assert failing() == {}
-    assert failing(right=Book({0: 5, 1: 0}, {"a": (0, 5)})) == {money: "account 0", whole: "b+"}
+    assert failing(right=DatabaseContents({0: 5, 1: 0}, {"a": (0, 5)})) == {
+        money: "account 0",
+        whole: "b+",
+    }
     assert failing(facts=()) == {whole: "b+"}
     assert failing(facts=("b+", "e+")) == {whole: "e+"}
     twice = (LEFT._replace(balances={0: -17, 1: 0}), RIGHT._replace(balances={0: 17, 1: 0}))
     assert failing(*twice) == {money: "account 0"}
-    assert failing(d=Reply.COMMITTED) == {"each acknowledged transfer is committed": "d"}
-    assert failing(a=Reply.UNDONE) == {"nothing of a failed transfer is committed": "a"}
-    assert failing(a=Reply.UNEXPECTED) == {"programs got only the documented errors": "a"}
+    assert failing(d=TransferOutcome.COMMITTED) == {"each acknowledged transfer is committed": "d"}
+    assert failing(a=TransferOutcome.UNDONE) == {"nothing of a failed transfer is committed": "a"}
+    assert failing(a=TransferOutcome.UNEXPECTED) == {"programs got only the documented errors": "a"}
 
 
 def test_each_error_is_classified_by_its_guarantee() -> None:
-    assert reply_of(errors.CommitUnfinished()) is Reply.COMMITTED
-    assert reply_of(errors.OutcomeUnknown()) is Reply.UNKNOWN
-    assert reply_of(errors.Unavailable()) is reply_of(psycopg.OperationalError()) is Reply.UNDONE
-    assert reply_of(errors.PartlyCommitted()) is reply_of(KeyError()) is Reply.UNEXPECTED
+    assert outcome_of(errors.CommitUnfinished()) is TransferOutcome.COMMITTED
+    assert outcome_of(errors.OutcomeUnknown()) is TransferOutcome.UNKNOWN
+    assert (
+        outcome_of(errors.Unavailable())
+        is outcome_of(psycopg.OperationalError())
+        is TransferOutcome.UNDONE
+    )
+    assert (
+        outcome_of(errors.PartlyCommitted()) is outcome_of(KeyError()) is TransferOutcome.UNEXPECTED
+    )
 
 
 def test_a_journal_whose_program_was_killed_while_it_wrote(tmp_path: Path) -> None:
     (tmp_path / "journal").write_text("a committed\nb undone\nc comm")
-    assert read_journal(tmp_path / "journal") == {"a": Reply.COMMITTED, "b": Reply.UNDONE}
+    assert read_journal(tmp_path / "journal") == {
+        "a": TransferOutcome.COMMITTED,
+        "b": TransferOutcome.UNDONE,
+    }
 
 
 @pytest.mark.parametrize(

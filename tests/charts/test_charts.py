@@ -10,7 +10,7 @@ import pytest
 
 from raycons.charts import Chart, Event, Kind, combined
 from raycons.charts.events import ordered
-from raycons.charts.layout import Arrow, rows
+from raycons.charts.layout import Arrow, lay_out
 from raycons.errors import BadArgument
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -66,7 +66,7 @@ def test_a_missing_send_event_is_reconstructed() -> None:
 
 def test_a_message_without_a_receipt_is_lost_and_a_second_receipt_a_second_arrow() -> None:
     events = [*RUN[:3], received(0.002, "a1", "p1", "1", "prepare 1.1")]
-    arrows = rows(events).arrows
+    arrows = lay_out(events).arrows
     assert [(arrow.target, arrow.lost) for arrow in arrows] == [
         ("a2", True),
         ("a1", False),
@@ -76,7 +76,7 @@ def test_a_message_without_a_receipt_is_lost_and_a_second_receipt_a_second_arrow
 
 
 def test_no_two_texts_share_a_row() -> None:
-    laid = rows(RUN)
+    laid = lay_out(RUN)
     ends = [arrow.ends for arrow in laid.arrows] + [mark.row for mark in laid.marks]
     assert len(ends) == len(set(ends))
     assert isinstance(laid.arrows[0], Arrow)

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from raycons.bench.runs import Spread
 from raycons.bench.suite.records import Case, Result, Round
-from raycons.cli.bench.peers import BesideReport, beside, rows
+from raycons.cli.bench.peers import PeerReport, render_comparison, rows
 
 
 def result(
@@ -41,8 +41,8 @@ def test_each_peer_has_its_ratio_round_by_round_its_promise_and_its_problem() ->
     assert (redis.operations_per_second, redis.throughput_ratio) == (None, None)
 
     screen = io.StringIO()
-    report = BesideReport(directory=None, rows=(ours, etcd, redis))
-    Console(file=screen, width=200).print(beside(report))
+    report = PeerReport(directory=None, rows=(ours, etcd, redis))
+    Console(file=screen, width=200).print(render_comparison(report))
     shown = screen.getvalue()
     assert "3 times as much" in shown
     assert "what etcd promises" in shown

@@ -10,9 +10,9 @@ import pytest
 
 from raycons.cli import main
 from raycons.verify import Operation, encoded
-from raycons.verify.search import Search
+from raycons.verify.search import LinearizationSearch
 from tests.cli.sandbox import Sandbox
-from tests.verify.histories import busy, op
+from tests.verify.histories import concurrent_history, op
 
 GOOD = [op(0, "put", 0, 1, "1"), op(1, "get", 2, 3, out="1")]
 STALE = [*GOOD, op(0, "put", 4, 5, "2"), op(1, "get", 6, 7, out="1")]
@@ -68,7 +68,7 @@ def test_a_violation_as_json(file: Path, capsys: pytest.CaptureFixture[str]) -> 
 
 
 def test_out_of_time_is_code_two(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    history = saved(file, busy(1, 2000, 8, 1))
+    history = saved(file, concurrent_history(1, 2000, 8, 1))
     assert main.run(["check", history, "--timeout", "0", "--format", "json"]) == 2
     told = report(capsys)
     assert (told["verdict"], told["undecided_objects"]) == ("undecided", 1)
@@ -160,7 +160,7 @@ def test_an_error_of_the_checker_is_not_blamed_on_the_model(
     def broken(*_: object) -> None:
         raise KeyError("a bug")
 
-    monkeypatch.setattr(Search, "_after", broken)
+    monkeypatch.setattr(LinearizationSearch, "_next_state", broken)
     arguments = ["check", saved(file, GOOD)] if built_in else flags(file)
     assert main.run(arguments) == 1
     captured = capsys.readouterr()

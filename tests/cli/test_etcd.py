@@ -36,7 +36,9 @@ from tests.etcd.clients.programs import Etcdctl
 def test_wrong_usage_is_refused_without_a_ray(
     line: str, text: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raycons.cli.clusters.prepare", lambda: None)  # it changes this process
+    monkeypatch.setattr(
+        "raycons.cli.clusters.configure_ray", lambda: None
+    )  # it changes this process
     assert run(line.split()) == 2
     assert text in capsys.readouterr().err
 

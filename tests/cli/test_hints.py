@@ -102,9 +102,9 @@ def running(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         def close(self) -> None: ...
 
     monkeypatch.setattr(raycons, "connect", Cluster, raising=False)
-    monkeypatch.setattr(session, "prepare", lambda: None)
+    monkeypatch.setattr(session, "configure_ray", lambda: None)
     monkeypatch.setattr(raycons, "clusters", lambda *, timeout: (), raising=False)
-    monkeypatch.setattr(session, "_running", lambda: names)
+    monkeypatch.setattr(session, "_running_clusters", lambda: names)
     return names
 
 
@@ -136,7 +136,7 @@ def test_without_a_ray_the_clusters_of_programs_count(monkeypatch: pytest.Monkey
     monkeypatch.setattr("ray.is_initialized", lambda: False)
     monkeypatch.setattr("raycons.cluster.listing.local_clusters", list)
     monkeypatch.setattr("raycons.cluster.listing.summaries", lambda *_: known)
-    assert session._running() == ["nb"]
+    assert session._running_clusters() == ["nb"]
 
 
 def test_without_a_name_stopped_clusters_are_named_too(
@@ -170,6 +170,6 @@ def test_the_timeout_of_a_status_reaches_the_cluster(monkeypatch: pytest.MonkeyP
             return {}
 
     here = contextlib.nullcontext(Cluster())
-    monkeypatch.setattr(clusters, "observed", lambda name: here)
+    monkeypatch.setattr(clusters, "connected_read_only", lambda name: here)
     assert main.run(["status", "--timeout", "1.5", "--format", "json"]) == 0
     assert asked == [1.5]

@@ -17,7 +17,7 @@ import pytest
 
 from raycons.bench import jobs
 from raycons.bench.suite.environment import PACKAGE, REVISION, revision
-from raycons.bench.suite.records import Records, Result, Round
+from raycons.bench.suite.records import Result, ResultStore, Round
 from raycons.cli import main
 from tests.bench.test_records import CASE, suite
 
@@ -159,7 +159,7 @@ def test_a_job_receives_the_revision_of_its_code(submit: Submit, head: Head) -> 
 def test_a_dashboard_that_does_not_answer_is_not_waited_for(
     submit: Submit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(jobs, "ANSWER_S", 0.1)
+    monkeypatch.setattr(jobs, "ANSWER_TIMEOUT_S", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         code, error = submit("--address", f"http://127.0.0.1:{silent.getsockname()[1]}")
     assert code == 1
@@ -169,10 +169,10 @@ def test_a_dashboard_that_does_not_answer_is_not_waited_for(
 def test_the_figures_of_a_failed_job_are_fetched(
     submit: Submit, head: Head, tmp_path: Path
 ) -> None:
-    there = Records(head.logs / "raycons-suites" / "02000000")
+    there = ResultStore(head.logs / "raycons-suites" / "02000000")
     there.begin(suite("write-64", "read-64"))
     rounds = (Round(at_s=1.0, figures={"operations_per_second": 7.0, "p50_ms": 1.0}),)
-    there.keep(Result(case=CASE, rounds=rounds), np.arange(3.0))
+    there.save(Result(case=CASE, rounds=rounds), np.arange(3.0))
     head.job = {"status": "FAILED", "message": "failed with exit code 137:\nKilled"}
 
     code, error = submit("--address", head.address, "--job", "raysubmit_1")
@@ -180,7 +180,7 @@ def test_the_figures_of_a_failed_job_are_fetched(
     assert "1 of 2: write-64" in error
     assert "Killed raycons: raysubmit_1 failed; " in error
     assert "out has what it measured until then" in error
-    here = Records(tmp_path / "out")
+    here = ResultStore(tmp_path / "out")
     assert here.suite() == there.suite()
     assert list(here.results()) == list(there.results())
     assert list(here.samples("write-64")["0"]) == [0, 1, 2]

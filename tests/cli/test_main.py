@@ -119,7 +119,7 @@ def test_advice_names_the_command(module: ModuleType, says: str, command: str) -
 
 
 def test_a_warning_names_the_command_too(capsys: pytest.CaptureFixture[str]) -> None:
-    with main.advice_as_notes():
+    with main.show_warnings_as_notes():
         warnings.warn("set it before, or call start(path=...)", stacklevel=1)
     assert capsys.readouterr().err == "set it before, or call `raycons up --path ...`\n"
 

@@ -17,13 +17,13 @@ from raycons.bench import arena
 from raycons.bench.demo import run
 from raycons.bench.demo.run import DemoReport
 from raycons.bench.failover import Milliseconds
-from raycons.bench.suite.records import Records
+from raycons.bench.suite.records import ResultStore
 from raycons.chaos.proofs import Proof
 from raycons.cli import clusters, main, output
 from raycons.cli.tools import demo, mutants, proofs, simulate
 from raycons.cluster.status import ClusterStatus, ReplicaStatus
-from raycons.simulation.campaign import Finding
-from raycons.simulation.mutants.detection import Found, Hunt
+from raycons.simulation.campaign import SeedFailure
+from raycons.simulation.mutants.detection import MutantResult, MutationReport
 from tests.cli.sandbox import Sandbox
 from tests.report.suites import fill
 
@@ -150,14 +150,14 @@ def test_a_demo_whose_proof_fails_is_exit_code_one(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    async def told(progress: Callable[[str], None], records: Records) -> DemoReport:
+    async def told(progress: Callable[[str], None], records: ResultStore) -> DemoReport:
         progress("telling")
         fill(records.path)
         return demo_report(holds=holds)
 
-    monkeypatch.setattr(demo, "prepare", lambda: None)
+    monkeypatch.setattr(demo, "configure_ray", lambda: None)
     monkeypatch.setattr(arena, "private_ray", contextlib.nullcontext)
-    monkeypatch.setattr(run, "tell", told)
+    monkeypatch.setattr(run, "run_demo", told)
     page = tmp_path / "demo.html"
     assert main.run(["demo", "--report", str(page), "--format", "json"]) == code
     assert page.exists()
@@ -183,14 +183,14 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("narrow")
 def test_a_command_to_copy_stays_in_one_piece(capsys: pytest.CaptureFixture[str]) -> None:
-    found = Found("a", "", "", "", "", 1, 1, 1.0, 1, 1, {"leader-completeness": 1}, COMMAND)
-    hunt = Hunt(1, 1, 1.0, [found])
+    found = MutantResult("a", "", "", "", "", 1, 1, 1.0, 1, 1, {"leader-completeness": 1}, COMMAND)
+    hunt = MutationReport(1, 1, 1.0, [found])
     output.emit(hunt, "table", lambda: mutants._table(hunt))
     assert f"\nreplay: {COMMAND}\n" in capsys.readouterr().out
     told = [Proof("linearizable", False, f"nothing explains it; to see it: {COMMAND}")]
     output.emit(told, "table", lambda: proofs.proof_table(told))
     assert f"nothing explains it; to see it: {COMMAND}\n" in capsys.readouterr().out
-    simulate._print_finding(Finding(1, 2, 3.0, "vote-once", "twice", COMMAND, []), "raft")
+    simulate._print_failure(SeedFailure(1, 2, 3.0, "vote-once", "twice", COMMAND, []), "raft")
     assert f"\nreplay: {COMMAND}\n" in capsys.readouterr().out
 
 

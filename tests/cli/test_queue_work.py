@@ -17,7 +17,7 @@ import pytest
 
 from raycons.cli import child_process, locks, queue
 from raycons.cli.output import Terminal
-from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, work_off
+from raycons.cli.queue_work import MAX_SAMPLED, RESULT_BYTES, as_bytes, run_worker
 from raycons.errors import BadArgument
 from raycons.locks.claimants import Claimant
 from raycons.machines.contract import Table
@@ -28,7 +28,7 @@ from tests.queues.test_workers import Program, _without_a_handler, program  # no
 
 
 def run(program: Program, script: str, codec: str = "cloudpickle", timeout: Any = 0) -> int:
-    return work_off(program.queue("bytes", attempts=1), codec, ["sh", "-c", script], timeout)
+    return run_worker(program.queue("bytes", attempts=1), codec, ["sh", "-c", script], timeout)
 
 
 def test_a_wrong_codec_leaves_all_items_and_a_bad_item_fails_alone(program: Program) -> None:
@@ -89,7 +89,7 @@ def test_a_long_result_and_a_long_error_begin_with_a_whole_character(program: Pr
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, subprocess restores the signals")
 @pytest.mark.parametrize("number", [signal.SIGPIPE, signal.SIGXFSZ])
 def test_a_command_inherits_no_signal_that_python_ignores(number: int) -> None:
-    command = child_process.bound(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
+    command = child_process.tied_to_parent(["sh", "-c", f"ulimit -c 0; kill -{number} $$"])
     assert subprocess.run(command, check=False).returncode == -number
 
 
@@ -127,15 +127,15 @@ def test_a_paused_schedule_is_resumed_once(
 def test_tables_show_names_in_one_line_and_schedules_as_paused() -> None:
     name, console = "a\nb\tc", Terminal(width=200)
     overview = queue.Overview(
-        [queue.Counted(name, 1, 0, 0, 0, 0)],
-        [queue.Planned(name, name, 1.0, "UTC", "all", None, paused=True)],
+        [queue.QueueLengthJson(name, 1, 0, 0, 0, 0)],
+        [queue.ScheduleJson(name, name, 1.0, "UTC", "all", None, paused=True)],
     )
     fields: Any = dict.fromkeys(Claimant._fields, 1) | dict.fromkeys(
         ("name", "host", "program"), name
     )
     with console.capture() as shown:
         console.print(queue._overview_tables(overview))
-        console.print(queue._items_table([queue.Shown(1, "free", name, 0, "", 0, name)]))
+        console.print(queue._items_table([queue.ItemJson(1, "free", name, 0, "", 0, name)]))
         console.print(locks._table([Claimant(**fields)]))
     assert shown.get().count(r"a\nb\tc") == 8
     assert "paused" in shown.get()

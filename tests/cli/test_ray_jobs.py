@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 import ray
 
-from raycons.bench.suite.records import Records
+from raycons.bench.suite.records import ResultStore
 from tests.cli.sandbox import Sandbox
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -171,7 +171,7 @@ def test_results_come_home_from_whichever_node_measured(
     out = trusted.root / "out"
     asked = ("bench", "submit", "--address", cluster.address, "--out", str(out))
     summary = trusted.json(*asked, "--job", found[0])
-    assert [len(Records(out).samples(case["name"])) for case in summary["cases"]] == [1] * 4
+    assert [len(ResultStore(out).samples(case["name"])) for case in summary["cases"]] == [1] * 4
     assert (out / "report.html").exists()
 
 
@@ -196,7 +196,7 @@ def test_a_job_can_be_left_stopped_and_brought_home(cluster: BareCluster, truste
     done = trusted.run(*asked, "--job", job[0])
     assert done.returncode == 1
     assert f"{job[0]} stopped; " in " ".join(done.stderr.decode().split())
-    assert any(result.rounds for result in Records(out).results())
+    assert any(result.rounds for result in ResultStore(out).results())
     assert cluster.members() == []
 
 

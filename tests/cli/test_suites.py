@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raycons.bench.suite.environment import observe
+from raycons.bench.suite.environment import describe_environment
 from raycons.bench.suite.profiles import plan_of
-from raycons.bench.suite.records import Records
-from raycons.bench.suite.runner import begin
+from raycons.bench.suite.records import ResultStore
+from raycons.bench.suite.runner import begin_suite
 from tests.cli.sandbox import Sandbox
 
 
@@ -18,12 +18,12 @@ def test_a_suite_that_cannot_begin_says_what_to_do(sandbox: Sandbox) -> None:
     assert not out.exists()
 
     del sandbox.environment["RAY_ADDRESS"]
-    begin(Records(out), plan_of("quick"), observe())
+    begin_suite(ResultStore(out), plan_of("quick"), describe_environment())
     other = sandbox.run("bench", "suite", "--profile", "full", "--out", str(out))
     assert other.returncode == 2
     assert b"holds a suite of the profile 'quick', asked for 'full'" in other.stderr
 
-    with Records(out).alone():
+    with ResultStore(out).lock():
         second = sandbox.run("bench", "suite", "--out", str(out))
     assert second.returncode == 2
     assert b"another run measures into" in second.stderr

@@ -33,25 +33,25 @@ SHOWN = r"\x1b[2J\x9b2J\u202e\rx\x7f\U000e0001"
 REPORTS: list[tuple[Any, Callable[[], Any]]] = [
     (EVIL, lambda: EVIL),
     (
-        keyvalue.Listed(1, 1, False, [keyvalue.Shown(EVIL, 1, 1, 1, EVIL)]),
+        keyvalue.RangeResult(1, 1, False, [keyvalue.EntryJson(EVIL, 1, 1, 1, EVIL)]),
         lambda: keyvalue._table(
-            keyvalue.Listed(1, 1, False, [keyvalue.Shown(EVIL, 1, 1, 1, EVIL)])
+            keyvalue.RangeResult(1, 1, False, [keyvalue.EntryJson(EVIL, 1, 1, 1, EVIL)])
         ),
     ),
     (
-        locks.Shown("lock", EVIL, True, 1, 1.0, "host", 1, EVIL, 1, 1),
+        locks.ClaimantJson("lock", EVIL, True, 1, 1.0, "host", 1, EVIL, 1, 1),
         lambda: locks._table([Claimant("lock", EVIL, 1, 1.0, "host", 1, EVIL, 1, 1)]),
     ),
     (
-        actors.Shown(EVIL, EVIL, True, "host", 1, 1, 1),
+        actors.ActorJson(EVIL, EVIL, True, "host", 1, 1, 1),
         lambda: actors._table([DurableActorInfo(EVIL, EVIL, True, "host", 1, 1, 1)]),
     ),
     (
         [],
         lambda: transactions._tables(
             transactions.Report(
-                [transactions.Shown("1", 1.0, "none yet", (EVIL,))],
-                [transactions.ShownDatabase(EVIL, EVIL, EVIL)],
+                [transactions.TransactionJson("1", 1.0, "none yet", (EVIL,))],
+                [transactions.DatabaseJson(EVIL, EVIL, EVIL)],
             )
         ),
     ),
@@ -72,7 +72,7 @@ def test_tables_and_json_show_control_characters_escaped(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(output.stdout, "width", output.WIDEST)  # whatever COLUMNS says
+    monkeypatch.setattr(output.stdout, "width", output.MAX_WIDTH)  # whatever COLUMNS says
     output.emit(report, "table", table)
     shown = capsys.readouterr().out
     assert shown.replace("\n", "").isprintable()
@@ -85,7 +85,7 @@ def test_tables_and_json_show_control_characters_escaped(
 
 def test_a_change_is_one_line_without_control_characters() -> None:
     change = Change(b"\x1b[2J", b"\xc2\x9b\n", 7, 7, 1, last=True)
-    assert watch.line(watch.shown(change)) == r"7  \x1b[2J = \x9b\n"
+    assert watch.format_change(watch.to_json(change)) == r"7  \x1b[2J = \x9b\n"
 
 
 def test_a_value_keeps_its_bytes_only_outside_of_a_terminal(

@@ -71,7 +71,7 @@ class Program:
 
 
 @contextlib.contextmanager
-def started(sandbox: Sandbox, text: str, release: Path | None = None) -> Iterator[Program]:
+def running_script(sandbox: Sandbox, text: str, release: Path | None = None) -> Iterator[Program]:
     """A running script. At the end it is killed, with all that it has started."""
     program = Program(sandbox, text, release)
     try:
@@ -83,7 +83,7 @@ def started(sandbox: Sandbox, text: str, release: Path | None = None) -> Iterato
 
 def run(sandbox: Sandbox, text: str, release: Path | None = None) -> list[Any]:
     """Run a script to its end, and return what it printed."""
-    with started(sandbox, text, release) as program:
+    with running_script(sandbox, text, release) as program:
         return program.finish()
 
 

@@ -72,7 +72,7 @@ def handles_signals_at_start(code: CodeType) -> bool:
     return next(argument for each, argument in pairs if each == opcode) < 2
 
 
-class Town:
+class LocalCluster:
     """A cluster in this process, and one blocking client."""
 
     def __init__(self) -> None:
@@ -113,39 +113,39 @@ class Town:
         return len(claims.claims) + sum(each.taken for each in lengths.queues) + leases
 
 
-def enter_lock(town: Town) -> None:
-    with town.lock():
+def enter_lock(local_cluster: LocalCluster) -> None:
+    with local_cluster.lock():
         pass
 
 
-def acquire_lock(town: Town) -> None:
-    lock = town.lock()
+def acquire_lock(local_cluster: LocalCluster) -> None:
+    lock = local_cluster.lock()
     assert lock.acquire()
     sys.setprofile(None)
     lock.release()
 
 
-def begin_lease(town: Town) -> None:
-    with town.lease():
+def begin_lease(local_cluster: LocalCluster) -> None:
+    with local_cluster.lease():
         pass
 
 
-def take_item(town: Town) -> None:
-    with town.queue().take():
+def take_item(local_cluster: LocalCluster) -> None:
+    with local_cluster.queue().take():
         pass
 
 
-def take_items(town: Town) -> None:
-    with town.queue().take_many(3) as items:
+def take_items(local_cluster: LocalCluster) -> None:
+    with local_cluster.queue().take_many(3) as items:
         assert items
 
 
-def take_next_items(town: Town) -> None:
-    with town.queue().take_many(2) as items, items.next():
+def take_next_items(local_cluster: LocalCluster) -> None:
+    with local_cluster.queue().take_many(2) as items, items.next():
         pass
 
 
-def work_off(town: Town) -> None:
+def work_off(local_cluster: LocalCluster) -> None:
     left = [True, False, None]  # a success, a failure, and the end
 
     def function(value: bytes) -> None:
@@ -156,7 +156,7 @@ def work_off(town: Town) -> None:
                 raise SystemExit
 
     with contextlib.suppress(SystemExit):
-        town.queue().work(function)
+        local_cluster.queue().work(function)
 
 
 @pytest.mark.filterwarnings("ignore:coroutine")  # one that was made, and then interrupted
@@ -164,21 +164,21 @@ def work_off(town: Town) -> None:
     "work",
     [enter_lock, acquire_lock, begin_lease, take_item, take_items, take_next_items, work_off],
 )
-def test_nothing_stays_held(work: Callable[[Town], None]) -> None:
-    town = Town()
-    town.queue().put_all([b"%d" % number for number in range(2000)])
-    enter_lock(town)  # the client's lease lasts from now on
+def test_nothing_stays_held(work: Callable[[LocalCluster], None]) -> None:
+    local_cluster = LocalCluster()
+    local_cluster.queue().put_all([b"%d" % number for number in range(2000)])
+    enter_lock(local_cluster)  # the client's lease lasts from now on
     at, finished = 0, False
     while not finished:
         strike = Strike(at)
         with contextlib.suppress(KeyboardInterrupt), strike:
-            work(town)
+            work(local_cluster)
         finished = not strike.struck
-        enter_lock(town)  # after what the interrupted call may have begun
+        enter_lock(local_cluster)  # after what the interrupted call may have begun
         deadline = time.monotonic() + PATIENCE_S
-        while town.held():
+        while local_cluster.held():
             assert time.monotonic() < deadline, f"something is held after {strike.struck}"
             time.sleep(0.001)
         at += 1
     assert at > 20
-    town.client.close()
+    local_cluster.client.close()

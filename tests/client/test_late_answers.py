@@ -20,7 +20,7 @@ from raycons.queues.builder import QueueOperationBuilder
 from raycons.queues.claims import ItemClaim
 from raycons.serialization.codecs import codec_named
 from tests.client.test_presence import TTL_S, Client
-from tests.locks.test_locks import Town, on_a_loop
+from tests.locks.test_locks import LocalCluster, on_a_loop
 
 AGAIN_S = 0.5
 
@@ -45,25 +45,25 @@ class Worker(Client):
         self.after(0.0, attempt)
 
 
-def worker(town: Town) -> tuple[Worker, AsyncQueue[bytes]]:
+def worker(local_cluster: LocalCluster) -> tuple[Worker, AsyncQueue[bytes]]:
     """A program, and its handle of the queue."""
-    client = Worker(town, len(town.clients) + 1)
+    client = Worker(local_cluster, len(local_cluster.clients) + 1)
     shell: Any = SimpleNamespace(coordinator=client)
     builder = QueueOperationBuilder("jobs", codec_named("bytes"), ClientSettings(), attempts=0)
     return client, AsyncQueue(shell, builder)
 
 
-async def take(town: Town) -> tuple[Worker, AsyncItem[bytes]]:
+async def take(local_cluster: LocalCluster) -> tuple[Worker, AsyncItem[bytes]]:
     """A program that has taken the only item."""
-    town.group.do(Push(b"queue/jobs", b"work"))
-    client, queue = worker(town)
-    return client, await town.until(queue.take())
+    local_cluster.group.do(Push(b"queue/jobs", b"work"))
+    client, queue = worker(local_cluster)
+    return client, await local_cluster.until(queue.take())
 
 
-async def is_left(town: Town) -> bool:
+async def is_left(local_cluster: LocalCluster) -> bool:
     """Whether another program gets the item."""
     try:
-        await town.until(worker(town)[1].take(blocking=False))
+        await local_cluster.until(worker(local_cluster)[1].take(blocking=False))
     except QueueEmpty:
         return False
     return True
@@ -71,86 +71,86 @@ async def is_left(town: Town) -> bool:
 
 @on_a_loop
 async def test_an_item_that_a_call_has_finished_is_not_reported_as_lost() -> None:
-    town = Town()
-    client, item = await take(town)
+    local_cluster = LocalCluster()
+    client, item = await take(local_cluster)
     client.deaf = True
     finishing = asyncio.ensure_future(item.done())
-    await town.pass_time(2 * TTL_S)
+    await local_cluster.pass_time(2 * TTL_S)
     assert not finishing.done()
     client.hear()
-    await town.until(finishing)
-    assert not await is_left(town)
+    await local_cluster.until(finishing)
+    assert not await is_left(local_cluster)
 
 
 @on_a_loop
 async def test_work_counts_if_its_end_reaches_the_cluster_after_the_lease() -> None:
-    town = Town()
-    client, item = await take(town)
+    local_cluster = LocalCluster()
+    client, item = await take(local_cluster)
     client.cut_off = True
     finishing = asyncio.ensure_future(item.done())
-    await town.pass_time(2 * TTL_S)
+    await local_cluster.pass_time(2 * TTL_S)
     client.cut_off = False
-    await town.until(finishing)
-    assert not await is_left(town)
+    await local_cluster.until(finishing)
+    assert not await is_left(local_cluster)
 
 
 @on_a_loop
 async def test_a_late_result_does_not_count_if_another_program_has_the_item() -> None:
-    town = Town()
-    client, item = await take(town)
+    local_cluster = LocalCluster()
+    client, item = await take(local_cluster)
     client.cut_off = True
     finishing = asyncio.ensure_future(item.done())
-    await town.pass_time(2 * TTL_S)
-    assert await is_left(town)
+    await local_cluster.pass_time(2 * TTL_S)
+    assert await is_left(local_cluster)
     client.cut_off = False
     with pytest.raises(LockLost, match="another program may have taken it"):
-        await town.until(finishing)
+        await local_cluster.until(finishing)
 
 
 @on_a_loop
 async def test_an_end_that_is_never_answered_is_unknown() -> None:
-    town = Town()
-    client, item = await take(town)
+    local_cluster = LocalCluster()
+    client, item = await take(local_cluster)
     client.deaf = True
     with pytest.raises(OutcomeUnknown, match="either released, or lost before"):
-        await town.until(item.done(), seconds=TTL_S + LEARN_S + 1.0)
+        await local_cluster.until(item.done(), seconds=TTL_S + LEARN_S + 1.0)
 
 
 @on_a_loop
 async def test_a_call_that_timed_out_can_be_repeated() -> None:
-    town = Town()
-    client, item = await take(town)
+    local_cluster = LocalCluster()
+    client, item = await take(local_cluster)
     client.deaf = True
     with pytest.raises(OutcomeUnknown, match="this process goes on trying"):
-        await town.until(item.done(timeout=0.0))
-    await town.pass_time(2 * TTL_S)
+        await local_cluster.until(item.done(timeout=0.0))
+    await local_cluster.pass_time(2 * TTL_S)
     client.hear()
-    await town.until(item.done())
-    assert not await is_left(town)
+    await local_cluster.until(item.done())
+    assert not await is_left(local_cluster)
     with pytest.raises(NotHeld):
-        await town.until(item.done())
+        await local_cluster.until(item.done())
 
 
 @on_a_loop
 async def test_ending_many_items_can_be_repeated_after_a_timeout() -> None:
-    town = Town()
-    town.group.do(Push(b"queue/jobs", b"work"))
-    client, queue = worker(town)
-    items = await town.until(queue.take_many(2))
+    local_cluster = LocalCluster()
+    local_cluster.group.do(Push(b"queue/jobs", b"work"))
+    client, queue = worker(local_cluster)
+    items = await local_cluster.until(queue.take_many(2))
     client.cut_off = True
     for _ in range(2):
         with pytest.raises(OutcomeUnknown, match="this process goes on trying"):
-            await town.until(items.done(timeout=0.0))
+            await local_cluster.until(items.done(timeout=0.0))
     client.cut_off = False
-    await town.until(items.done())
-    assert not await is_left(town)
-    await town.until(items.done())  # nothing is left to do
+    await local_cluster.until(items.done())
+    assert not await is_left(local_cluster)
+    await local_cluster.until(items.done())  # nothing is left to do
 
 
 @on_a_loop
 async def test_a_block_that_released_its_lock_does_not_raise() -> None:
-    town = Town()
-    client = Worker(town, 1)
+    local_cluster = LocalCluster()
+    client = Worker(local_cluster, 1)
     lock = AsyncLock(client.presence, "reindex", ClaimRequest(b"lock/reindex"))
 
     async def work() -> None:
@@ -158,9 +158,9 @@ async def test_a_block_that_released_its_lock_does_not_raise() -> None:
             client.deaf = True
 
     working = asyncio.ensure_future(work())
-    await town.pass_time(2 * TTL_S)
+    await local_cluster.pass_time(2 * TTL_S)
     client.hear()
-    await town.until(working)
+    await local_cluster.until(working)
 
 
 class Outdated(Worker):
@@ -178,17 +178,17 @@ def test_an_item_that_no_program_has_seen_is_not_set_aside(
     kind: type[Worker], counted: int
 ) -> None:
     """As during an election: programs stop waiting, and the cluster gets their requests later."""
-    town = Town()
-    client = kind(town, 1)
+    local_cluster = LocalCluster()
+    client = kind(local_cluster, 1)
     attempts = 5 if kind is Worker else 0
     *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
     client.presence.claim(ClaimRequest(b"lock/any").holder())  # for the lease
-    town.run(1.0)
-    town.group.do(Push(b"queue/jobs", b"work"))
+    local_cluster.run(1.0)
+    local_cluster.group.do(Push(b"queue/jobs", b"work"))
     for each in abandoned:
         client.presence.claim(each)
         client.presence.release(each, lambda _: None)
-        town.run(0.1)
+        local_cluster.run(0.1)
     client.presence.claim(holder)
-    town.run(0.1)
+    local_cluster.run(0.1)
     assert holder.item.deliveries == counted

@@ -14,7 +14,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.locks.handles import AsyncLock
 from raycons.locks.lease import AsyncLease
 from raycons.member.protocol import TransferLeadership
-from tests.locks.test_locks import Town
+from tests.locks.test_locks import LocalCluster
 
 from .cluster import ADDRESSES, Cluster
 from .test_presence import Client
@@ -104,13 +104,16 @@ def test_coordination_does_not_wait_on_another_event_loop(
     use: Callable[[Coordinated], Coroutine[Any, Any, Any]], still_runs: bool
 ) -> None:
     async def made() -> Coordinated:
-        town = Town()
-        leases = Client(town, 9).leases
+        local_cluster = LocalCluster()
+        leases = Client(local_cluster, 9).leases
         each = Coordinated(
-            town.lock(), town.lock(), AsyncLease(leases, 5.0, None), AsyncLease(leases, 5.0, None)
+            local_cluster.lock(),
+            local_cluster.lock(),
+            AsyncLease(leases, 5.0, None),
+            AsyncLease(leases, 5.0, None),
         )
-        await town.until(each.held.acquire())
-        await town.until(each.begun.begin())
+        await local_cluster.until(each.held.acquire())
+        await local_cluster.until(each.begun.begin())
         return each
 
     async def used(each: Coordinated) -> None:

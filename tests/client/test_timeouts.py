@@ -293,7 +293,7 @@ def test_the_timeout_of_a_command_is_also_for_its_connection(
             pass
 
     monkeypatch.setattr(raycons, "connect", connect)
-    monkeypatch.setattr(session, "prepare", lambda: None)
+    monkeypatch.setattr(session, "configure_ray", lambda: None)
     for arguments in ([], ["--timeout", "100"], ["--timeout", "0.2"]):
         command.main(arguments, standalone_mode=False)
     assert timeouts == [10, 100, 10]

@@ -23,7 +23,7 @@ from .cluster import ADDRESSES, Cluster
 SETTINGS = ClientSettings(rediscovery_interval_s=0.01)
 
 
-class Town:
+class LocalCluster:
     """A cluster in this process, whose only lock and semaphore are taken."""
 
     def __init__(self) -> None:
@@ -71,31 +71,37 @@ def test_every_wait_ends_when_the_cluster_is_gone_for_good(
     error: type[errors.RayconsError],
 ) -> None:
     async def main() -> None:
-        town = Town()
+        local_cluster = LocalCluster()
         complaints: list[object] = []
-        town.client._loop.set_exception_handler(lambda _, context: complaints.append(context))
+        local_cluster.client._loop.set_exception_handler(
+            lambda _, context: complaints.append(context)
+        )
         for kind in ("lock", "semaphore", "election"):
-            await town.lock(kind).acquire()
-        waits = {what: asyncio.ensure_future(call()) for what, call in town.waits().items()}
-        await AsyncKv(town.client).put("b", b"1")
+            await local_cluster.lock(kind).acquire()
+        waits = {
+            what: asyncio.ensure_future(call()) for what, call in local_cluster.waits().items()
+        }
+        await AsyncKv(local_cluster.client).put("b", b"1")
         for member in ADDRESSES:
-            town.cluster.kill(member)
-        waits["late lock"] = asyncio.ensure_future(town.lock("lock").acquire())
-        await town.searched(5)
+            local_cluster.cluster.kill(member)
+        waits["late lock"] = asyncio.ensure_future(local_cluster.lock("lock").acquire())
+        await local_cluster.searched(5)
         assert not [what for what, wait in waits.items() if wait.done()]
-        town.error = error("it is gone")
+        local_cluster.error = error("it is gone")
         await asyncio.wait(waits.values(), timeout=5)
         assert {what: type(told(wait)) for what, wait in waits.items()} == dict.fromkeys(
             waits, error
         )
-        later = {what: asyncio.ensure_future(call()) for what, call in town.waits().items()}
+        later = {
+            what: asyncio.ensure_future(call()) for what, call in local_cluster.waits().items()
+        }
         await asyncio.wait(later.values(), timeout=5)
         assert {what: type(told(wait)) for what, wait in later.items()} == dict.fromkeys(
             later, error
         )
         with pytest.raises(error, match="it is gone"):
-            await AsyncKv(town.client).get("b")
-        await town.client.close()
+            await AsyncKv(local_cluster.client).get("b")
+        await local_cluster.client.close()
         assert not complaints
 
     asyncio.run(main())
@@ -103,12 +109,12 @@ def test_every_wait_ends_when_the_cluster_is_gone_for_good(
 
 def test_errors_of_a_lost_cluster_keep_no_earlier_calls_alive() -> None:
     async def main() -> None:
-        town = Town()
-        kv = AsyncKv(town.client)
+        local_cluster = LocalCluster()
+        kv = AsyncKv(local_cluster.client)
         await kv.put("a", b"1")
-        town.error = errors.ClusterLost("it is gone")
+        local_cluster.error = errors.ClusterLost("it is gone")
         for member in ADDRESSES:
-            town.cluster.kill(member)
+            local_cluster.cluster.kill(member)
         frames = []
         for _ in range(4):
             with pytest.raises(errors.ClusterLost) as raised:

@@ -31,7 +31,7 @@ def eventually(condition: Callable[[], Any], *, within_s: float, what: str) -> A
         time.sleep(0.05)
 
 
-class Yard:
+class ClusterFactory:
     """Starts clusters below one directory, and clears them away."""
 
     def __init__(self, root: Path) -> None:
@@ -58,7 +58,7 @@ class Yard:
         assert not list(self.root.glob(f"{self.name}/replica-*"))
 
 
-def serving(status: ClusterStatus) -> list[int]:
+def serving_voters(status: ClusterStatus) -> list[int]:
     """The voters that serve, in order; the leader must be one of them."""
     return [
         replica.id
@@ -67,11 +67,11 @@ def serving(status: ClusterStatus) -> list[int]:
     ]
 
 
-def whole(cluster: Cluster, voters: int = 3) -> Callable[[], bool]:
+def is_healthy(cluster: Cluster, voters: int = 3) -> Callable[[], bool]:
     """A condition: a leader, and so many serving voters and no more listed."""
 
     def condition() -> bool:
         status = cluster.status()
-        return bool(status.leader) and len(serving(status)) == voters == len(status.voters)
+        return bool(status.leader) and len(serving_voters(status)) == voters == len(status.voters)
 
     return condition

@@ -10,7 +10,7 @@ import ray
 
 from raycons.cluster.settings import Storage
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from tests.cluster.cluster_factory import Yard, eventually, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)
@@ -18,9 +18,9 @@ pytestmark = pytest.mark.timeout(120)
 
 @pytest.mark.parametrize("storage", ["disk", pytest.param("memory", marks=pytest.mark.long)])
 def test_a_broken_replica_says_why_and_goes_on_from_its_store(
-    yard: Yard, recordings: Recordings, storage: Storage
+    cluster_factory: ClusterFactory, recordings: Recordings, storage: Storage
 ) -> None:
-    cluster = yard.start(storage=storage)
+    cluster = cluster_factory.start(storage=storage)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     victim = cluster.status().replica(cluster.status().leader)
@@ -47,7 +47,7 @@ def test_a_broken_replica_says_why_and_goes_on_from_its_store(
         what="the status says what broke",
     )
     kv.put("b", b"2")
-    eventually(whole(cluster), within_s=40, what="it serves again")
+    eventually(is_healthy(cluster), within_s=40, what="it serves again")
     now = cluster.status().replica(victim.id)
     assert now is not None
     assert now.host == victim.host

@@ -7,13 +7,13 @@ import asyncio
 import pytest
 
 from raycons import aio
-from raycons.bench.partition import WRITES, CapReport, cap_report, levels
-from tests.cluster.cluster_factory import Yard
+from raycons.bench.partition import WRITES, CapReport, cap_report, read_levels
+from tests.cluster.cluster_factory import ClusterFactory
 
 
 @pytest.mark.parametrize("leader", [True, pytest.param(False, marks=pytest.mark.long)])
-def test_a_real_partition_shows_the_choice(yard: Yard, leader: bool) -> None:
-    name = yard.start(storage="memory", replicas=3, fault_injection=True).name
+def test_a_real_partition_shows_the_choice(cluster_factory: ClusterFactory, leader: bool) -> None:
+    name = cluster_factory.start(storage="memory", replicas=3, fault_injection=True).name
 
     async def measure() -> CapReport:
         async with await aio.connect(name) as cluster:
@@ -30,7 +30,7 @@ def test_a_real_partition_shows_the_choice(yard: Yard, leader: bool) -> None:
     assert share["minority", "session"] == share["minority", "stale"] == 100
     assert share["minority", "max_lag=0.5"] < 60
     assert age_ms["minority", "session"] > 1000 > age_ms["minority", "max_lag=0.5"]
-    assert min(share["majority", level] for level in (WRITES, *levels(0.5))) > 0
+    assert min(share["majority", level] for level in (WRITES, *read_levels(0.5))) > 0
     assert age_ms["majority", "linearizable"] == 0
     if leader:  # linearizable reads wait for the next leader, the others do not
         p99_ms = {one.level: one.p99_ms or 0.0 for one in report.served if one.side == "majority"}

@@ -16,7 +16,7 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
-from tests.cluster.cluster_factory import Yard, eventually, serving, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
 from tests.cluster.writers import Writers
 from tests.recording import Recordings
 
@@ -31,28 +31,28 @@ def pid_of_leader(cluster: Cluster) -> int:
 
 
 def test_the_leader_is_killed_under_load(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport)
+    cluster = cluster_factory.start(transport=transport)
     writers = Writers(cluster, 8, recordings)
     try:
         for _ in range(2):
             writers.wait_for(50)
             os.kill(pid_of_leader(cluster), signal.SIGKILL)
             writers.wait_for(50)
-            eventually(whole(cluster), within_s=30, what="the killed member is back")
+            eventually(is_healthy(cluster), within_s=30, what="the killed member is back")
     finally:
         writers.end()
     writers.check(cluster)
     # It came back as itself, with its own store, one opening later.
-    assert serving(cluster.status()) == [1, 2, 3]
+    assert serving_voters(cluster.status()) == [1, 2, 3]
     assert max(replica.incarnation for replica in cluster.status().replicas) >= 2
 
 
 def test_beside_a_member_that_is_cut_off_reads_are_old_or_refused(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(fault_injection=True, storage="memory")
+    cluster = cluster_factory.start(fault_injection=True, storage="memory")
     status = cluster.status()
     follower = next(id for id in status.voters if id != status.leader)
     settings = raycons.ClientSettings(only_member=follower)
@@ -70,9 +70,9 @@ def test_beside_a_member_that_is_cut_off_reads_are_old_or_refused(
 
 
 def test_a_leader_that_is_cut_off_is_replaced_and_comes_back(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, fault_injection=True)
+    cluster = cluster_factory.start(transport=transport, fault_injection=True)
     writers = Writers(cluster, 4, recordings)
     try:
         writers.wait_for(20)
@@ -101,35 +101,35 @@ def test_a_leader_that_is_cut_off_is_replaced_and_comes_back(
 
 
 def test_a_replica_without_its_store_never_votes_and_is_replaced(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
     """Ray runs the constructor again after the disk was lost: it must not begin anew as itself."""
-    cluster = yard.start(transport=transport, repair_grace=1.0)
+    cluster = cluster_factory.start(transport=transport, repair_grace=1.0)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     status = cluster.status()
     victim = next(replica for replica in status.replicas if replica.id != status.leader)
-    shutil.rmtree(yard.store(victim.id))
+    shutil.rmtree(cluster_factory.store(victim.id))
     os.kill(victim.pid, signal.SIGKILL)
     eventually(
-        lambda: cluster.status().replica(victim.id) is None and whole(cluster)(),
+        lambda: cluster.status().replica(victim.id) is None and is_healthy(cluster)(),
         within_s=40,
         what="a new replica took its place, and the vacant member is gone",
     )
-    assert not yard.store(victim.id).exists()
+    assert not cluster_factory.store(victim.id).exists()
     assert set(cluster.status().voters) == {1, 2, 3, 4} - {victim.id}
     assert kv.get("a") == b"1"
 
 
 @pytest.mark.long
 def test_a_vacant_member_says_so(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, repair_grace=60.0, replicas=1)
+    cluster = cluster_factory.start(transport=transport, repair_grace=60.0, replicas=1)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     only = cluster.status().replicas[0]
-    shutil.rmtree(yard.store(1))
+    shutil.rmtree(cluster_factory.store(1))
     os.kill(only.pid, signal.SIGKILL)
 
     def state() -> str:
@@ -137,11 +137,11 @@ def test_a_vacant_member_says_so(
 
     eventually(lambda: state() == "vacant", within_s=20, what="the member says it is vacant")
     replica = cluster.status().replicas[0]
-    assert str(yard.store(1)) in replica.reason
+    assert str(cluster_factory.store(1)) in replica.reason
     assert cluster.status().leader == 0
     with pytest.raises(errors.NotApplied):
         kv.put("a", b"2", timeout=1)
-    assert not yard.store(1).exists()
+    assert not cluster_factory.store(1).exists()
 
 
 def damage(database: Path) -> None:
@@ -155,23 +155,23 @@ def damage(database: Path) -> None:
 
 @pytest.mark.long
 def test_a_damaged_store_is_refused_by_name_and_replaced(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, repair_grace=1.0)
+    cluster = cluster_factory.start(transport=transport, repair_grace=1.0)
     kv = recordings.wrap(cluster.kv())
     for number in range(200):
         kv.put(f"key/{number}", b"v" * 100)
     status = cluster.status()
     victim = next(replica for replica in status.replicas if replica.id != status.leader)
     os.kill(victim.pid, signal.SIGKILL)
-    damage(yard.store(victim.id) / "db")  # long before Ray has started the next process
+    damage(cluster_factory.store(victim.id) / "db")  # long before Ray has started the next process
     eventually(
-        lambda: cluster.status().replica(victim.id) is None and whole(cluster)(),
+        lambda: cluster.status().replica(victim.id) is None and is_healthy(cluster)(),
         within_s=40,
         what="the damaged replica was replaced",
     )
-    identity = json.loads((yard.store(victim.id) / "identity.json").read_text())
-    assert str(yard.store(victim.id) / "db") in identity["retired"]  # it names the place
+    identity = json.loads((cluster_factory.store(victim.id) / "identity.json").read_text())
+    assert str(cluster_factory.store(victim.id) / "db") in identity["retired"]  # it names the place
     assert set(cluster.status().voters) == {1, 2, 3, 4} - {victim.id}
     assert len(cluster.kv().range(prefix="key/")) == 200
     assert kv.get("key/199") == b"v" * 100
@@ -179,25 +179,28 @@ def test_a_damaged_store_is_refused_by_name_and_replaced(
 
 @pytest.mark.long
 def test_memory_members_come_back_as_others(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, storage="memory", repair_grace=1.0)
+    cluster = cluster_factory.start(transport=transport, storage="memory", repair_grace=1.0)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     os.kill(pid_of_leader(cluster), signal.SIGKILL)
     eventually(lambda: 4 in cluster.status().voters, within_s=40, what="a new replica votes")
-    eventually(whole(cluster), within_s=20, what="three voters")
+    eventually(is_healthy(cluster), within_s=20, what="three voters")
     assert kv.get("a") == b"1"
 
 
 def test_a_memory_cluster_that_ended_is_lost(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, storage="memory")
+    cluster = cluster_factory.start(transport=transport, storage="memory")
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     # As when Ray ends: every actor is gone, and nobody told this handle.
-    for actor in [supervisor_name(yard.name), *(f"{yard.name}/replica-{id}" for id in (1, 2, 3))]:
+    for actor in [
+        supervisor_name(cluster_factory.name),
+        *(f"{cluster_factory.name}/replica-{id}" for id in (1, 2, 3)),
+    ]:
         ray.kill(ray.get_actor(actor, namespace=NAMESPACE), no_restart=True)
 
     def lost() -> bool:
@@ -209,7 +212,7 @@ def test_a_memory_cluster_that_ended_is_lost(
             return True
 
     eventually(lost, within_s=30, what="the handle knows that its cluster is gone")
-    anew = yard.start(transport=transport, storage="memory")
+    anew = cluster_factory.start(transport=transport, storage="memory")
     assert anew.uuid != cluster.uuid
     assert recordings.wrap(anew.kv(), of="anew").get("a") is None
     with pytest.raises(errors.ClusterLost):
@@ -218,9 +221,9 @@ def test_a_memory_cluster_that_ended_is_lost(
 
 @pytest.mark.long
 def test_a_memory_cluster_that_lost_its_majority_is_lost(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, storage="memory")
+    cluster = cluster_factory.start(transport=transport, storage="memory")
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     before = {replica.id: replica.pid for replica in cluster.status().replicas}
@@ -233,7 +236,7 @@ def test_a_memory_cluster_that_lost_its_majority_is_lost(
     )
     with pytest.raises(errors.Unavailable):
         kv.get("a", timeout=1)
-    anew = yard.start(transport=transport, storage="memory")
+    anew = cluster_factory.start(transport=transport, storage="memory")
     assert anew.uuid != cluster.uuid
     assert recordings.wrap(anew.kv(), of="anew").get("a") is None
 
@@ -251,11 +254,11 @@ def test_a_memory_cluster_that_lost_its_majority_is_lost(
 
 @pytest.mark.long
 def test_the_supervisor_can_be_lost(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, repair_grace=1.0)
+    cluster = cluster_factory.start(transport=transport, repair_grace=1.0)
     kv = recordings.wrap(cluster.kv())
-    supervisor = ray.get_actor(supervisor_name(yard.name), namespace=NAMESPACE)
+    supervisor = ray.get_actor(supervisor_name(cluster_factory.name), namespace=NAMESPACE)
     ray.kill(supervisor, no_restart=False)
     kv.put("a", b"1")  # the cluster serves without it
 
@@ -271,8 +274,10 @@ def test_the_supervisor_can_be_lost(
 
 
 @pytest.mark.long
-def test_replicas_are_equal(yard: Yard, recordings: Recordings, transport: TransportKind) -> None:
-    cluster = yard.start(transport=transport)
+def test_replicas_are_equal(
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
+) -> None:
+    cluster = cluster_factory.start(transport=transport)
     kv = recordings.wrap(cluster.kv())
     for number in range(300):
         kv.put(f"key/{number % 50}", str(number).encode())

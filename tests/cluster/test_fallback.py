@@ -13,7 +13,7 @@ from raycons.cluster import connection
 from raycons.transport import fallback_client
 from raycons.transport.contract import Address
 from raycons.transport.dialer import Dialer
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 
@@ -51,14 +51,14 @@ async def eventually(condition: Any, what: str) -> None:
 
 
 def test_members_out_of_reach_are_called_until_their_ports_answer_again(
-    yard: Yard, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
+    cluster_factory: ClusterFactory, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fallback_client, "GRACE_S", 0.3)
     firewall = Firewall(monkeypatch)
-    yard.start(storage="memory")
+    cluster_factory.start(storage="memory")
 
     async def story() -> None:
-        cluster = await raycons.aio.connect(yard.name)
+        cluster = await raycons.aio.connect(cluster_factory.name)
         kv, client = recordings.wrap(cluster.kv()), cluster.client
         await kv.put("a", b"1")
         await eventually(lambda: len(client.reachable) == 3, "all are connected")

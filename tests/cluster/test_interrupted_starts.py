@@ -21,7 +21,7 @@ from raycons.cluster.supervision.interrupted_start import never_served
 from raycons.cluster.supervision.lost_settings import no_member_started
 from raycons.errors import ClusterError, MembersMissing
 from raycons.store import directory
-from tests.cluster.cluster_factory import Yard, serving
+from tests.cluster.cluster_factory import ClusterFactory, serving_voters
 from tests.recording import Recordings
 
 CHARTER = ClusterSpec(name="prod", uuid="u", secret=b"", settings=ClusterSettings(replicas=3))
@@ -203,9 +203,11 @@ class _Killed(BaseException):
     """Ends a founding as the end of its process does: nothing is cleared away."""
 
 
-def found_until(step: str, yard: Yard, storage: Storage, patch: pytest.MonkeyPatch) -> None:
+def found_until(
+    step: str, cluster_factory: ClusterFactory, storage: Storage, patch: pytest.MonkeyPatch
+) -> None:
     """Found the cluster from this process, and end on the way, after its first `step`."""
-    settings = ClusterSettings(replicas=3, storage=storage, path=str(yard.root))
+    settings = ClusterSettings(replicas=3, storage=storage, path=str(cluster_factory.root))
     original = getattr(MemberActors, step)
 
     async def last(self: MemberActors, id: int, *arguments: object) -> object:
@@ -214,9 +216,9 @@ def found_until(step: str, yard: Yard, storage: Storage, patch: pytest.MonkeyPat
         raise _Killed
 
     async def story() -> None:
-        hosts = await inspect_hosts(yard.name, settings)
+        hosts = await inspect_hosts(cluster_factory.name, settings)
         charter = ClusterSpec(
-            name=yard.name, uuid=member_actors.new_uuid(), secret=b"s", settings=settings
+            name=cluster_factory.name, uuid=member_actors.new_uuid(), secret=b"s", settings=settings
         )
         with pytest.raises(_Killed):
             await creation.create_cluster(charter, hosts)
@@ -237,16 +239,16 @@ def found_until(step: str, yard: Yard, storage: Storage, patch: pytest.MonkeyPat
     ],
 )
 def test_the_next_start_makes_the_cluster(
-    yard: Yard,
+    cluster_factory: ClusterFactory,
     recordings: Recordings,
     monkeypatch: pytest.MonkeyPatch,
     step: str,
     actors_live: bool,
 ) -> None:
-    found_until(step, yard, "disk", monkeypatch)
-    assert yard.store(1).is_dir()
+    found_until(step, cluster_factory, "disk", monkeypatch)
+    assert cluster_factory.store(1).is_dir()
     if not actors_live:
-        raycons.stop(yard.name)
-    cluster = yard.start(replicas=3, timeout=30)
-    assert serving(cluster.status()) == [1, 2, 3]
+        raycons.stop(cluster_factory.name)
+    cluster = cluster_factory.start(replicas=3, timeout=30)
+    assert serving_voters(cluster.status()) == [1, 2, 3]
     recordings.wrap(cluster.kv()).put("a", b"1")

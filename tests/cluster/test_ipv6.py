@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing
+from raycons.chaos.namespaces import missing_requirement
 
 PROGRAM = """
 import sys
@@ -34,7 +34,7 @@ with LocalHosts(Path(sys.argv[1]), 2, SUBNET_6):
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@pytest.mark.skipif(bool(missing("ip")), reason=missing("ip") or "none")
+@pytest.mark.skipif(bool(missing_requirement("ip")), reason=missing_requirement("ip") or "none")
 def test_members_on_two_hosts_lead_and_serve_over_ipv6(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM, str(tmp_path)],

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from raycons.chaos.namespaces import missing
+from raycons.chaos.namespaces import missing_requirement
 from tests.cluster.test_nodes import run
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(400),
-    pytest.mark.skipif(bool(missing()), reason=missing() or "none"),
+    pytest.mark.skipif(bool(missing_requirement()), reason=missing_requirement() or "none"),
 ]
 
 HOSTS = """

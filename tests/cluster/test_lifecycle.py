@@ -19,15 +19,15 @@ from raycons import errors
 from raycons.client.background import background
 from raycons.cluster.settings import LEASE_S, TransportKind
 from raycons.cluster.status import configuration_of
-from tests.cluster.cluster_factory import Yard, eventually, serving
+from tests.cluster.cluster_factory import ClusterFactory, eventually, serving_voters
 from tests.recording import Recordings
 
 
 @pytest.mark.parametrize("transport", ["tcp", "actor"])
 def test_a_new_cluster_serves_the_whole_interface(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport)
+    cluster = cluster_factory.start(transport=transport)
     kv, whole = recordings.wrap(cluster.kv()), cluster.kv()
     kv.put("jobs/42", b"queued")
     assert kv.get("jobs/42") == b"queued"
@@ -44,22 +44,24 @@ def test_a_new_cluster_serves_the_whole_interface(
     assert not again.otherwise(whole.op.get("a")).commit().succeeded
     assert kv.delete("jobs/43") == 1
     status = cluster.status()
-    assert serving(status) == [1, 2, 3] == list(status.voters)
+    assert serving_voters(status) == [1, 2, 3] == list(status.voters)
     assert status.tolerates == 1
     assert status.transport == transport
     assert all(len(replica.connections) == 2 for replica in status.replicas)
     assert {replica.pid for replica in status.replicas} != {os.getpid()}
-    stored = [path for id in (1, 2, 3) for path in yard.store(id).rglob("*")]
+    stored = [path for id in (1, 2, 3) for path in cluster_factory.store(id).rglob("*")]
     assert len(stored) > 30
     assert not any(path.stat().st_mode & 0o077 for path in stored if path.exists())
 
 
 @pytest.mark.long
-def test_more_is_read_at_once_than_a_frame_can_hold(yard: Yard, recordings: Recordings) -> None:
+def test_more_is_read_at_once_than_a_frame_can_hold(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
     names = [f"large/{number}" for number in range(40)]
 
     async def write_and_read() -> list[bytes | None]:
-        cluster = await raycons.aio.connect(yard.name)
+        cluster = await raycons.aio.connect(cluster_factory.name)
         kv = recordings.wrap(cluster.kv())
         for name in names:
             await kv.put(name, name.encode().ljust(900_000))
@@ -67,13 +69,13 @@ def test_more_is_read_at_once_than_a_frame_can_hold(yard: Yard, recordings: Reco
         await cluster.close()
         return found
 
-    yard.start(replicas=3, storage="memory")
+    cluster_factory.start(replicas=3, storage="memory")
     found = asyncio.run(write_and_read())
     assert found == [name.encode().ljust(900_000) for name in names]
 
 
-def test_typed_values(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(storage="memory", replicas=1)
+def test_typed_values(cluster_factory: ClusterFactory, recordings: Recordings) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     kv = recordings.wrap(cluster.kv(codec="msgpack"))
     kv.put("config", {"workers": 4})
     assert kv.get("config") == {"workers": 4}
@@ -92,8 +94,10 @@ class Elsewhere:
         return ray.get(self._read(self._name, key))
 
 
-def test_tasks_and_actors_connect_by_name(yard: Yard, recordings: Recordings) -> None:
-    kv = yard.start(storage="memory", replicas=1).kv()
+def test_tasks_and_actors_connect_by_name(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    kv = cluster_factory.start(storage="memory", replicas=1).kv()
     recordings.wrap(kv).put("greeting", b"hello")
 
     @ray.remote(num_cpus=0)
@@ -110,14 +114,14 @@ def test_tasks_and_actors_connect_by_name(yard: Yard, recordings: Recordings) ->
 
     reader = Reader.remote()  # type: ignore[attr-defined]
     for read in (read_in_a_task.remote, reader.read.remote):
-        assert recordings.wrap(Elsewhere(yard.name, read)).get("greeting") == b"hello"
+        assert recordings.wrap(Elsewhere(cluster_factory.name, read)).get("greeting") == b"hello"
 
 
-def test_two_starts_at_once_make_one_cluster(yard: Yard) -> None:
+def test_two_starts_at_once_make_one_cluster(cluster_factory: ClusterFactory) -> None:
     uuids: list[str] = []
 
     def start() -> None:
-        uuids.append(yard.start(replicas=1).uuid)
+        uuids.append(cluster_factory.start(replicas=1).uuid)
 
     threads = [threading.Thread(target=start) for _ in range(3)]
     for thread in threads:
@@ -129,33 +133,35 @@ def test_two_starts_at_once_make_one_cluster(yard: Yard) -> None:
 
 
 @pytest.mark.long
-def test_a_running_cluster_refuses_other_settings_and_names_them(yard: Yard) -> None:
-    first = yard.start(replicas=1)
-    assert yard.start(replicas=1).uuid == first.uuid
+def test_a_running_cluster_refuses_other_settings_and_names_them(
+    cluster_factory: ClusterFactory,
+) -> None:
+    first = cluster_factory.start(replicas=1)
+    assert cluster_factory.start(replicas=1).uuid == first.uuid
     with pytest.raises(errors.ClusterExists, match="replicas is 1, asked for 3"):
-        yard.start(replicas=3)
+        cluster_factory.start(replicas=3)
     with pytest.raises(errors.ClusterExists, match="transport is 'tcp', asked for 'actor'"):
-        yard.start(replicas=1, transport="actor")
+        cluster_factory.start(replicas=1, transport="actor")
 
 
 def test_stop_keeps_the_data_and_start_resumes_it(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport)
+    cluster = cluster_factory.start(transport=transport)
     kv = recordings.wrap(cluster.kv())
     for number in range(100):
         kv.put(f"key/{number:03}", str(number).encode())
     before = cluster.kv().range(prefix="key/")
-    raycons.stop(yard.name)
+    raycons.stop(cluster_factory.name)
     with pytest.raises(errors.Closed):
         kv.get("key/000")
     with pytest.raises(errors.Closed, match="stopped"):
         cluster.status()
     with pytest.raises(errors.ClusterNotFound):
-        raycons.connect(yard.name)
+        raycons.connect(cluster_factory.name)
     with pytest.raises(errors.ClusterExists, match="was stopped with other settings: storage"):
-        yard.start(transport=transport, storage="memory")
-    resumed = yard.start(transport=transport)
+        cluster_factory.start(transport=transport, storage="memory")
+    resumed = cluster_factory.start(transport=transport)
     assert resumed.uuid == cluster.uuid
     # so handles of other processes can connect again, even if they have lost their Ray
     assert resumed._cluster.charter.secret == cluster._cluster.charter.secret
@@ -166,99 +172,105 @@ def test_stop_keeps_the_data_and_start_resumes_it(
 
 
 def test_a_cluster_resumes_though_a_power_loss_emptied_all_its_settings(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(replicas=3, reads="lease")
+    cluster = cluster_factory.start(replicas=3, reads="lease")
     kv = recordings.wrap(cluster.kv())
     for number in range(20):
         kv.put(f"key/{number}", b"1")
-    raycons.stop(yard.name)
+    raycons.stop(cluster_factory.name)
     for id in (1, 2, 3):
-        (yard.store(id) / "settings.json").write_bytes(b"")
+        (cluster_factory.store(id) / "settings.json").write_bytes(b"")
     with pytest.raises(errors.ClusterExists, match="replicas is 3, asked for 1"):
-        yard.start(replicas=1)
+        cluster_factory.start(replicas=1)
     with pytest.warns(UserWarning, match="lost.* raft=, member= have their defaults now"):
-        resumed = yard.start(replicas=3, reads="lease", transport="tcp")
+        resumed = cluster_factory.start(replicas=3, reads="lease", transport="tcp")
     assert resumed.uuid == cluster.uuid
     assert len(resumed.kv().range(prefix="key/")) == 20
 
 
 @pytest.mark.long
 def test_destroy_removes_the_stores(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, replicas=1)
+    cluster = cluster_factory.start(transport=transport, replicas=1)
     recordings.wrap(cluster.kv()).put("a", b"1")
-    assert yard.store(1).is_dir()
-    raycons.stop(yard.name, destroy=True)
-    assert not yard.store(1).exists()
-    anew = yard.start(transport=transport, replicas=1)
+    assert cluster_factory.store(1).is_dir()
+    raycons.stop(cluster_factory.name, destroy=True)
+    assert not cluster_factory.store(1).exists()
+    anew = cluster_factory.start(transport=transport, replicas=1)
     assert anew.uuid != cluster.uuid
     assert recordings.wrap(anew.kv(), "anew").get("a") is None
 
 
 @pytest.mark.long
 def test_a_cluster_in_a_place_of_its_own_is_not_made_again_elsewhere(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    first = yard.start(replicas=1)
+    first = cluster_factory.start(replicas=1)
     recordings.wrap(first.kv()).put("a", b"1")
-    raycons.stop(yard.name)
-    with pytest.raises(errors.ClusterExists, match=f"with path='{yard.root}'"):
-        raycons.start(yard.name, replicas=1, path=yard.root / "other", timeout=5)
-    resumed = raycons.start(yard.name)  # the hosts remember where it lies
+    raycons.stop(cluster_factory.name)
+    with pytest.raises(errors.ClusterExists, match=f"with path='{cluster_factory.root}'"):
+        raycons.start(
+            cluster_factory.name, replicas=1, path=cluster_factory.root / "other", timeout=5
+        )
+    resumed = raycons.start(cluster_factory.name)  # the hosts remember where it lies
     assert resumed.uuid == first.uuid
     assert recordings.wrap(resumed.kv()).get("a") == b"1"
     resumed.close()
-    raycons.stop(yard.name)
-    raycons.stop(yard.name, destroy=True)
-    assert not yard.store(1).exists()
-    anew = raycons.start(yard.name, replicas=1)
+    raycons.stop(cluster_factory.name)
+    raycons.stop(cluster_factory.name, destroy=True)
+    assert not cluster_factory.store(1).exists()
+    anew = raycons.start(cluster_factory.name, replicas=1)
     assert anew.uuid != first.uuid
     home = Path(ray.get(ray.remote(num_cpus=0)(os.getenv).remote("RAYCONS_HOME")))
-    assert home != yard.root
-    assert (home / yard.name / "replica-1").is_dir()
-    assert not yard.store(1).exists()
+    assert home != cluster_factory.root
+    assert (home / cluster_factory.name / "replica-1").is_dir()
+    assert not cluster_factory.store(1).exists()
     anew.close()
-    raycons.stop(yard.name, destroy=True)
+    raycons.stop(cluster_factory.name, destroy=True)
 
 
 @pytest.mark.long
-def test_a_start_waits_for_a_host_that_is_remembered(yard: Yard) -> None:
-    first = yard.start(replicas=1)
-    raycons.stop(yard.name)
-    shutil.move(yard.root / yard.name, yard.root / "away")
-    back = threading.Timer(1.5, shutil.move, (yard.root / "away", yard.root / yard.name))
+def test_a_start_waits_for_a_host_that_is_remembered(cluster_factory: ClusterFactory) -> None:
+    first = cluster_factory.start(replicas=1)
+    raycons.stop(cluster_factory.name)
+    shutil.move(cluster_factory.root / cluster_factory.name, cluster_factory.root / "away")
+    back = threading.Timer(
+        1.5,
+        shutil.move,
+        (cluster_factory.root / "away", cluster_factory.root / cluster_factory.name),
+    )
     with pytest.raises(errors.MembersMissing, match="no living host holds a store"):
-        yard.start(replicas=1, timeout=1)
+        cluster_factory.start(replicas=1, timeout=1)
     back.start()
-    assert yard.start(replicas=1).uuid == first.uuid
+    assert cluster_factory.start(replicas=1).uuid == first.uuid
 
 
 def test_start_creates_nothing_beside_stores_without_a_quorum(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport)
+    cluster = cluster_factory.start(transport=transport)
     recordings.wrap(cluster.kv()).put("a", b"1")
-    raycons.stop(yard.name)
-    aside = yard.root / "aside"
+    raycons.stop(cluster_factory.name)
+    aside = cluster_factory.root / "aside"
     for id in (1, 3):
-        shutil.move(yard.store(id), aside / str(id))
+        shutil.move(cluster_factory.store(id), aside / str(id))
     with pytest.raises(errors.MembersMissing) as missing:
-        yard.start(transport=transport, timeout=4)
+        cluster_factory.start(transport=transport, timeout=4)
     assert "replica 1" in str(missing.value)
     assert "replica 3" in str(missing.value)
-    assert not yard.store(1).exists()
-    raycons.stop(yard.name)
-    shutil.move(aside / "1", yard.store(1))
-    resumed = yard.start(transport=transport)  # two of three are a quorum
+    assert not cluster_factory.store(1).exists()
+    raycons.stop(cluster_factory.name)
+    shutil.move(aside / "1", cluster_factory.store(1))
+    resumed = cluster_factory.start(transport=transport)  # two of three are a quorum
     assert resumed.uuid == cluster.uuid
     assert recordings.wrap(resumed.kv()).get("a") == b"1"
 
 
-def test_names_that_are_not_there(yard: Yard) -> None:
-    yard.start(storage="memory", replicas=1)
-    with pytest.raises(errors.ClusterNotFound, match=yard.name):
+def test_names_that_are_not_there(cluster_factory: ClusterFactory) -> None:
+    cluster_factory.start(storage="memory", replicas=1)
+    with pytest.raises(errors.ClusterNotFound, match=cluster_factory.name):
         raycons.connect("nobody-made-this")
     with pytest.raises(errors.ClusterNotFound):
         raycons.stop("nobody-made-this")
@@ -313,8 +325,10 @@ def test_an_async_actor_is_no_driver_either(ray_session: None) -> None:
     assert stop.startswith("raycons.aio.stop belongs in a driver")
 
 
-def test_reads_by_lease_reach_the_members(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(reads="lease", storage="memory")
+def test_reads_by_lease_reach_the_members(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(reads="lease", storage="memory")
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     assert [kv.get("a") for _ in range(20)] == [b"1"] * 20
@@ -325,7 +339,7 @@ def test_reads_by_lease_reach_the_members(yard: Yard, recordings: Recordings) ->
         said = background().run(cluster._cluster.client.inspect(id))
         assert configuration_of(said).lease_s == LEASE_S
     with pytest.raises(errors.ClusterExists, match="reads is 'lease', asked for 'read-index'"):
-        yard.start(reads="read-index")
+        cluster_factory.start(reads="read-index")
 
 
 def test_bad_arguments_are_named(ray_session: None) -> None:
@@ -342,19 +356,19 @@ def test_bad_arguments_are_named(ray_session: None) -> None:
 
 
 @pytest.mark.long
-def test_members_listen_in_the_port_range(yard: Yard) -> None:
-    cluster = yard.start(replicas=3, storage="memory", port_range=(23400, 23420))
+def test_members_listen_in_the_port_range(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(replicas=3, storage="memory", port_range=(23400, 23420))
     ports = {int(replica.address.rpartition(":")[2]) for replica in cluster.status().replicas}
     assert len(ports) == 3
     assert ports <= set(range(23400, 23421))
 
 
-def test_a_start_that_fails_leaves_nothing_in_the_way(yard: Yard) -> None:
+def test_a_start_that_fails_leaves_nothing_in_the_way(cluster_factory: ClusterFactory) -> None:
     with pytest.raises(errors.ClusterError, match="no free port"):
-        yard.start(replicas=3, port_range=(23500, 23500))
-    assert not yard.store(1).exists()
-    cluster = yard.start(replicas=3, port_range=(23500, 23510))
-    assert serving(cluster.status()) == [1, 2, 3]
+        cluster_factory.start(replicas=3, port_range=(23500, 23500))
+    assert not cluster_factory.store(1).exists()
+    cluster = cluster_factory.start(replicas=3, port_range=(23500, 23510))
+    assert serving_voters(cluster.status()) == [1, 2, 3]
 
 
 def test_a_place_that_cannot_hold_data_is_named(ray_session: None) -> None:
@@ -365,19 +379,19 @@ def test_a_place_that_cannot_hold_data_is_named(ray_session: None) -> None:
 
 @pytest.mark.long
 def test_stores_outside_the_configuration_are_kept_and_reported(
-    yard: Yard, transport: TransportKind
+    cluster_factory: ClusterFactory, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport)
+    cluster = cluster_factory.start(transport=transport)
     cluster.remove_member(3)
-    assert yard.store(3).is_dir()
-    raycons.stop(yard.name)
-    resumed = yard.start(transport=transport)
+    assert cluster_factory.store(3).is_dir()
+    raycons.stop(cluster_factory.name)
+    resumed = cluster_factory.start(transport=transport)
     assert [each.id for each in resumed.status().replicas] == [1, 2]
     told = eventually(
-        lambda: [note for note in resumed.status().notes if str(yard.store(3)) in note],
+        lambda: [note for note in resumed.status().notes if str(cluster_factory.store(3)) in note],
         within_s=20,
         what="the status tells of the store that is nobody's",
     )
     assert "replica 3" in told[0]
-    assert yard.store(3).is_dir()
+    assert cluster_factory.store(3).is_dir()
     assert resumed.status().voters == (1, 2)

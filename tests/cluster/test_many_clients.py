@@ -9,15 +9,17 @@ import ray
 from raycons.cluster import connection
 from raycons.member.runtime.lookup import member_resolver
 from raycons.transport.greeting import encode_greeting
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 
-def test_clients_that_wait_by_actor_calls_leave_room_for_others(yard: Yard) -> None:
+def test_clients_that_wait_by_actor_calls_leave_room_for_others(
+    cluster_factory: ClusterFactory,
+) -> None:
     """Ray runs a thousand calls of an actor at once, unless told otherwise."""
-    cluster = yard.start(storage="memory", replicas=1)
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     charter = cluster._cluster.charter
     greeting = encode_greeting(connection._greeting(charter))
-    member = member_resolver(yard.name)(1)
+    member = member_resolver(cluster_factory.name)(1)
     tokens = [os.urandom(16) for _ in range(1100)]
     ray.get([member.collect.remote(token, greeting) for token in tokens])  # who leads
     waiting = [member.collect.remote(token, greeting) for token in tokens]

@@ -6,13 +6,15 @@ import pytest
 
 from raycons import errors
 from raycons.cluster.settings import TransportKind
-from tests.cluster.cluster_factory import Yard, eventually, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
 from tests.recording import Recordings
 
 
 @pytest.mark.long
-def test_add_transfer_remove(yard: Yard, recordings: Recordings, transport: TransportKind) -> None:
-    cluster = yard.start(transport=transport)
+def test_add_transfer_remove(
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
+) -> None:
+    cluster = cluster_factory.start(transport=transport)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     assert cluster.add_member() == 4
@@ -21,16 +23,16 @@ def test_add_transfer_remove(yard: Yard, recordings: Recordings, transport: Tran
     assert cluster.status().leader == 4
     cluster.remove_member(4)  # the leader itself
     assert cluster.members() == (1, 2, 3)
-    eventually(whole(cluster), within_s=10, what="three voters with a leader")
+    eventually(is_healthy(cluster), within_s=10, what="three voters with a leader")
     assert kv.get("a") == b"1"
     # Ids are never used twice.
     assert cluster.add_member() == 5
 
 
 def test_what_is_refused_of_a_lone_member(
-    yard: Yard, recordings: Recordings, transport: TransportKind
+    cluster_factory: ClusterFactory, recordings: Recordings, transport: TransportKind
 ) -> None:
-    cluster = yard.start(transport=transport, replicas=1, storage="memory")
+    cluster = cluster_factory.start(transport=transport, replicas=1, storage="memory")
     with pytest.raises(errors.NoSuchMember, match="no member 9"):
         cluster.remove_member(9)
     with pytest.raises(errors.NoSuchMember, match="no member 9"):

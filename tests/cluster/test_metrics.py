@@ -11,7 +11,7 @@ import ray
 
 from raycons.config import MemberSettings
 from raycons.transport.counters import NAMES as TRANSPORT_COUNTERS
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 from tests.recording import Recordings
 
 NAMES = (
@@ -53,8 +53,12 @@ def knock(address: str) -> None:
 
 
 @pytest.mark.long  # Ray tells every ten seconds
-def test_metrics_reach_rays_endpoint(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(member=MemberSettings(log_limit_bytes=20_000, write_behind_s=0.1))
+def test_metrics_reach_rays_endpoint(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(
+        member=MemberSettings(log_limit_bytes=20_000, write_behind_s=0.1)
+    )
     kv = recordings.wrap(cluster.kv())
     for number in range(100):
         kv.put(f"key/{number}", bytes(1000))
@@ -80,7 +84,7 @@ def test_metrics_reach_rays_endpoint(yard: Yard, recordings: Recordings) -> None
     assert sent[newcomer] == sent[status.leader] > 100 * 1000
 
     def value(name: str, replica: str = r"\d+") -> float:
-        tags = rf'[^}}]*cluster="{yard.name}"[^}}]*replica="{replica}"[^}}]*'
+        tags = rf'[^}}]*cluster="{cluster_factory.name}"[^}}]*replica="{replica}"[^}}]*'
         pattern = rf"^ray_{name}\{{{tags}\}} (\S+)$"
         return sum(float(found) for found in re.findall(pattern, published(), re.MULTILINE))
 
@@ -89,7 +93,9 @@ def test_metrics_reach_rays_endpoint(yard: Yard, recordings: Recordings) -> None
         return [
             name
             for name in NAMES
-            if not re.search(rf'^ray_{name}\{{[^}}]*cluster="{yard.name}"', text, re.MULTILINE)
+            if not re.search(
+                rf'^ray_{name}\{{[^}}]*cluster="{cluster_factory.name}"', text, re.MULTILINE
+            )
         ]
 
     eventually(lambda: not missing(), within_s=60, what="every metric is published")

@@ -18,7 +18,7 @@ from raycons.cluster.settings import ClusterSettings
 from raycons.cluster.supervision.slow_disks import slow_disk_warning
 from raycons.config import RaftSettings
 from raycons.store.directory import FORMAT
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 
@@ -58,9 +58,9 @@ def slow_down(cluster: Cluster, delay_s: float) -> None:
 
 @pytest.mark.long
 def test_start_warns_of_slow_disks_and_of_another_release(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(fault_injection=True)
+    cluster = cluster_factory.start(fault_injection=True)
     kv = recordings.wrap(cluster.kv())
     slow_down(cluster, 0.3)
     for number in range(40):  # more than a member remembers of quick ones
@@ -68,17 +68,17 @@ def test_start_warns_of_slow_disks_and_of_another_release(
         if all(replica.sync_s > 0.3 for replica in cluster.status().replicas):
             break
     with pytest.warns(UserWarning, match=r"take 0\.3\d* s for a sync.*election_timeout_s=1"):
-        yard.start(fault_injection=True)
+        cluster_factory.start(fault_injection=True)
     assert any("for a sync" in note for note in cluster.status().notes)
     slow_down(cluster, 0.0)
-    raycons.stop(yard.name)
+    raycons.stop(cluster_factory.name)
 
     for id in (1, 2, 3):
-        identity = yard.store(id) / "identity.json"
+        identity = cluster_factory.store(id) / "identity.json"
         identity.write_text(json.dumps(json.loads(identity.read_text()) | {"format": FORMAT + 1}))
     began = time.monotonic()
     with pytest.raises(raycons.errors.StoreFormatMismatch) as refused:
-        yard.start(fault_injection=True)
+        cluster_factory.start(fault_injection=True)
     assert time.monotonic() - began < 20  # what cannot pass is not waited for
     told = str(refused.value)
     assert "was stopped by another version of raycons" in told

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.recording import judge
+from tests.recording import assert_linearizable
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -122,7 +122,7 @@ def run(tmp_path: Path, script: str, *, within_s: float = 300) -> None:
     """Run a script with the prelude, end all processes that it left behind, judge the history."""
     with started(tmp_path, textwrap.dedent(script) + EXIT) as process:
         assert process.wait(timeout=within_s) == 0, told_by(tmp_path)
-        judge(sorted(tmp_path.glob("history-*.jsonl")))
+        assert_linearizable(sorted(tmp_path.glob("history-*.jsonl")))
 
 
 def run_until_killed(tmp_path: Path, script: str, *, within_s: float = 300) -> None:
@@ -140,7 +140,7 @@ def run_until_killed(tmp_path: Path, script: str, *, within_s: float = 300) -> N
         for pid in dict.fromkeys(members + others):
             os.kill(pid, signal.SIGKILL)
         assert process.wait(timeout=30) == -signal.SIGKILL
-        judge(sorted(tmp_path.glob("history-*.jsonl")))
+        assert_linearizable(sorted(tmp_path.glob("history-*.jsonl")))
 
 
 @contextlib.contextmanager

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from raycons import aio, errors
 from raycons.client.settings import ClientSettings
 from raycons.config import MemberSettings, RaftSettings
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 VALUE = bytes(1000)
@@ -83,21 +83,23 @@ async def a_bound_of_its_own(
 
 
 def test_overload_is_refused_with_a_remedy_and_loses_nothing(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    yard.start(raft=PATIENT, member=MemberSettings(max_pending_reads=1), fault_injection=True)
+    cluster_factory.start(
+        raft=PATIENT, member=MemberSettings(max_pending_reads=1), fault_injection=True
+    )
 
     async def story() -> None:
-        await the_members_bounds(yard.name, recordings)
+        await the_members_bounds(cluster_factory.name, recordings)
         await a_bound_of_its_own(
-            yard.name,
+            cluster_factory.name,
             recordings,
             "operations",
             ClientSettings(max_in_flight_operations=10),
             "10 operations are in flight, which is this client's limit; await some before",
         )
         await a_bound_of_its_own(
-            yard.name,
+            cluster_factory.name,
             recordings,
             "bytes",
             ClientSettings(max_in_flight_bytes=11_000),

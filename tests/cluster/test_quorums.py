@@ -6,7 +6,7 @@ import pytest
 
 import raycons
 from raycons.errors import ClusterExists, Refused
-from tests.cluster.cluster_factory import Yard, eventually, serving, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(240)
@@ -14,12 +14,14 @@ pytestmark = pytest.mark.timeout(240)
 
 @pytest.mark.long
 def test_two_of_four_go_on_writing_and_the_choice_is_bound_to_the_data(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
     quorums = raycons.Flexible(range(1, 5), prepare=3, accept=2)
     asked = {"replicas": 4, "protocol": "multipaxos", "fault_injection": True}
-    cluster = yard.start(**asked, quorums=quorums)
-    status = eventually(whole(cluster, 4), within_s=20, what="all four serve") and cluster.status()
+    cluster = cluster_factory.start(**asked, quorums=quorums)
+    status = (
+        eventually(is_healthy(cluster, 4), within_s=20, what="all four serve") and cluster.status()
+    )
     assert (status.quorums, status.tolerates) == ("prepare=3,accept=2", 1)
     away = [id for id in status.voters if id != status.leader][:2]
     for member in away:
@@ -30,19 +32,21 @@ def test_two_of_four_go_on_writing_and_the_choice_is_bound_to_the_data(
     for member in away:
         cluster.fault(member, isolate=False)
     cluster.close()
-    raycons.stop(yard.name)
+    raycons.stop(cluster_factory.name)
 
     others = raycons.Flexible(range(1, 5), prepare=2, accept=3)
     with pytest.raises(ClusterExists, match="'prepare=3,accept=2', asked for 'prepare=2,accept=3'"):
-        yard.start(**asked, quorums=others)
-    again = yard.start(**asked, quorums=quorums)
+        cluster_factory.start(**asked, quorums=others)
+    again = cluster_factory.start(**asked, quorums=quorums)
     kv = recordings.wrap(again.kv())
     assert {kv.get(f"k{number}") for number in range(20)} == {b"by two"}
 
 
 @pytest.mark.long
-def test_a_grid_of_registers_takes_no_fifth_member(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(
+def test_a_grid_of_registers_takes_no_fifth_member(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(
         replicas=4,
         protocol="caspaxos",
         storage="memory",
@@ -55,4 +59,4 @@ def test_a_grid_of_registers_takes_no_fifth_member(yard: Yard, recordings: Recor
         cluster.add_member()
     with pytest.raises(Refused, match="each voter has a fixed place"):
         cluster.remove_member(4)
-    assert serving(cluster.status()) == [1, 2, 3, 4]
+    assert serving_voters(cluster.status()) == [1, 2, 3, 4]

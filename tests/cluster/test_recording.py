@@ -6,12 +6,14 @@ import os
 import signal
 
 from raycons.trace import Kind, record
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 
-def test_the_death_of_a_leader_is_seen_from_outside(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start()
+def test_the_death_of_a_leader_is_seen_from_outside(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start()
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     leader = cluster.status().leader

@@ -18,22 +18,22 @@ import pytest
 from raycons.api.blocking import Cluster
 from raycons.cluster.status import ReplicaStatus
 from raycons.store.directory import FORMAT
-from tests.cluster.cluster_factory import Yard, eventually, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.fixture(scope="module")
-def place(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def place(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterFactory]:
     """One cluster for all tests of this file: each leaves it whole."""
-    yard = Yard(tmp_path_factory.mktemp("refused"))
-    yield yard
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("refused"))
+    yield cluster_factory
+    cluster_factory.clear()
 
 
 @pytest.fixture(scope="module")
-def cluster(place: Yard) -> Cluster:
+def cluster(place: ClusterFactory) -> Cluster:
     return place.start(repair_grace=600.0)
 
 
@@ -66,7 +66,7 @@ def all_are_equal(cluster: Cluster) -> bool:
 
 @pytest.mark.long
 def test_a_store_of_another_format_is_refused_and_the_rest_serves(
-    place: Yard, cluster: Cluster, recordings: Recordings
+    place: ClusterFactory, cluster: Cluster, recordings: Recordings
 ) -> None:
     kv = recordings.wrap(cluster.kv())
     kv.put("format/before", b"1")
@@ -81,7 +81,7 @@ def test_a_store_of_another_format_is_refused_and_the_rest_serves(
     kv.put("format/meanwhile", b"2")
     assert cluster.status().voters == (1, 2, 3)
     identity.write_text(known)
-    eventually(whole(cluster), within_s=20, what="the release that reads it is back")
+    eventually(is_healthy(cluster), within_s=20, what="the release that reads it is back")
     assert kv.get("format/meanwhile") == b"2"
     eventually(lambda: all_are_equal(cluster), within_s=20, what="it caught up")
 
@@ -107,7 +107,7 @@ def fill(disk: Path) -> Path:
 
 
 def test_a_member_whose_disk_is_full_says_so_and_comes_back_when_there_is_room(
-    place: Yard, cluster: Cluster, recordings: Recordings, small_disk: Path
+    place: ClusterFactory, cluster: Cluster, recordings: Recordings, small_disk: Path
 ) -> None:
     """The last test of this file: its small disk goes away at its end."""
     kv = recordings.wrap(cluster.kv())
@@ -115,7 +115,7 @@ def test_a_member_whose_disk_is_full_says_so_and_comes_back_when_there_is_room(
     os.kill(victim.pid, signal.SIGKILL)
     move_to(small_disk, place.store(victim.id) / "db")  # before Ray has started the next process
     eventually(
-        lambda: whole(cluster)() and pid_of(cluster, victim.id) != victim.pid,
+        lambda: is_healthy(cluster)() and pid_of(cluster, victim.id) != victim.pid,
         within_s=20,
         what="it serves from the small disk",
     )
@@ -132,6 +132,6 @@ def test_a_member_whose_disk_is_full_says_so_and_comes_back_when_there_is_room(
     kv.put("full/meanwhile", b"2")
     assert cluster.status().voters == (1, 2, 3)
     filler.unlink()
-    eventually(whole(cluster), within_s=20, what="the member is back, for there is room")
+    eventually(is_healthy(cluster), within_s=20, what="the member is back, for there is room")
     assert len(cluster.kv().range(prefix="full/")) == 42
     eventually(lambda: all_are_equal(cluster), within_s=20, what="it caught up")

@@ -12,7 +12,7 @@ import pytest
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable, Unsupported
-from tests.cluster.cluster_factory import Yard, eventually, serving
+from tests.cluster.cluster_factory import ClusterFactory, eventually, serving_voters
 from tests.recording import Recordings
 
 WRITERS = 4
@@ -20,9 +20,9 @@ KEYS = 3
 
 
 def test_registers_are_linearizable_while_a_member_is_killed(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(protocol="caspaxos")
+    cluster = cluster_factory.start(protocol="caspaxos")
     kv = recordings.wrap(cluster.kv())
     stop = threading.Event()
     failures: list[BaseException] = []
@@ -78,9 +78,9 @@ def _work(kv: object, writer: int, stop: threading.Event, failures: list[BaseExc
 
 @pytest.mark.long
 def test_what_registers_cannot_do_is_refused_and_members_come_and_go(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(protocol="caspaxos")
+    cluster = cluster_factory.start(protocol="caspaxos")
     kv = recordings.wrap(cluster.kv())
     first = kv.put("a", b"1")
     assert kv.compare_and_swap("a", expect=b"1", value=b"2")
@@ -117,25 +117,27 @@ def test_what_registers_cannot_do_is_refused_and_members_come_and_go(
     assert kv.get("key-0") == b"0"
     kv.put("a", b"5")
 
-    raycons.stop(yard.name, path=yard.root)
-    again = recordings.wrap(yard.start(protocol="caspaxos").kv())
+    raycons.stop(cluster_factory.name, path=cluster_factory.root)
+    again = recordings.wrap(cluster_factory.start(protocol="caspaxos").kv())
     assert again.get("a") == b"5"
-    assert len(serving(raycons.connect(yard.name).status())) == 2
+    assert len(serving_voters(raycons.connect(cluster_factory.name).status())) == 2
 
 
 @pytest.mark.long
 def test_a_member_that_lost_its_store_is_replaced_and_never_comes_back(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(protocol="caspaxos")
+    cluster = cluster_factory.start(protocol="caspaxos")
     kv = recordings.wrap(cluster.kv())
     for number in range(20):
         kv.put(f"key-{number}", b"kept")
     pid = next(one.pid for one in cluster.status().replicas if one.id == 1)
-    shutil.rmtree(yard.store(1))
+    shutil.rmtree(cluster_factory.store(1))
     os.kill(pid, signal.SIGKILL)
     eventually(
-        lambda: cluster.status().voters == (2, 3, 4) and serving(cluster.status()) == [2, 3, 4],
+        lambda: (
+            cluster.status().voters == (2, 3, 4) and serving_voters(cluster.status()) == [2, 3, 4]
+        ),
         within_s=90,
         what="another member in its place",
     )
@@ -143,15 +145,19 @@ def test_a_member_that_lost_its_store_is_replaced_and_never_comes_back(
 
 
 @pytest.mark.long
-def test_registers_in_memory_by_actor_calls(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(protocol="caspaxos", storage="memory", transport="actor")
+def test_registers_in_memory_by_actor_calls(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(protocol="caspaxos", storage="memory", transport="actor")
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     assert kv.get("a") == b"1"
 
 
-def test_settings_that_need_a_leader_or_another_protocol_are_refused(yard: Yard) -> None:
+def test_settings_that_need_a_leader_or_another_protocol_are_refused(
+    cluster_factory: ClusterFactory,
+) -> None:
     with pytest.raises(BadArgument, match="leader"):
-        yard.start(protocol="caspaxos", reads="lease")
+        cluster_factory.start(protocol="caspaxos", reads="lease")
     with pytest.raises(BadArgument, match="caspaxos"):
-        yard.start(protocol="paxos")
+        cluster_factory.start(protocol="paxos")

@@ -11,7 +11,7 @@ import pytest
 
 import raycons
 from raycons.api.arguments import settings_of_start
-from raycons.cli.quorums import quorums_of
+from raycons.cli.quorums import parse_quorums
 from raycons.cluster import hosts
 from raycons.cluster.hosts import HostReport
 from raycons.cluster.markers import ClusterMarker, write_marker
@@ -21,7 +21,7 @@ from raycons.cluster.supervision import opening
 from raycons.consensus.quorum import QuorumSystem
 from raycons.errors import ClusterExists
 from raycons.store import directory
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 FIVE = ClusterSettings(replicas=5, reads="lease", repair_grace_s=7.0)
 NOTHING: dict[str, Any] = dict.fromkeys(
@@ -84,10 +84,13 @@ def test_requested_settings_are_adopted_or_refused(stopped: Path) -> None:
 @pytest.mark.parametrize(
     ("quorums", "replicas"),
     [
-        (quorums_of("prepare=4,accept=2", None), 5),
-        (quorums_of("grid=2x3", None), 6),
-        (quorums_of("prepare=3,accept=2", None), None),  # of three, or of the four that there are
-        (quorums_of("majority", None), None),
+        (parse_quorums("prepare=4,accept=2", None), 5),
+        (parse_quorums("grid=2x3", None), 6),
+        (
+            parse_quorums("prepare=3,accept=2", None),
+            None,
+        ),  # of three, or of the four that there are
+        (parse_quorums("majority", None), None),
     ],
 )
 def test_quorums_say_of_how_many_replicas_they_are(
@@ -99,8 +102,8 @@ def test_quorums_say_of_how_many_replicas_they_are(
     assert ("replicas" in asked) is (replicas is not None)
 
 
-def test_a_running_cluster_is_found_without_its_settings(yard: Yard) -> None:
-    first = yard.start(replicas=1, storage="memory", reads="lease")
-    with raycons.start(yard.name) as again:
+def test_a_running_cluster_is_found_without_its_settings(cluster_factory: ClusterFactory) -> None:
+    first = cluster_factory.start(replicas=1, storage="memory", reads="lease")
+    with raycons.start(cluster_factory.name) as again:
         assert again.uuid == first.uuid
         assert again.status().reads == "lease"

@@ -12,7 +12,7 @@ import pytest
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 from tests.cluster.writers import Writers
 from tests.recording import Recordings
 
@@ -40,8 +40,10 @@ def kill(cluster: Cluster, duty: str) -> int:
     return victim.id
 
 
-def test_one_of_each_role_is_killed_under_load(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(protocol="multipaxos", roles=ROLES)
+def test_one_of_each_role_is_killed_under_load(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(protocol="multipaxos", roles=ROLES)
     eventually(lambda: everybody_serves(cluster), within_s=20, what="all nine serve")
     writers = Writers(cluster, 4, recordings)
     try:
@@ -61,25 +63,25 @@ def test_one_of_each_role_is_killed_under_load(yard: Yard, recordings: Recording
 
     uuid = cluster.uuid
     cluster.close()
-    raycons.stop(yard.name)
+    raycons.stop(cluster_factory.name)
     fewer = raycons.Roles(proposers=2, proxies=2, acceptors=3, replicas=1)
     with pytest.raises(errors.ClusterExists, match=r"roles\.replicas is 2, asked for 1"):
-        yard.start(protocol="multipaxos", roles=fewer)
-    again = yard.start(protocol="multipaxos", roles=ROLES)
+        cluster_factory.start(protocol="multipaxos", roles=fewer)
+    again = cluster_factory.start(protocol="multipaxos", roles=ROLES)
     assert again.uuid == uuid
     found = {entry.name for entry in again.kv().scan(prefix="load/")}
     assert writers.acknowledged.keys() <= found
 
 
 def test_an_acceptor_and_a_replica_that_lost_their_stores_are_replaced(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(protocol="multipaxos", roles=ROLES, repair_grace=1.0)
+    cluster = cluster_factory.start(protocol="multipaxos", roles=ROLES, repair_grace=1.0)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
     for duty in ("acceptor", "replica"):
         victim = next(one for one in cluster.status().replicas if one.duty == duty)
-        shutil.rmtree(yard.store(victim.id))
+        shutil.rmtree(cluster_factory.store(victim.id))
         os.kill(victim.pid, signal.SIGKILL)
         eventually(
             lambda gone=victim.id: (

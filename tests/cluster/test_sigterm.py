@@ -16,7 +16,7 @@ import ray
 from raycons.cluster.runtime import connecting, sigterm
 from raycons.endings import exit_on_sigterm, has_sigterm_handler
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 HANDLER = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(print('handled')))"
 CONNECT = "raycons.connect(sys.argv[1])"
@@ -55,10 +55,10 @@ print(queue.work(wait_for_ray), *[f"{each.state} {each.deliveries}" for each in 
 @pytest.fixture(scope="module")
 def name(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """A cluster in the Ray of the tests, which other programs join."""
-    yard = Yard(tmp_path_factory.mktemp("sigterm"))
-    yard.start(storage="memory", replicas=1)
-    yield yard.name
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("sigterm"))
+    cluster_factory.start(storage="memory", replicas=1)
+    yield cluster_factory.name
+    cluster_factory.clear()
 
 
 def ready(*arguments: str, env: dict[str, str] | None = None) -> subprocess.Popen[str]:

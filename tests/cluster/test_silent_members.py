@@ -15,7 +15,7 @@ from raycons.api.handle import connect_cluster
 from raycons.cluster import member_actors
 from raycons.cluster.naming import running_members
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
 
 pytestmark = pytest.mark.timeout(120)
@@ -41,15 +41,15 @@ def test_silence_is_not_absence(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_start_finds_the_cluster_whose_members_are_starting_anew(
-    yard: Yard, recordings: Recordings
+    cluster_factory: ClusterFactory, recordings: Recordings
 ) -> None:
-    cluster = yard.start(replicas=1)
+    cluster = cluster_factory.start(replicas=1)
     kv = recordings.wrap(cluster.kv())
     kv.put("a", b"1")
-    supervisor = ray.get_actor(supervisor_name(yard.name), namespace=NAMESPACE)
+    supervisor = ray.get_actor(supervisor_name(cluster_factory.name), namespace=NAMESPACE)
     ray.kill(supervisor, no_restart=False)  # with all it knew
     kill_members(cluster)
-    again = yard.start(replicas=1)
+    again = cluster_factory.start(replicas=1)
     # So it was given the secret that the members have.
     assert recordings.wrap(again.kv()).get("a") == b"1"
     assert kv.get("a") == b"1"
@@ -57,10 +57,12 @@ def test_a_start_finds_the_cluster_whose_members_are_starting_anew(
 
 
 @pytest.mark.long
-def test_a_stop_ends_members_that_are_starting_anew(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(replicas=1)
+def test_a_stop_ends_members_that_are_starting_anew(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(replicas=1)
     recordings.wrap(cluster.kv()).put("a", b"1")
     kill_members(cluster)
-    raycons.stop(yard.name)
-    assert running_members(yard.name) == []
-    assert recordings.wrap(yard.start(replicas=1).kv()).get("a") == b"1"
+    raycons.stop(cluster_factory.name)
+    assert running_members(cluster_factory.name) == []
+    assert recordings.wrap(cluster_factory.start(replicas=1).kv()).get("a") == b"1"

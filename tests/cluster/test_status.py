@@ -30,7 +30,7 @@ from raycons.cluster.status import (
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Shape, Sizes, Weights
-from tests.cluster.cluster_factory import Yard, eventually, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
 from tests.recording import Recordings
 
 CHARTER = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
@@ -252,22 +252,24 @@ def test_memory_is_not_lost_while_a_leader_may_live() -> None:
 
 @pytest.mark.parametrize("storage", ["disk", pytest.param("memory", marks=pytest.mark.long)])
 def test_a_member_without_a_port_says_so_and_serves_when_one_is_free(
-    yard: Yard, storage: str
+    cluster_factory: ClusterFactory, storage: str
 ) -> None:
     ports = range(23530, 23533)
     with contextlib.closing(socket.create_server(("", ports[1]))):
-        cluster = yard.start(replicas=3, storage=storage, port_range=(ports[0], ports[-1]))
+        cluster = cluster_factory.start(
+            replicas=3, storage=storage, port_range=(ports[0], ports[-1])
+        )
         [away] = [each for each in cluster.status().replicas if each.state != "serving"]
         assert away.state == "failed"
         assert "no free port" in away.reason
         assert f"{ports[0]} to {ports[-1]}" in away.reason
-    eventually(whole(cluster), within_s=20, what="all three serve")
+    eventually(is_healthy(cluster), within_s=20, what="all three serve")
 
 
-def log_of(yard: Yard, id: int) -> Path:
+def log_of(cluster_factory: ClusterFactory, id: int) -> Path:
     """A member's log: where Ray keeps those of its workers, under the member's name."""
     directory = Path(ray._private.worker._global_node.get_session_dir_path()) / "logs"
-    [path] = directory.glob(f"raycons-*{yard.name}-replica-{id}.log")
+    [path] = directory.glob(f"raycons-*{cluster_factory.name}-replica-{id}.log")
     return path
 
 
@@ -280,8 +282,12 @@ def role_changes(log: Path) -> list[dict[str, str]]:
     ]
 
 
-def test_running_members_report_their_whole_status(yard: Yard, recordings: Recordings) -> None:
-    cluster = yard.start(member=MemberSettings(log_limit_bytes=20_000, write_behind_s=0.05))
+def test_running_members_report_their_whole_status(
+    cluster_factory: ClusterFactory, recordings: Recordings
+) -> None:
+    cluster = cluster_factory.start(
+        member=MemberSettings(log_limit_bytes=20_000, write_behind_s=0.05)
+    )
     kv = recordings.wrap(cluster.kv())
     kv.put("key", bytes(15_000))
     kv.put("key", bytes(15_000))
@@ -321,11 +327,11 @@ def test_running_members_report_their_whole_status(yard: Yard, recordings: Recor
         what="all know the new leader",
     )
     term = cluster.status().term
-    won = role_changes(log_of(yard, heir.id))[-1]
+    won = role_changes(log_of(cluster_factory, heir.id))[-1]
     assert (won["role"], won["term"], won["leader"]) == ("leader", str(term), str(heir.id))
-    reasons = [change["reason"] for change in role_changes(log_of(yard, heir.id))]
+    reasons = [change["reason"] for change in role_changes(log_of(cluster_factory, heir.id))]
     assert reasons[-2:] == ["campaigning, asked by the leader", "elected"]
-    *_, first, last = role_changes(log_of(yard, leader.id))
+    *_, first, last = role_changes(log_of(cluster_factory, leader.id))
     assert first["role"] == "follower"
     # The heir's question for its vote, or the word of the one who voted already.
     assert re.fullmatch(rf"replica \d (campaigns|is) in term {term}", first["reason"])

@@ -16,7 +16,7 @@ from raycons.cluster import survey
 from raycons.cluster.survey import PortState, with_port_state
 from raycons.transport.contract import Address
 from tests.client import cluster as fakes
-from tests.cluster.cluster_factory import Yard, eventually, serving, whole
+from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
 
 AT = Address("10.0.0.3", 7000)
 
@@ -91,22 +91,22 @@ def test_a_busy_member_behind_closed_ports_has_time_to_answer(
 
 @pytest.mark.parametrize("storage", ["disk", pytest.param("memory", marks=pytest.mark.long)])
 def test_a_member_of_this_host_shows_the_cluster_without_ray(
-    yard: Yard, monkeypatch: pytest.MonkeyPatch, storage: str
+    cluster_factory: ClusterFactory, monkeypatch: pytest.MonkeyPatch, storage: str
 ) -> None:
-    cluster = yard.start(storage=storage)
-    eventually(whole(cluster), within_s=20, what="all three serve")
-    monkeypatch.setenv("RAYCONS_HOME", str(yard.root))
-    assert yard.name not in without_ray.neighbours()  # Ray's head answers
+    cluster = cluster_factory.start(storage=storage)
+    eventually(is_healthy(cluster), within_s=20, what="all three serve")
+    monkeypatch.setenv("RAYCONS_HOME", str(cluster_factory.root))
+    assert cluster_factory.name not in without_ray.neighbours()  # Ray's head answers
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: "10.0.0.9:6379")
-    assert yard.name not in without_ray.neighbours()  # the silent one is of another Ray
+    assert cluster_factory.name not in without_ray.neighbours()  # the silent one is of another Ray
     head = ray.get_runtime_context().gcs_address
     monkeypatch.setattr(without_ray, "unreachable_head", lambda: head)
     monkeypatch.setattr(without_ray, "is_alive", lambda _: False)
-    shown = without_ray.neighbours()[yard.name].status()
+    shown = without_ray.neighbours()[cluster_factory.name].status()
     usual = cluster.status()
-    assert serving(shown) == [1, 2, 3]
+    assert serving_voters(shown) == [1, 2, 3]
     assert (shown.leader, shown.tolerates) == (usual.leader, 1)
     assert [each.pid for each in shown.replicas] == [each.pid for each in usual.replicas]
     assert f"{head}, does not answer" in shown.notes[0]
-    raycons.stop(yard.name)
-    assert yard.name not in without_ray.neighbours()
+    raycons.stop(cluster_factory.name)
+    assert cluster_factory.name not in without_ray.neighbours()

@@ -130,7 +130,7 @@ def broken(by: str) -> Iterator[None]:
             BREAKS[by](patch)
             yield
     else:
-        with find(by).planted():
+        with find(by).applied():
             yield
 
 

@@ -48,7 +48,7 @@ PIECE = 2  # commands in one piece of a snapshot
 FAILED = -1
 
 
-class Patience(Random):
+class PredictableRandom(Random):
     """Randomness that a scenario can foresee: replica n waits n tenths longer than the least."""
 
     def __init__(self, id: ReplicaId, incarnation: int) -> None:
@@ -134,7 +134,7 @@ class World:
         node.disk.crash()
         node.reset(node.disk.durable)
         node.incarnation += 1
-        random = Patience(id, node.incarnation)
+        random = PredictableRandom(id, node.incarnation)
         version = self.software.get(id, 1)
         node.replica = RaftReplica(id, node.disk.start(), self.settings, random, self.now, version)
 
@@ -169,7 +169,7 @@ class World:
     def send(self, sender: ReplicaId, effect: Send) -> None:
         """Put a message on its link, or lose it."""
         assert effect.to in self.nodes, f"replica {sender} sends {effect.message} to {effect.to}"
-        self._check_word(self.nodes[sender], effect)
+        self._check_durable_before_reply(self.nodes[sender], effect)
         link = (sender, effect.to)
         if link not in self.cut and self.nodes[effect.to].replica is not None:
             self.queue(link).append(effect.message)
@@ -350,7 +350,7 @@ class World:
 
     # --- invariants -------------------------------------------------------------------------------
 
-    def _check_word(self, node: Node, effect: Send) -> None:
+    def _check_durable_before_reply(self, node: Node, effect: Send) -> None:
         """What a replica gives its word for is on its disk."""
         durable, message = node.disk.durable, effect.message
         assert durable.hard_state.term >= message.term, f"{message} speaks of an unwritten term"

@@ -38,7 +38,7 @@ def transfer_and_die(cluster: str, servers: Servers, requests: int) -> None:
     transfer(cluster, servers, f"dies after {requests}", requests)
 
 
-def keep_moving(cluster: str, servers: Servers, folder: str, ends: float) -> None:
+def transfer_until(cluster: str, servers: Servers, folder: str, ends: float) -> None:
     """Move money at random until this time; `folder` gets the ids of acknowledged transfers."""
     own = Path(folder) / str(os.getpid())
     with own.open("a", buffering=1) as acknowledged:

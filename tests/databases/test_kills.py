@@ -26,7 +26,7 @@ from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished
 from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import ACCOUNTS, START, Bank
-from tests.databases.bank_clients import keep_moving, transfer, transfer_and_die
+from tests.databases.bank_clients import transfer, transfer_and_die, transfer_until
 from tests.databases.interventions import after, intervene
 
 REQUESTS = 5  # two votes, the decision, two commits
@@ -113,7 +113,7 @@ def test_everybody_dies_at_random_for_longer(cluster: Cluster, bank: Bank, tmp_p
 def kill_at_random(cluster: Cluster, bank: Bank, folder: Path, seconds: float) -> None:
     """Move money for so long, and kill tellers, databases, the leader and the resolver."""
     servers = bank.servers[0].dsn, bank.servers[1].dsn
-    task = ray.remote(num_cpus=0, max_retries=-1)(keep_moving)
+    task = ray.remote(num_cpus=0, max_retries=-1)(transfer_until)
     ends = time.time() + seconds
     moving = [task.remote(cluster.name, servers, str(folder), ends) for _ in range(TELLERS)]
 

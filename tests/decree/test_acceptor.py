@@ -122,7 +122,7 @@ def test_a_disk_that_refuses_ends_the_process_before_it_answers(
         raise StoreFull("no space left")
 
     async def story(process: AcceptorProcess) -> None:
-        assert await process._opened()
+        assert await process._ensure_open()
         monkeypatch.setattr(process._store, "write", refuse)
         await process.receive(nonce, Letter("1", 1, Prepare(HIGH)))
 

@@ -12,7 +12,7 @@ from raycons.charts import Event, Kind
 from raycons.consensus.paxos.messages import Ballot, Prepare
 from raycons.decree import recording
 from raycons.decree.arguments import settings_of_synod
-from raycons.decree.messaging import Post
+from raycons.decree.messaging import Messenger
 from raycons.decree.recording import DIRECTORY, Recording, histories, read_recordings
 from raycons.decree.spec import SynodSpec
 
@@ -95,14 +95,14 @@ def test_letters_are_lost_as_often_as_asked(tmp_path: Path, loss: float) -> None
         loss=loss,
         delay=(0.0, 0.0),
     )
-    post = Post(SynodSpec("synod-x", "u", settings), 1, "p1")
+    post = Messenger(SynodSpec("synod-x", "u", settings), 1, "p1")
 
     async def arrived() -> int:
-        return sum([await post.arrives() for _ in range(2000)])
+        return sum([await post.simulate_delivery() for _ in range(2000)])
 
     assert abs(asyncio.run(arrived()) - 2000 * (1 - loss)) <= (400 if loss else 0)
-    letter = post.write(Prepare(Ballot(1, 1, 7)), "a1")
-    assert post.read(letter, "p1") == Prepare(Ballot(1, 1, 7))
+    letter = post.wrap(Prepare(Ballot(1, 1, 7)), "a1")
+    assert post.unwrap(letter, "p1") == Prepare(Ballot(1, 1, 7))
     [history] = histories(read_recordings(tmp_path / "synod-x"), [])
     assert [(event.kind, event.text, event.peer) for event in history] == [
         (Kind.SENT, "prepare 1.1", "a1"),

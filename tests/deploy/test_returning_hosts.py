@@ -15,14 +15,14 @@ from typing import Any
 
 import pytest
 
-from raycons.chaos.namespaces import BOTH_WAYS, Namespaces, missing
+from raycons.chaos.namespaces import BOTH_WAYS, Namespaces, missing_requirement
 from tests.cluster.cluster_factory import eventually
 from tests.deploy.test_services import ROOT, command_of, service
 
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(900),
-    pytest.mark.skipif(bool(missing()), reason=missing() or "none"),
+    pytest.mark.skipif(bool(missing_requirement()), reason=missing_requirement() or "none"),
 ]
 
 CUT_S = 65.0  # Ray's head gives a host up after 57 s, and Ray ends there when the link is back

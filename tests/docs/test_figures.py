@@ -9,7 +9,7 @@ import pytest
 
 from raycons.bench.suite.profiles import plan_of
 from raycons.simulation import scenario
-from raycons.simulation.caspaxos.scenario import draw_registers
+from raycons.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.simulation.coordination.scenario import SHARE_OF_SEEDS as SHARING_SEEDS
 from raycons.simulation.processes import read_levels
 from tests.deploy import commands
@@ -55,7 +55,7 @@ def test_a_suite_is_said_to_take_as_long_as_its_plan(profile: str) -> None:
 
 def test_the_shares_of_seeds_are_those_that_the_simulator_draws() -> None:
     slots = [scenario.draw(Random(seed), "multipaxos") for seed in range(SEEDS)]
-    registers = [draw_registers(seed) for seed in range(SEEDS)]
+    registers = [draw_register_scenario(seed) for seed in range(SEEDS)]
     drawn = {
         "of the MultiPaxos seeds run its roles": [one.roles is not None for one in slots],
         "of the MultiPaxos seeds and": [one.quorums != "majority" for one in slots],

@@ -8,31 +8,31 @@ from typing import Any
 
 import pytest
 
-from tests.etcd.gateway_cluster import Etcd, Site, site
+from tests.etcd.gateway_cluster import EtcdClient, GatewayCluster, gateway_cluster
 
 
 @pytest.fixture
-def fresh(tmp_path: Path) -> Iterator[Site]:
+def fresh(tmp_path: Path) -> Iterator[GatewayCluster]:
     """A cluster for one test, without a gateway."""
-    with site(tmp_path) as made:
+    with gateway_cluster(tmp_path) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GatewayCluster]:
     """A cluster for the tests of one file, with a gateway; each test has keys of its own."""
-    with site(tmp_path_factory.mktemp("site")) as made:
+    with gateway_cluster(tmp_path_factory.mktemp("gateway_cluster")) as made:
         made.gateway()
         yield made
 
 
 @pytest.fixture
-def connect() -> Iterator[Callable[..., Etcd]]:
+def connect() -> Iterator[Callable[..., EtcdClient]]:
     """Makes a client for a port."""
-    clients: list[Etcd] = []
+    clients: list[EtcdClient] = []
 
-    def connected(port: int, *options: tuple[str, Any]) -> Etcd:
-        clients.append(Etcd(port, *options))
+    def connected(port: int, *options: tuple[str, Any]) -> EtcdClient:
+        clients.append(EtcdClient(port, *options))
         return clients[-1]
 
     yield connected
@@ -41,6 +41,6 @@ def connect() -> Iterator[Callable[..., Etcd]]:
 
 
 @pytest.fixture
-def etcd(shared: Site, connect: Callable[..., Etcd]) -> Etcd:
+def etcd(shared: GatewayCluster, connect: Callable[..., EtcdClient]) -> EtcdClient:
     """A client of the shared cluster."""
     return connect(shared.gateways[0].port)

@@ -19,17 +19,24 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 from raycons.etcd.gateway import Gateway
 from raycons.etcd.settings import EtcdSettings
 from raycons.machines.contract import VERSION
-from tests.safety.local_cluster import DEADLINE_S, SECRET, Town, eventually, leave_ray_out, town
+from tests.safety.local_cluster import (
+    DEADLINE_S,
+    SECRET,
+    LocalCluster,
+    eventually,
+    leave_ray_out,
+    local_cluster,
+)
 
 T = TypeVar("T")
 
 
-class Site:
+class GatewayCluster:
     """A cluster; `run` executes coroutines on its loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self.town: Town
+        self.local_cluster: LocalCluster
         self.gateways: list[Gateway] = []
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
@@ -39,7 +46,7 @@ class Site:
         """Open another gateway, on a free port unless one is given."""
 
         async def opened() -> Gateway:
-            client = self.town.client(timeout_s=timeout_s)
+            client = self.local_cluster.client(timeout_s=timeout_s)
             gateway = Gateway(client, EtcdSettings(**{"port": 0, **settings}), SECRET)
             await gateway.open()
             return gateway
@@ -52,10 +59,10 @@ class Site:
 
         async def reopen() -> None:
             for id in ids:
-                await self.town.reopen(id)
-            for client in self.town._clients:
+                await self.local_cluster.reopen(id)
+            for client in self.local_cluster._clients:
                 client._begin_turn()
-                client._core.update_addresses(self.town.addresses(), client._now)
+                client._core.update_addresses(self.local_cluster.addresses(), client._now)
 
         self.run(reopen())
 
@@ -63,26 +70,26 @@ class Site:
         """Stop the leader, wait for the next one, and start the member again."""
 
         async def replace() -> None:
-            old = self.town.leader()
-            await self.town.stop(old)
-            await eventually(self.town.leader, "the next leader")
-            await self.town.reopen(old)
+            old = self.local_cluster.leader()
+            await self.local_cluster.stop(old)
+            await eventually(self.local_cluster.leader, "the next leader")
+            await self.local_cluster.reopen(old)
 
         self.run(replace())
 
 
 @contextlib.contextmanager
-def site(path: Path, **spec: Any) -> Iterator[Site]:
+def gateway_cluster(path: Path, **spec: Any) -> Iterator[GatewayCluster]:
     """A new cluster; an exception that its loop saw fails the test."""
     loop = uvloop.new_event_loop()
     unseen: list[dict[str, Any]] = []
     loop.set_exception_handler(lambda _, what: unseen.append(what))
     thread = threading.Thread(target=loop.run_forever, daemon=True)
-    made, stack = Site(loop), contextlib.AsyncExitStack()
+    made, stack = GatewayCluster(loop), contextlib.AsyncExitStack()
 
     async def begin() -> None:
-        members = made.town = await stack.enter_async_context(town(path, **spec))
-        await members.found()
+        members = made.local_cluster = await stack.enter_async_context(local_cluster(path, **spec))
+        await members.bootstrap()
         await eventually(
             lambda: all(members.status(id)["group_version"] == VERSION for id in members.members)
         )
@@ -128,7 +135,7 @@ class Stream:
         self.responses.cancel()
 
 
-class Etcd:
+class EtcdClient:
     """A client with a connection of its own, from stubs that others generated from etcd's files."""
 
     def __init__(self, port: int, *options: tuple[str, Any]) -> None:

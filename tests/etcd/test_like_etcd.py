@@ -19,9 +19,9 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 
-from raycons.bench.suite.peers.installed import program
+from raycons.bench.suite.peers.installed import find_program
 from raycons.bench.suite.peers.processes import free_ports
-from tests.etcd.gateway_cluster import Etcd, Site, create
+from tests.etcd.gateway_cluster import EtcdClient, GatewayCluster, create
 from tests.safety.local_cluster import DEADLINE_S
 
 KEYS = [b"a", b"a\0", b"a/1", b"a/2", b"b", b"\xff"]  # older builds of etcd sort only six stably
@@ -36,7 +36,7 @@ def real_etcd(path: Path) -> Iterator[int]:
     port, peer_port = free_ports(2)
     url, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
     command = (
-        *(program("etcd", "etcd-server"), "--data-dir", str(path / "etcd")),
+        *(find_program("etcd", "etcd-server"), "--data-dir", str(path / "etcd")),
         *("--listen-client-urls", url, "--advertise-client-urls", url),
         *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
         *("--initial-cluster", f"default={peer}"),
@@ -165,7 +165,7 @@ def escapes_the_check(ops: Any) -> bool:
     )
 
 
-def answer(client: Etcd, service: str, method: str, request: Any) -> Any:
+def answer(client: EtcdClient, service: str, method: str, request: Any) -> Any:
     try:
         response = getattr(getattr(client, service), method)(request, timeout=DEADLINE_S)
     except grpc.RpcError as error:
@@ -203,12 +203,12 @@ def watched(stream: Any, watches: int) -> dict[int, list[Any]]:
     }
 
 
-def end_watches(client: Etcd) -> None:
+def end_watches(client: EtcdClient) -> None:
     client.put(LAST)
     client.kv.DeleteRange(pb.DeleteRangeRequest(key=LAST))
 
 
-def compare(ours: Etcd, theirs: Etcd, seed: int, count: int) -> Counter[Any]:
+def compare(ours: EtcdClient, theirs: EtcdClient, seed: int, count: int) -> Counter[Any]:
     both, requests, seen = (ours, theirs), Requests(seed), Counter[Any]()
     compacted = 1
     for _ in range(count // 100):
@@ -255,7 +255,9 @@ def compare(ours: Etcd, theirs: Etcd, seed: int, count: int) -> Counter[Any]:
     return seen
 
 
-def against_etcd(fresh: Site, connect: Any, path: Path, seed: int, count: int) -> Counter[Any]:
+def against_etcd(
+    fresh: GatewayCluster, connect: Any, path: Path, seed: int, count: int
+) -> Counter[Any]:
     with real_etcd(path) as port:
         ours = connect(fresh.gateway().port)
         theirs = connect(port, ("grpc.initial_reconnect_backoff_ms", 100))
@@ -263,7 +265,7 @@ def against_etcd(fresh: Site, connect: Any, path: Path, seed: int, count: int) -
         return compare(ours, theirs, seed, count)
 
 
-def test_answers_are_those_of_etcd(fresh: Site, connect: Any, tmp_path: Path) -> None:
+def test_answers_are_those_of_etcd(fresh: GatewayCluster, connect: Any, tmp_path: Path) -> None:
     seen = against_etcd(fresh, connect, tmp_path, seed=4, count=600)
     assert min(seen["Txn"], seen["Put"], seen["Range"], seen["events"]) > 50
     assert sum(kind.startswith("etcdserver:") for kind in seen) >= 8
@@ -272,6 +274,6 @@ def test_answers_are_those_of_etcd(fresh: Site, connect: Any, tmp_path: Path) ->
 @pytest.mark.long
 @pytest.mark.parametrize("offset", range(10))
 def test_answers_are_those_of_etcd_with_other_seeds(
-    fresh: Site, connect: Any, tmp_path: Path, offset: int
+    fresh: GatewayCluster, connect: Any, tmp_path: Path, offset: int
 ) -> None:
     against_etcd(fresh, connect, tmp_path, int(os.environ.get("FIRST_SEED", "2")) + offset, 2000)

@@ -16,7 +16,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
 from raycons.client.settings import ClientSettings
-from tests.etcd.gateway_cluster import Site, create, refused
+from tests.etcd.gateway_cluster import GatewayCluster, create, refused
 from tests.safety import local_cluster
 from tests.safety.local_cluster import DEADLINE_S, eventually
 
@@ -36,9 +36,9 @@ def page(port: int, path: str) -> tuple[int, str]:
 
 
 @contextlib.contextmanager
-def hanging(cluster: Site, ids: Iterable[int]) -> Iterator[None]:
+def hanging(cluster: GatewayCluster, ids: Iterable[int]) -> Iterator[None]:
     """These members keep their connections, but neither send nor receive."""
-    wirings = [cluster.town.members[id].wiring for id in ids]
+    wirings = [cluster.local_cluster.members[id].wiring for id in ids]
 
     async def lose(share: float) -> None:
         for wiring in wirings:
@@ -51,10 +51,10 @@ def hanging(cluster: Site, ids: Iterable[int]) -> Iterator[None]:
 
 @pytest.mark.parametrize("survivor", ["leader", "follower"])
 def test_without_a_quorum_a_put_that_needs_a_leader_is_refused_and_a_watch_begins(
-    fresh: Site, connect: Any, survivor: str
+    fresh: GatewayCluster, connect: Any, survivor: str
 ) -> None:
     etcd = connect(fresh.gateway().port)
-    before, leader = etcd.put(b"a"), fresh.town.leader()
+    before, leader = etcd.put(b"a"), fresh.local_cluster.leader()
     with hanging(fresh, {1, 2, 3} - {leader if survivor == "leader" else leader % 3 + 1}):
         stream = etcd.watches()
         created = stream.ask(create(b"a", range_end=b"z"))
@@ -69,7 +69,7 @@ def test_without_a_quorum_a_put_that_needs_a_leader_is_refused_and_a_watch_begin
 
 
 def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the_others(
-    fresh: Site, connect: Any, monkeypatch: pytest.MonkeyPatch
+    fresh: GatewayCluster, connect: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A request to a member that hangs is never repeated.
     patient = partial(ClientSettings, attempt_timeout_s=600.0, last_attempt_timeout_s=600.0)
@@ -78,9 +78,9 @@ def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the
     etcd, port, client = connect(gateway.port), gateway.port, gateway._store.client
     revision = etcd.put(b"a")
     fresh.run(eventually(lambda: len(client.reachable) == 3))
-    survivor = [id for id in client.reachable if id != fresh.town.leader()][-1]
+    survivor = [id for id in client.reachable if id != fresh.local_cluster.leader()][-1]
     with hanging(fresh, {1, 2, 3} - {survivor}):
-        fresh.run(eventually(lambda: not fresh.town.status(survivor)["leader"]))
+        fresh.run(eventually(lambda: not fresh.local_cluster.status(survivor)["leader"]))
         status = etcd.maintenance.Status(pb.StatusRequest(), timeout=DEADLINE_S)
         assert (status.errors, status.header.revision) == (["etcdserver: no leader"], revision)
         assert len(etcd.cluster.MemberList(pb.MemberListRequest(), timeout=DEADLINE_S).members) == 3
@@ -99,7 +99,7 @@ def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the
         assert etcd.channel.unary_unary(HEALTH + "Check")(b"") == SERVING
 
 
-def test_probes_need_no_user(shared: Site, connect: Any, tmp_path: Path) -> None:
+def test_probes_need_no_user(shared: GatewayCluster, connect: Any, tmp_path: Path) -> None:
     (tmp_path / "users").write_text("ada:1\n")
     port = shared.gateway(users=str(tmp_path / "users")).port
     for check in ("data_corruption", "serializable_read", "linearizable_read"):
@@ -117,7 +117,7 @@ def test_probes_need_no_user(shared: Site, connect: Any, tmp_path: Path) -> None
         assert watch.cancel()  # it was still open
 
 
-def test_a_new_leader_renews_the_leases(fresh: Site, connect: Any) -> None:
+def test_a_new_leader_renews_the_leases(fresh: GatewayCluster, connect: Any) -> None:
     etcd = connect(fresh.gateway().port)
     asked = pb.LeaseTimeToLiveRequest(ID=etcd.grant(ttl=600))
 
@@ -128,5 +128,5 @@ def test_a_new_leader_renews_the_leases(fresh: Site, connect: Any) -> None:
             time.sleep(0.05)
 
     wait_until(lambda left_s: left_s < 598)
-    fresh.run(fresh.town.stop(fresh.town.leader()))
+    fresh.run(fresh.local_cluster.stop(fresh.local_cluster.leader()))
     wait_until(lambda left_s: left_s >= 598)

@@ -17,7 +17,7 @@ from raycons.client.names import INTERNAL
 from raycons.client.requests.routing import Router
 from raycons.machines.kv.commands import Delete, Put
 from raycons.machines.kv.etcd.messages import HIDDEN
-from tests.etcd.gateway_cluster import Etcd, Site, create, refused, site
+from tests.etcd.gateway_cluster import EtcdClient, GatewayCluster, create, gateway_cluster, refused
 from tests.etcd.test_services import method
 from tests.safety.local_cluster import DEADLINE_S
 
@@ -27,15 +27,15 @@ SECRET = b"password=secret"
 BY_VALUE = 3
 
 
-def submit(cluster: Site, *operations: Any) -> int:
+def submit(cluster: GatewayCluster, *operations: Any) -> int:
     async def each() -> int:
-        client = cluster.town.client()
+        client = cluster.local_cluster.client()
         return [await client.submit(operation) for operation in operations][-1].revision
 
     return cluster.run(each())
 
 
-def holds(etcd: Etcd, result: str, value: bytes, **span: bytes) -> bool:
+def holds(etcd: EtcdClient, result: str, value: bytes, **span: bytes) -> bool:
     """Whether a comparison of values holds, in an inner transaction."""
     inner = {"compare": [{"target": BY_VALUE, "result": result, "value": value, **span}]}
     done = etcd.kv.Txn(pb.TxnRequest(success=[{"request_txn": inner}]))
@@ -46,7 +46,7 @@ def test_all_keys_of_raycons_are_hidden() -> None:
     assert HIDDEN == INTERNAL
 
 
-def test_reads_give_the_keys_without_their_values(shared: Site, etcd: Etcd) -> None:
+def test_reads_give_the_keys_without_their_values(shared: GatewayCluster, etcd: EtcdClient) -> None:
     old = submit(shared, Put(KEY, SECRET))
     submit(shared, Put(KEY, SECRET + b"2"))
     steps = [{"request_range": {"key": KEY}}, {"request_range": {**ALL, "revision": old}}]
@@ -66,7 +66,9 @@ def test_reads_give_the_keys_without_their_values(shared: Site, etcd: Etcd) -> N
     )
 
 
-def test_watches_give_the_changes_without_their_values(shared: Site, etcd: Etcd) -> None:
+def test_watches_give_the_changes_without_their_values(
+    shared: GatewayCluster, etcd: EtcdClient
+) -> None:
     current, late = etcd.watches(), etcd.watches()
     first = submit(shared, Put(KEY, SECRET)) + 1
     current.ask(create(KEY, prev_kv=True))
@@ -81,7 +83,9 @@ def test_watches_give_the_changes_without_their_values(shared: Site, etcd: Etcd)
         ] * 2
 
 
-def test_an_election_does_not_give_a_value_as_that_of_its_leader(shared: Site, etcd: Etcd) -> None:
+def test_an_election_does_not_give_a_value_as_that_of_its_leader(
+    shared: GatewayCluster, etcd: EtcdClient
+) -> None:
     submit(shared, Put(b"raycons/revive/a", SECRET))
     name = {"name": b"raycons/revive"}
     observed = method(etcd, "Observe")(name, timeout=DEADLINE_S)
@@ -90,7 +94,7 @@ def test_an_election_does_not_give_a_value_as_that_of_its_leader(shared: Site, e
     observed.cancel()
 
 
-def test_neither_json_nor_a_user_gets_a_value(shared: Site, tmp_path: Path) -> None:
+def test_neither_json_nor_a_user_gets_a_value(shared: GatewayCluster, tmp_path: Path) -> None:
     submit(shared, Put(KEY, SECRET))
     (tmp_path / "users").write_text("root:1\n")
     port = shared.gateway(users=str(tmp_path / "users")).port
@@ -105,7 +109,9 @@ def test_neither_json_nor_a_user_gets_a_value(shared: Site, tmp_path: Path) -> N
     assert [*found["kvs"][0]] == ["key", "create_revision", "mod_revision", "version"]
 
 
-def test_the_order_by_value_does_not_depend_on_hidden_values(shared: Site, etcd: Etcd) -> None:
+def test_the_order_by_value_does_not_depend_on_hidden_values(
+    shared: GatewayCluster, etcd: EtcdClient
+) -> None:
     submit(shared, Put(b"raycons/z", b"m"))
     etcd.put(b"raycons0", b"a")
     order = {"sort_target": "VALUE", "sort_order": "ASCEND"}
@@ -116,14 +122,14 @@ def test_the_order_by_value_does_not_depend_on_hidden_values(shared: Site, etcd:
 def test_a_hash_does_not_depend_on_hidden_values(tmp_path: Path, connect: Any) -> None:
     hashes = set()
     for password in ("a", "b"):
-        with site(tmp_path / password) as cluster:
+        with gateway_cluster(tmp_path / password) as cluster:
             etcd = connect(cluster.gateway().port)
             submit(cluster, Put(KEY, password.encode()))
             hashes.add(etcd.maintenance.HashKV(pb.HashKVRequest()).hash)
     assert len(hashes) == 1
 
 
-def test_comparisons_see_empty_values(shared: Site, etcd: Etcd) -> None:
+def test_comparisons_see_empty_values(shared: GatewayCluster, etcd: EtcdClient) -> None:
     submit(shared, Put(KEY, SECRET))
     for span in ({"key": KEY}, {"key": b"r", "range_end": b"raycons0"}):
         assert holds(etcd, "EQUAL", b"", **span)
@@ -132,7 +138,7 @@ def test_comparisons_see_empty_values(shared: Site, etcd: Etcd) -> None:
 
 
 def test_members_that_would_compare_the_real_values_are_not_asked(
-    etcd: Etcd, monkeypatch: pytest.MonkeyPatch
+    etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Router, "version", 4)
     for span in ({"key": KEY}, ALL, {"key": KEY, "range_end": b"z"}):

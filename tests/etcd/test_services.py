@@ -18,11 +18,11 @@ from raycons.etcd.settings import EtcdSettings, check_etcd_settings
 from raycons.etcd.users import read_users
 from raycons.kv.handle import AsyncKv
 from raycons.machines.kv.commands import Put, Txn
-from tests.etcd.gateway_cluster import Etcd, Site, create, refused
+from tests.etcd.gateway_cluster import EtcdClient, GatewayCluster, create, refused
 from tests.safety.local_cluster import DEADLINE_S
 
 
-def method(etcd: Etcd, name: str) -> Any:
+def method(etcd: EtcdClient, name: str) -> Any:
     """A method for which the stubs have no messages."""
     it = METHODS[name]
     kind = etcd.channel.unary_stream if it.responses_stream else etcd.channel.unary_unary
@@ -31,10 +31,10 @@ def method(etcd: Etcd, name: str) -> Any:
     )
 
 
-def fill(shared: Site, prefix: bytes, count: int) -> None:
+def fill(shared: GatewayCluster, prefix: bytes, count: int) -> None:
     async def put() -> None:
         puts = tuple(Put(b"%s%05d" % (prefix, number), bytes(100)) for number in range(count))
-        await shared.town.client().submit(Txn((), puts, ()))
+        await shared.local_cluster.client().submit(Txn((), puts, ()))
 
     shared.run(put())
 
@@ -42,11 +42,13 @@ def fill(shared: Site, prefix: bytes, count: int) -> None:
 # --- keys -----------------------------------------------------------------------------------------
 
 
-def test_kv_and_clients_of_etcd_share_keys_and_revisions(shared: Site, etcd: Etcd) -> None:
+def test_kv_and_clients_of_etcd_share_keys_and_revisions(
+    shared: GatewayCluster, etcd: EtcdClient
+) -> None:
     theirs = etcd.put(b"both", b"theirs")
 
     async def answer() -> int:
-        kv = AsyncKv(shared.town.client())
+        kv = AsyncKv(shared.local_cluster.client())
         entry = await kv.get_entry("both")
         assert (entry.value, entry.mod_revision) == (b"theirs", theirs)
         return await kv.put("both", b"ours")
@@ -56,7 +58,9 @@ def test_kv_and_clients_of_etcd_share_keys_and_revisions(shared: Site, etcd: Etc
     assert (pair.value, pair.create_revision, pair.mod_revision) == (b"ours", theirs, ours)
 
 
-def test_long_ranges_are_answered_whole_also_in_transactions(shared: Site, etcd: Etcd) -> None:
+def test_long_ranges_are_answered_whole_also_in_transactions(
+    shared: GatewayCluster, etcd: EtcdClient
+) -> None:
     fill(shared, b"long/", 3000)
     span = {"key": b"long/", "range_end": b"long0"}
     page = etcd.get(**span, limit=1500, sort_order="DESCEND")
@@ -70,7 +74,9 @@ def test_long_ranges_are_answered_whole_also_in_transactions(shared: Site, etcd:
     assert etcd.kv.DeleteRange(pb.DeleteRangeRequest(**span)).deleted == 3000
 
 
-def test_the_keys_of_raycons_itself_are_read_but_not_changed(fresh: Site, connect: Any) -> None:
+def test_the_keys_of_raycons_itself_are_read_but_not_changed(
+    fresh: GatewayCluster, connect: Any
+) -> None:
     etcd = connect(fresh.gateway().port)
     for prefix in (b"a", b"raycons/once/", b"z"):
         fill(fresh, prefix, 1)
@@ -83,7 +89,7 @@ def test_the_keys_of_raycons_itself_are_read_but_not_changed(fresh: Site, connec
     assert [each.key for each in etcd.get(b"\0", range_end=b"\0").kvs] == [b"raycons/once/00000"]
 
 
-def test_requests_above_the_limits_are_refused_with_the_texts_of_etcd(etcd: Etcd) -> None:
+def test_requests_above_the_limits_are_refused_with_the_texts_of_etcd(etcd: EtcdClient) -> None:
     with refused(StatusCode.INVALID_ARGUMENT, "etcdserver: request is too large"):
         etcd.put(b"large", bytes(1_100_000))
     with refused(StatusCode.INVALID_ARGUMENT, "etcdserver: too many operations in txn request"):
@@ -92,11 +98,13 @@ def test_requests_above_the_limits_are_refused_with_the_texts_of_etcd(etcd: Etcd
         etcd.channel.unary_unary(METHODS["Put"].path)(b"\xff\xff")
 
 
-def test_without_a_quorum_errors_say_whether_a_write_may_happen(fresh: Site, connect: Any) -> None:
+def test_without_a_quorum_errors_say_whether_a_write_may_happen(
+    fresh: GatewayCluster, connect: Any
+) -> None:
     etcd = connect(fresh.gateway(timeout_s=1.5).port)
     etcd.put(b"a", b"1")
-    for id in {1, 2, 3} - {fresh.town.leader()}:
-        fresh.run(fresh.town.stop(id))
+    for id in {1, 2, 3} - {fresh.local_cluster.leader()}:
+        fresh.run(fresh.local_cluster.stop(id))
     with refused(StatusCode.UNAVAILABLE, "etcdserver: request timed out"):
         etcd.put(b"a", b"2")
     waiting = etcd.kv.Put.future(pb.PutRequest(key=b"a"))
@@ -109,7 +117,7 @@ def test_without_a_quorum_errors_say_whether_a_write_may_happen(fresh: Site, con
 
 
 def test_a_lease_ends_with_its_keys_unless_it_is_kept_alive(
-    etcd: Etcd, monkeypatch: pytest.MonkeyPatch
+    etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(leases, "MIN_S", 1)
     kept, left = etcd.grant(ttl=1), etcd.grant(ttl=1)
@@ -123,7 +131,7 @@ def test_a_lease_ends_with_its_keys_unless_it_is_kept_alive(
 
 
 def test_a_former_holder_does_not_keep_the_next_lease_of_its_id_alive(
-    shared: Site, etcd: Etcd, connect: Any
+    shared: GatewayCluster, etcd: EtcdClient, connect: Any
 ) -> None:
     renewal = pb.LeaseKeepAliveRequest(ID=etcd.grant(id=57))
     former = etcd.stream(etcd.lease.LeaseKeepAlive)
@@ -137,7 +145,7 @@ def test_a_former_holder_does_not_keep_the_next_lease_of_its_id_alive(
     assert later.ask(renewal).TTL == 300
 
 
-def test_times_to_live_have_the_bounds_of_etcd(etcd: Etcd) -> None:
+def test_times_to_live_have_the_bounds_of_etcd(etcd: EtcdClient) -> None:
     assert etcd.lease.LeaseGrant(pb.LeaseGrantRequest(TTL=-1)).TTL == 2
     assert etcd.lease.LeaseGrant(pb.LeaseGrantRequest(TTL=9_000_000_000)).TTL == 9_000_000_000
     with refused(StatusCode.OUT_OF_RANGE, "etcdserver: too large lease TTL"):
@@ -147,7 +155,9 @@ def test_times_to_live_have_the_bounds_of_etcd(etcd: Etcd) -> None:
 # --- locks and elections --------------------------------------------------------------------------
 
 
-def test_a_lock_passes_in_order_over_waiters_that_left_or_lost_their_lease(etcd: Etcd) -> None:
+def test_a_lock_passes_in_order_over_waiters_that_left_or_lost_their_lease(
+    etcd: EtcdClient,
+) -> None:
     lock, keys = method(etcd, "Lock"), etcd.watches()
     keys.ask(create(b"lock/", range_end=b"lock0"))
     ids, calls = [etcd.grant() for _ in range(4)], []
@@ -165,7 +175,9 @@ def test_a_lock_passes_in_order_over_waiters_that_left_or_lost_their_lease(etcd:
         loses.result()
 
 
-def test_a_call_that_was_cancelled_does_not_take_the_lock_from_its_repetition(etcd: Etcd) -> None:
+def test_a_call_that_was_cancelled_does_not_take_the_lock_from_its_repetition(
+    etcd: EtcdClient,
+) -> None:
     lock = method(etcd, "Lock")
     for number in range(40):
         asked = {"name": b"again/%d" % number, "lease": etcd.grant()}
@@ -177,7 +189,9 @@ def test_a_call_that_was_cancelled_does_not_take_the_lock_from_its_repetition(et
         assert etcd.get(won.key).count == 1
 
 
-def test_a_waiter_that_leaves_in_an_outage_withdraws_after_it(fresh: Site, connect: Any) -> None:
+def test_a_waiter_that_leaves_in_an_outage_withdraws_after_it(
+    fresh: GatewayCluster, connect: Any
+) -> None:
     etcd = connect(fresh.gateway(timeout_s=0.5).port)
     lock, keys = method(etcd, "Lock"), etcd.watches()
     lock({"name": b"lock", "lease": etcd.grant()})
@@ -185,7 +199,7 @@ def test_a_waiter_that_leaves_in_an_outage_withdraws_after_it(fresh: Site, conne
     waiter = lock.future({"name": b"lock", "lease": etcd.grant()})
     (entered,) = keys.next().events
     for id in (1, 2, 3):
-        fresh.run(fresh.town.stop(id))
+        fresh.run(fresh.local_cluster.stop(id))
     waiter.cancel()
     keys.send(create(b"other"))  # which waits, too
     for _ in range(2):
@@ -196,7 +210,7 @@ def test_a_waiter_that_leaves_in_an_outage_withdraws_after_it(fresh: Site, conne
     assert [(each.type, each.kv.key) for each in events] == [(1, entered.kv.key)]
 
 
-def test_an_observer_sees_every_leader_and_value(etcd: Etcd) -> None:
+def test_an_observer_sees_every_leader_and_value(etcd: EtcdClient) -> None:
     campaign, name = method(etcd, "Campaign"), {"name": b"vote"}
     with refused(StatusCode.UNKNOWN, "election: no leader"):
         method(etcd, "Leader")(name)
@@ -216,12 +230,12 @@ def test_an_observer_sees_every_leader_and_value(etcd: Etcd) -> None:
 # --- maintenance ----------------------------------------------------------------------------------
 
 
-def test_the_leader_is_moved_and_reported(shared: Site, etcd: Etcd) -> None:
+def test_the_leader_is_moved_and_reported(shared: GatewayCluster, etcd: EtcdClient) -> None:
     members = etcd.cluster.MemberList(pb.MemberListRequest()).members
     assert [(each.ID, [*each.clientURLs]) for each in members] == [
         (id, [shared.gateways[0].url]) for id in (1, 2, 3)
     ]
-    target = shared.town.leader() % 3 + 1
+    target = shared.local_cluster.leader() % 3 + 1
     etcd.maintenance.MoveLeader(pb.MoveLeaderRequest(targetID=target))
     status = etcd.maintenance.Status(pb.StatusRequest())
     assert status.leader == status.header.member_id == target
@@ -229,7 +243,7 @@ def test_the_leader_is_moved_and_reported(shared: Site, etcd: Etcd) -> None:
         etcd.maintenance.MoveLeader(pb.MoveLeaderRequest(targetID=9))
 
 
-def test_a_hash_depends_on_the_keys_at_its_revision(etcd: Etcd) -> None:
+def test_a_hash_depends_on_the_keys_at_its_revision(etcd: EtcdClient) -> None:
     def hashed(revision: int) -> int:
         return etcd.maintenance.HashKV(pb.HashKVRequest(revision=revision)).hash
 
@@ -239,7 +253,7 @@ def test_a_hash_depends_on_the_keys_at_its_revision(etcd: Etcd) -> None:
     assert hashed(revision) == before != hashed(0)
 
 
-def test_what_is_not_supported_says_what_to_do_instead(etcd: Etcd) -> None:
+def test_what_is_not_supported_says_what_to_do_instead(etcd: EtcdClient) -> None:
     with refused(StatusCode.UNIMPLEMENTED, "use `raycons backup`"):
         next(etcd.maintenance.Snapshot(pb.SnapshotRequest()))
     with refused(StatusCode.UNIMPLEMENTED, "use `raycons members`"):
@@ -252,9 +266,9 @@ def test_what_is_not_supported_says_what_to_do_instead(etcd: Etcd) -> None:
 
 
 def test_a_token_opens_every_gateway_that_has_the_same_password(
-    shared: Site, connect: Any, tmp_path: Path
+    shared: GatewayCluster, connect: Any, tmp_path: Path
 ) -> None:
-    def with_password(password: str) -> Etcd:
+    def with_password(password: str) -> EtcdClient:
         (tmp_path / "users").write_text(f"ada:{password}\n")
         return connect(shared.gateway(users=str(tmp_path / "users")).port)
 
@@ -301,7 +315,7 @@ def test_settings_take_numbers_of_any_type() -> None:
         check_etcd_settings(EtcdSettings(max_txn_ops=2.5))
 
 
-def test_a_port_that_is_taken_is_named(shared: Site) -> None:
+def test_a_port_that_is_taken_is_named(shared: GatewayCluster) -> None:
     port = shared.gateways[0].port
     with pytest.raises(BadArgument, match=f"cannot listen on 127.0.0.1:{port}"):
         shared.gateway(port=port)

@@ -12,7 +12,7 @@ from aetcd.rpc import rpc_pb2 as pb
 
 from raycons.etcd import hub
 from raycons.machines.kv.commands import Put, Txn
-from tests.etcd.gateway_cluster import PROGRESS, Etcd, Site, Stream, create, refused
+from tests.etcd.gateway_cluster import PROGRESS, EtcdClient, GatewayCluster, Stream, create, refused
 from tests.safety.local_cluster import eventually
 
 SMALL_WINDOW = ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 65535)
@@ -31,7 +31,7 @@ def revisions(events: list[Any]) -> list[int]:
     return [each.kv.mod_revision for each in events]
 
 
-def test_a_watch_begins_after_the_revision_in_its_first_answer(etcd: Etcd) -> None:
+def test_a_watch_begins_after_the_revision_in_its_first_answer(etcd: EtcdClient) -> None:
     before = etcd.put(b"begin")
     stream = etcd.watches()
     assert stream.ask(create(b"begin")).header.revision == before
@@ -39,7 +39,7 @@ def test_a_watch_begins_after_the_revision_in_its_first_answer(etcd: Etcd) -> No
     assert revisions(stream.next().events) == [after]
 
 
-def test_a_watch_for_a_future_revision_waits_for_it(etcd: Etcd) -> None:
+def test_a_watch_for_a_future_revision_waits_for_it(etcd: EtcdClient) -> None:
     start = etcd.put(b"future") + 3
     stream = etcd.watches()
     stream.ask(create(b"future", start_revision=start))
@@ -47,7 +47,7 @@ def test_a_watch_for_a_future_revision_waits_for_it(etcd: Etcd) -> None:
     assert revisions(events_up_to(stream, written[-1])) == [start, start + 1]
 
 
-def test_ids_are_chosen_refused_and_cancelled_as_in_etcd(etcd: Etcd) -> None:
+def test_ids_are_chosen_refused_and_cancelled_as_in_etcd(etcd: EtcdClient) -> None:
     stream = etcd.watches()
     ids = [stream.ask(create(b"ids", watch_id=id)).watch_id for id in (0, 1, 0)]
     twice, empty = stream.ask(create(b"ids", watch_id=1)), stream.ask(create(b"b", range_end=b"a"))
@@ -62,7 +62,9 @@ def test_ids_are_chosen_refused_and_cancelled_as_in_etcd(etcd: Etcd) -> None:
     assert stream.ask(PROGRESS).watch_id == -1
 
 
-def test_the_answer_to_a_request_for_progress_follows_all_events_before_it(etcd: Etcd) -> None:
+def test_the_answer_to_a_request_for_progress_follows_all_events_before_it(
+    etcd: EtcdClient,
+) -> None:
     first = etcd.put(b"progress/a")
     for _ in range(5):
         last = etcd.put(b"progress/b")
@@ -76,7 +78,7 @@ def test_the_answer_to_a_request_for_progress_follows_all_events_before_it(etcd:
     assert (notice.watch_id, notice.header.revision, [*notice.events]) == (-1, elsewhere, [])
 
 
-def test_only_watches_that_asked_get_progress_notices(shared: Site, connect: Any) -> None:
+def test_only_watches_that_asked_get_progress_notices(shared: GatewayCluster, connect: Any) -> None:
     etcd = connect(shared.gateway(progress_s=0.1).port)
     stream = etcd.watches()
     stream.ask(create(b"quiet"))
@@ -88,7 +90,7 @@ def test_only_watches_that_asked_get_progress_notices(shared: Site, connect: Any
 
 
 @pytest.mark.parametrize("fragment", [False, True])
-def test_a_large_revision_comes_whole_or_in_fragments(etcd: Etcd, fragment: bool) -> None:
+def test_a_large_revision_comes_whole_or_in_fragments(etcd: EtcdClient, fragment: bool) -> None:
     for number in range(5):
         etcd.put(b"large/%d" % number, bytes(900_000))
     stream = etcd.watches()
@@ -102,7 +104,7 @@ def test_a_large_revision_comes_whole_or_in_fragments(etcd: Etcd, fragment: bool
 
 
 def test_a_client_that_does_not_read_holds_up_nobody_and_misses_nothing(
-    shared: Site, connect: Any, monkeypatch: pytest.MonkeyPatch
+    shared: GatewayCluster, connect: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(hub, "RECENT_BYTES", 10_000_000)  # so that it needs the history, too
     gateway = shared.gateway()
@@ -118,7 +120,9 @@ def test_a_client_that_does_not_read_holds_up_nobody_and_misses_nothing(
     assert revisions(events_up_to(slow, written[-1])) == written
 
 
-def test_a_watch_that_is_too_far_behind_ends_as_compacted(fresh: Site, connect: Any) -> None:
+def test_a_watch_that_is_too_far_behind_ends_as_compacted(
+    fresh: GatewayCluster, connect: Any
+) -> None:
     etcd = connect(fresh.gateway().port)
     etcd.put(b"a")
     deleted = etcd.kv.DeleteRange(pb.DeleteRangeRequest(key=b"a")).header.revision
@@ -131,7 +135,9 @@ def test_a_watch_that_is_too_far_behind_ends_as_compacted(fresh: Site, connect: 
     assert [each.type for each in stream.next().events] == [1]
 
 
-def test_a_quiet_watch_outlives_a_compaction_and_a_failover(fresh: Site, connect: Any) -> None:
+def test_a_quiet_watch_outlives_a_compaction_and_a_failover(
+    fresh: GatewayCluster, connect: Any
+) -> None:
     gateway = fresh.gateway()
     etcd = connect(gateway.port)
     stream = etcd.watches()
@@ -147,7 +153,7 @@ def test_a_quiet_watch_outlives_a_compaction_and_a_failover(fresh: Site, connect
 
 
 def test_watches_that_have_ended_leave_no_questions_at_the_leader(
-    fresh: Site, connect: Any
+    fresh: GatewayCluster, connect: Any
 ) -> None:
     etcd = connect(fresh.gateway().port)
     stream = etcd.watches()
@@ -156,12 +162,12 @@ def test_watches_that_have_ended_leave_no_questions_at_the_leader(
         etcd.put(b"b")
         stream.ask(PROGRESS)
         stream.ask(pb.WatchRequest(cancel_request={"watch_id": id}))
-    watches = fresh.town.members[fresh.town.leader()].shell.engine._watches
+    watches = fresh.local_cluster.members[fresh.local_cluster.leader()].shell.engine._watches
     fresh.run(eventually(lambda: not watches.in_use, seconds=5.0))
 
 
 def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transactions_once(
-    fresh: Site, connect: Any
+    fresh: GatewayCluster, connect: Any
 ) -> None:
     gateway = fresh.gateway()
     etcd, draw = connect(gateway.port), random.Random(1)
@@ -170,7 +176,7 @@ def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transaction
     stop = asyncio.Event()
 
     async def write() -> None:
-        client = fresh.town.client(timeout_s=30.0)
+        client = fresh.local_cluster.client(timeout_s=30.0)
         while not stop.is_set():
             chosen = sorted(draw.sample(keys, 3))
             done = await client.submit(Txn((), tuple(Put(key, b"") for key in chosen), ()))
@@ -214,7 +220,7 @@ def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transaction
 
 
 def test_a_watch_that_requires_a_leader_ends_without_one(
-    fresh: Site, connect: Any, monkeypatch: pytest.MonkeyPatch
+    fresh: GatewayCluster, connect: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("raycons.etcd.monitor.LEADERLESS_S", 0.3)
     etcd = connect(fresh.gateway().port)
@@ -222,13 +228,13 @@ def test_a_watch_that_requires_a_leader_ends_without_one(
     for stream in (strict, patient):
         stream.ask(create(b"a"))
     for id in (1, 2):
-        fresh.run(fresh.town.stop(id))
+        fresh.run(fresh.local_cluster.stop(id))
     with refused(grpc.StatusCode.UNAVAILABLE, "etcdserver: no leader"):
         strict.next()
-    fresh.run(fresh.town.reopen(1))
+    fresh.run(fresh.local_cluster.reopen(1))
 
     async def put() -> int:
-        return (await fresh.town.client(timeout_s=30.0).submit(Put(b"a", b""))).revision
+        return (await fresh.local_cluster.client(timeout_s=30.0).submit(Put(b"a", b""))).revision
 
     revision = fresh.run(put())
     assert revisions(patient.next().events) == [revision]

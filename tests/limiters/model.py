@@ -310,7 +310,7 @@ class Process:
         self._turn()
 
 
-def stormy(seed: int, *, refunds: bool = False) -> tuple[World, tuple[RateRule, ...]]:
+def run_with_faults(seed: int, *, refunds: bool = False) -> tuple[World, tuple[RateRule, ...]]:
     """Run a world with all faults; returns it, without faults now, and the rules that must hold.
 
     A wrong permit shows only in a full window, but a process has a stock only while the windows are

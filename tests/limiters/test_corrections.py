@@ -22,7 +22,7 @@ from raycons.machines.kv.rate_limits.messages import (
 from raycons.machines.kv.rate_limits.quota import MAX_RULES, RateLimit, SlidingWindow
 from raycons.simulation.mutants.patch import Patch
 
-from .model import Process, World, stormy
+from .model import Process, World, run_with_faults
 from .test_machine import SECOND_US, TEN, Group, draw
 
 
@@ -147,7 +147,7 @@ def test_a_refund_after_a_failover_finds_the_permits_of_its_own_call() -> None:
 
 
 def exceeds(seed: int) -> bool:
-    world, rules = stormy(seed, refunds=True)
+    world, rules = run_with_faults(seed, refunds=True)
     return any(world.most_in_a_window(rule) > rule.limit for rule in rules)
 
 

@@ -12,11 +12,11 @@ from raycons.machines.kv.rate_limits.quota import RateLimit, SlidingWindow
 from raycons.machines.kv.rate_limits.table import RateLimitTable
 from raycons.simulation.mutants.patch import Patch
 
-from .model import Process, stormy
+from .model import Process, run_with_faults
 
 
 def exceeds(seed: int) -> bool:
-    world, rules = stormy(seed)
+    world, rules = run_with_faults(seed)
     return any(world.most_in_a_window(rule) > rule.limit for rule in rules)
 
 
@@ -25,7 +25,7 @@ def exceeds(seed: int) -> bool:
 )
 def test_the_limit_holds_and_calls_are_served_again_after_the_faults(seeds: range) -> None:
     for seed in seeds:
-        world, rules = stormy(seed)
+        world, rules = run_with_faults(seed)
         limit, per_us = rules[0].limit, rules[0].per_us
         late = Process(world, limit, per_us / 1e6, rules[-1].limit)
         late.take(rules[-1].limit)

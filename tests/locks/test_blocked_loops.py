@@ -10,7 +10,7 @@ import pytest
 
 from raycons.locks.blocking import Lock
 from raycons.locks.handles import lock_claim_request
-from tests.client.test_interrupts import Town
+from tests.client.test_interrupts import LocalCluster
 
 
 def entered(lock: Lock) -> Callable[[], object]:
@@ -27,7 +27,7 @@ def acquired(lock: Lock) -> Callable[[], object]:
 def test_blocking_on_a_lock_that_another_coroutine_holds_gives_a_warning(
     take: Callable[[Lock], Callable[[], object]],
 ) -> None:
-    town = Town()
+    local_cluster = LocalCluster()
 
     async def wait(lock: Lock) -> None:
         with pytest.warns(RuntimeWarning, match=r"'lock 1'.*across an await.*raycons\.aio"):
@@ -35,37 +35,37 @@ def test_blocking_on_a_lock_that_another_coroutine_holds_gives_a_warning(
         assert not lock.acquire(blocking=False)  # this does not wait
 
     async def main() -> None:
-        lock = town.lock()
+        lock = local_cluster.lock()
         give_back = take(lock)
         await asyncio.create_task(wait(lock))
         give_back()
-        await asyncio.create_task(asyncio.to_thread(enter_and_leave, town))
-        enter_and_leave(town)
+        await asyncio.create_task(asyncio.to_thread(enter_and_leave, local_cluster))
+        enter_and_leave(local_cluster)
 
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         asyncio.run(main())
-        enter_and_leave(town)
-    town.client.close()
+        enter_and_leave(local_cluster)
+    local_cluster.client.close()
 
 
-def two_locks(town: Town) -> list[Lock]:
-    return [town.lock(), town.lock()]
+def two_locks(local_cluster: LocalCluster) -> list[Lock]:
+    return [local_cluster.lock(), local_cluster.lock()]
 
 
-def two_seats(town: Town) -> list[Lock]:
+def two_seats(local_cluster: LocalCluster) -> list[Lock]:
     return [
-        Lock(town.client, "a", lock_claim_request("semaphore", "a", 1, 2, None), None)
+        Lock(local_cluster.client, "a", lock_claim_request("semaphore", "a", 1, 2, None), None)
         for _ in range(2)
     ]
 
 
 @pytest.mark.parametrize("two", [two_locks, two_seats])
-def test_taking_a_free_lock_gives_no_warning(two: Callable[[Town], list[Lock]]) -> None:
-    town = Town()
+def test_taking_a_free_lock_gives_no_warning(two: Callable[[LocalCluster], list[Lock]]) -> None:
+    local_cluster = LocalCluster()
 
     async def main() -> None:
-        first, second = two(town)
+        first, second = two(local_cluster)
         with first:
             await asyncio.create_task(take(second))
 
@@ -76,9 +76,9 @@ def test_taking_a_free_lock_gives_no_warning(two: Callable[[Town], list[Lock]]) 
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         asyncio.run(main())
-    town.client.close()
+    local_cluster.client.close()
 
 
-def enter_and_leave(town: Town) -> None:
-    with town.lock():
+def enter_and_leave(local_cluster: LocalCluster) -> None:
+    with local_cluster.lock():
         pass

@@ -32,7 +32,7 @@ def on_a_loop(test: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], Non
     return run
 
 
-class Town(World):
+class LocalCluster(World):
     """Programs that want the lock "reindex", each with a client of its own."""
 
     def lock(self, on_lost: Callable[[str], object] | None = None) -> AsyncLock:
@@ -58,39 +58,39 @@ class Town(World):
 
 @on_a_loop
 async def test_a_lock_has_one_holder_at_a_time_and_rising_tokens() -> None:
-    town = Town()
-    first, second = town.lock(), town.lock()
-    assert await town.until(first.acquire())
+    local_cluster = LocalCluster()
+    first, second = local_cluster.lock(), local_cluster.lock()
+    assert await local_cluster.until(first.acquire())
     waiting = asyncio.ensure_future(second.acquire())
-    await town.pass_time(1.0)
+    await local_cluster.pass_time(1.0)
     assert not waiting.done()
     token = first.token
-    await town.until(first.release())
-    assert await town.until(waiting)
+    await local_cluster.until(first.release())
+    assert await local_cluster.until(waiting)
     assert second.token > token
 
 
 @on_a_loop
 async def test_a_failed_or_timed_out_acquire_leaves_no_claim() -> None:
-    town = Town()
-    first, second, third = town.lock(), town.lock(), town.lock()
-    await town.until(first.acquire())
-    assert not await town.until(second.acquire(blocking=False))
+    local_cluster = LocalCluster()
+    first, second, third = local_cluster.lock(), local_cluster.lock(), local_cluster.lock()
+    await local_cluster.until(first.acquire())
+    assert not await local_cluster.until(second.acquire(blocking=False))
     with pytest.raises(NotHeld, match="'reindex' is not held"):
         _ = second.token
     given_up = asyncio.ensure_future(second.acquire())
-    await town.pass_time(0.5)
+    await local_cluster.pass_time(0.5)
     given_up.cancel()
-    await town.until(first.release())
-    assert await town.until(third.acquire())
+    await local_cluster.until(first.release())
+    assert await local_cluster.until(third.acquire())
 
 
 @on_a_loop
 async def test_a_timeout_of_zero_acquires_without_waiting_as_in_threading() -> None:
-    town = Town()
-    first, second = town.lock(), town.lock()
-    assert await town.until(first.acquire(timeout=0))
-    assert not await town.until(second.acquire(timeout=0))
+    local_cluster = LocalCluster()
+    first, second = local_cluster.lock(), local_cluster.lock()
+    assert await local_cluster.until(first.acquire(timeout=0))
+    assert not await local_cluster.until(second.acquire(timeout=0))
     with pytest.raises(BadArgument, match="timeout is -2; give the seconds"):
         await second.acquire(timeout=-2)
 
@@ -101,9 +101,9 @@ def test_acquire_without_waiting_ends_though_the_cluster_is_away(
     monkeypatch.setattr(acquiring, "REPLY_TIMEOUT_S", 0.01)
 
     async def attempt() -> None:
-        town = Town()
-        lock = town.lock()
-        town.clients[1].cut_off = True
+        local_cluster = LocalCluster()
+        lock = local_cluster.lock()
+        local_cluster.clients[1].cut_off = True
         with pytest.raises(Unavailable, match="whether 'reindex' is free"):
             await asyncio.wait_for(lock.acquire(blocking=False), 5.0)
 
@@ -112,48 +112,52 @@ def test_acquire_without_waiting_ends_though_the_cluster_is_away(
 
 @on_a_loop
 async def test_a_release_goes_on_after_its_timeout() -> None:
-    town = Town()
-    first, second = town.lock(), town.lock()
-    await town.until(first.acquire())
+    local_cluster = LocalCluster()
+    first, second = local_cluster.lock(), local_cluster.lock()
+    await local_cluster.until(first.acquire())
     with pytest.raises(OutcomeUnknown, match=r"within 0.01 s that 'reindex' is released"):
-        await first.release(timeout=0.01)  # the town's own time stands still
-    assert await town.until(second.acquire(), seconds=3.0)  # long before the lease has expired
+        await first.release(timeout=0.01)  # the local cluster's own time stands still
+    assert await local_cluster.until(
+        second.acquire(), seconds=3.0
+    )  # long before the lease has expired
 
 
 @on_a_loop
 async def test_a_lease_that_is_granted_as_its_caller_gives_up_ends() -> None:
-    town = Town()
-    client = Client(town, 1)
+    local_cluster = LocalCluster()
+    client = Client(local_cluster, 1)
     beginning = asyncio.ensure_future(AsyncLease(client.leases, 10.0, None).begin())
     await asyncio.sleep(0)
     while not client.leases._leases:
-        town.run(0.01)
+        local_cluster.run(0.01)
     beginning.cancel()
     await asyncio.wait([beginning])
-    town.run(1.0)
-    assert not town.group.machine._leases._leases
+    local_cluster.run(1.0)
+    assert not local_cluster.group.machine._leases._leases
 
 
 @on_a_loop
 async def test_granting_and_ending_a_lease_respect_their_timeouts() -> None:
-    town = Town()
-    client = Client(town, 1)
+    local_cluster = LocalCluster()
+    client = Client(local_cluster, 1)
     client.cut_off = True
     lease = AsyncLease(client.leases, 10.0, None)
     with pytest.raises(Unavailable, match=r"no lease was granted within 0.01 s"):
         await lease.begin(timeout=0.01)
     client.cut_off = False
-    await town.until(lease.begin(timeout=5.0))
+    await local_cluster.until(lease.begin(timeout=5.0))
     client.cut_off = True
     with pytest.raises(OutcomeUnknown, match="that the lease has ended"):
         await lease.end(timeout=0.01)
 
 
-async def finish_late(town: Town, other: Callable[[], Awaitable[object]] | None = None) -> None:
+async def finish_late(
+    local_cluster: LocalCluster, other: Callable[[], Awaitable[object]] | None = None
+) -> None:
     """Hold the lock, lose it with the network, and leave when the network is back."""
     reasons: list[str] = []
-    lock = town.lock(reasons.append)
-    client = town.clients[1]
+    lock = local_cluster.lock(reasons.append)
+    client = local_cluster.clients[1]
 
     async def work() -> None:
         async with lock:
@@ -164,55 +168,57 @@ async def finish_late(town: Town, other: Callable[[], Awaitable[object]] | None 
                 await other()
             client.cut_off = False
 
-    await town.until(work(), seconds=60.0)
+    await local_cluster.until(work(), seconds=60.0)
 
 
 @on_a_loop
 async def test_late_work_counts_if_nobody_had_the_lock_since() -> None:
-    town = Town()
-    await finish_late(town)
-    assert await town.until(town.lock().acquire(blocking=False))
+    local_cluster = LocalCluster()
+    await finish_late(local_cluster)
+    assert await local_cluster.until(local_cluster.lock().acquire(blocking=False))
 
 
 @on_a_loop
 async def test_late_work_does_not_count_if_somebody_had_the_lock_since() -> None:
-    town = Town()
+    local_cluster = LocalCluster()
 
     async def borrow() -> None:
-        async with town.lock():
+        async with local_cluster.lock():
             pass
 
     with pytest.raises(LockLost, match="'reindex' was lost: the cluster could not be reached"):
-        await finish_late(town, borrow)
+        await finish_late(local_cluster, borrow)
 
 
-async def a_lost_lock(town: Town) -> AsyncLock:
-    lock = town.lock()
-    await town.until(lock.acquire())
-    town.clients[1].cut_off = True
-    await town.until(lock.lost.wait(), seconds=30.0)
+async def a_lost_lock(local_cluster: LocalCluster) -> AsyncLock:
+    lock = local_cluster.lock()
+    await local_cluster.until(lock.acquire())
+    local_cluster.clients[1].cut_off = True
+    await local_cluster.until(lock.lost.wait(), seconds=30.0)
     return lock
 
 
 @on_a_loop
 async def test_the_release_of_a_lost_lock_respects_its_timeout_and_goes_on() -> None:
-    town = Town()
-    lock = await a_lost_lock(town)
+    local_cluster = LocalCluster()
+    lock = await a_lost_lock(local_cluster)
     with pytest.raises(OutcomeUnknown, match=r"within 0.01 s that 'reindex' is released"):
         await lock.release(timeout=0.01)
-    town.clients[1].cut_off = False
-    await town.until(lock.release(), seconds=30.0)
-    assert await town.until(town.lock().acquire(blocking=False))
+    local_cluster.clients[1].cut_off = False
+    await local_cluster.until(lock.release(), seconds=30.0)
+    assert await local_cluster.until(local_cluster.lock().acquire(blocking=False))
 
 
 @on_a_loop
 async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated() -> None:
-    town, put = Town(), Put(b"index", b"1")
-    lock = await a_lost_lock(town)
+    local_cluster, put = LocalCluster(), Put(b"index", b"1")
+    lock = await a_lost_lock(local_cluster)
     with pytest.raises(Unavailable, match=r"within 0.01 s .* nothing was written"):
         await fenced_with_resume(put, lock, "", 0.01)
-    town.clients[1].cut_off = False
-    guarded, left_s = await town.until(fenced_with_resume(put, lock, "", 60.0), seconds=30.0)
+    local_cluster.clients[1].cut_off = False
+    guarded, left_s = await local_cluster.until(
+        fenced_with_resume(put, lock, "", 60.0), seconds=30.0
+    )
     assert guarded.claims == (lock.claim.id,)
     assert left_s is not None
     assert left_s < 60.0
@@ -221,40 +227,42 @@ async def test_a_write_with_a_lost_lock_respects_its_timeout_and_can_be_repeated
 def test_leaving_a_lost_lock_raises_while_the_cluster_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(acquiring, "REPLY_TIMEOUT_S", 0.0)  # it counts real time, the town does not
+    monkeypatch.setattr(
+        acquiring, "REPLY_TIMEOUT_S", 0.0
+    )  # it counts real time, the local cluster does not
 
-    async def work(town: Town) -> None:
-        async with town.lock() as lock:
-            town.clients[1].cut_off = True
+    async def work(local_cluster: LocalCluster) -> None:
+        async with local_cluster.lock() as lock:
+            local_cluster.clients[1].cut_off = True
             await lock.lost.wait()
 
     async def attempt() -> None:
-        town = Town()
+        local_cluster = LocalCluster()
         with pytest.raises(LockLost, match="'reindex' was lost"):
-            await town.until(work(town), seconds=30.0)
+            await local_cluster.until(work(local_cluster), seconds=30.0)
 
     asyncio.run(attempt())
 
 
 @on_a_loop
 async def test_a_lost_lock_does_not_hide_an_exception_of_its_block() -> None:
-    town = Town()
-    lock = town.lock()
+    local_cluster = LocalCluster()
+    lock = local_cluster.lock()
 
     async def work() -> None:
         async with lock:
-            town.clients[1].cut_off = True
+            local_cluster.clients[1].cut_off = True
             await lock.lost.wait()
             raise KeyError("mine")
 
     with pytest.raises(KeyError, match="mine"):
-        await town.until(work(), seconds=30.0)
+        await local_cluster.until(work(), seconds=30.0)
 
 
 @on_a_loop
 async def test_an_exception_is_not_hidden_by_a_lease_whose_end_nobody_confirms() -> None:
-    town = Town()
-    client = Client(town, 1)
+    local_cluster = LocalCluster()
+    client = Client(local_cluster, 1)
 
     async def work() -> None:
         async with AsyncLease(client.leases, 5.0, None):
@@ -262,14 +270,14 @@ async def test_an_exception_is_not_hidden_by_a_lease_whose_end_nobody_confirms()
             raise KeyError("mine")
 
     with pytest.raises(KeyError, match="mine"):
-        await town.until(work(), seconds=30.0)
+        await local_cluster.until(work(), seconds=30.0)
 
 
 @on_a_loop
 async def test_a_late_exit_leaves_the_lock_to_the_next_holder_through_the_same_object() -> None:
-    town = Town()
+    local_cluster = LocalCluster()
     limited = ClaimRequest(b"lock/reindex", at_most_s=1.0)
-    lock = AsyncLock(Client(town, 1).presence, "reindex", limited)
+    lock = AsyncLock(Client(local_cluster, 1).presence, "reindex", limited)
     wakes = asyncio.Event()
 
     async def sleep_too_long() -> None:
@@ -277,56 +285,56 @@ async def test_a_late_exit_leaves_the_lock_to_the_next_holder_through_the_same_o
             await wakes.wait()
 
     stuck = asyncio.ensure_future(sleep_too_long())
-    await town.until(lock.acquire())  # after the time limit of the first
+    await local_cluster.until(lock.acquire())  # after the time limit of the first
     token = lock.token
     wakes.set()
     with pytest.raises(LockLost, match="held for more than 1 s"):
-        await town.until(stuck)
+        await local_cluster.until(stuck)
     assert lock.token == token
-    await town.until(lock.release())
+    await local_cluster.until(lock.release())
 
 
 @on_a_loop
 async def test_a_block_may_release_the_lock_and_acquire_it_again() -> None:
-    town = Town()
-    lock = town.lock()
+    local_cluster = LocalCluster()
+    lock = local_cluster.lock()
 
     async def work() -> None:
         async with lock:
             await lock.release()
             await lock.acquire()
 
-    await town.until(work())
+    await local_cluster.until(work())
     with pytest.raises(NotHeld):
         _ = lock.token
 
 
 @on_a_loop
 async def test_other_callbacks_learn_of_a_loss_though_one_raises() -> None:
-    town = Town()
+    local_cluster = LocalCluster()
     told: list[Any] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: told.append(context))
 
     def fail(reason: str) -> None:
         raise KeyError(reason)
 
-    lock = town.lock(fail)
-    client = town.clients[1]
+    lock = local_cluster.lock(fail)
+    client = local_cluster.clients[1]
     other = AsyncLock(client.presence, "other", ClaimRequest(b"lock/other"))
     lease = AsyncLease(client.leases, 5.0, fail)
-    await town.until(lease.begin())
-    await town.until(lock.acquire())
-    await town.until(other.acquire())
+    await local_cluster.until(lease.begin())
+    await local_cluster.until(lock.acquire())
+    await local_cluster.until(other.acquire())
     client.cut_off = True
-    await town.until(lease.lost.wait(), seconds=30.0)
-    await town.until(lock.lost.wait(), seconds=30.0)
-    await town.until(other.lost.wait())
+    await local_cluster.until(lease.lost.wait(), seconds=30.0)
+    await local_cluster.until(lock.lost.wait(), seconds=30.0)
+    await local_cluster.until(other.lost.wait())
     assert [type(each["exception"]) for each in told] == [KeyError, KeyError]
 
 
 @on_a_loop
 async def test_a_callback_can_be_a_coroutine_function() -> None:
-    town = Town()
+    local_cluster = LocalCluster()
     told: list[Any] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: told.append(context))
 
@@ -334,14 +342,14 @@ async def test_a_callback_can_be_a_coroutine_function() -> None:
         await asyncio.sleep(0)
         raise KeyError(reason)
 
-    lock = town.lock(fail)
-    lease = AsyncLease(town.clients[1].leases, 5.0, fail)
-    await town.until(lease.begin())
-    await town.until(lock.acquire())
-    town.clients[1].cut_off = True
-    await town.until(lock.lost.wait(), seconds=30.0)
-    await town.until(lease.lost.wait(), seconds=30.0)
-    await town.pass_time(0.1)
+    lock = local_cluster.lock(fail)
+    lease = AsyncLease(local_cluster.clients[1].leases, 5.0, fail)
+    await local_cluster.until(lease.begin())
+    await local_cluster.until(lock.acquire())
+    local_cluster.clients[1].cut_off = True
+    await local_cluster.until(lock.lost.wait(), seconds=30.0)
+    await local_cluster.until(lease.lost.wait(), seconds=30.0)
+    await local_cluster.pass_time(0.1)
     assert [type(each["exception"]) for each in told] == [KeyError, KeyError]
 
 
@@ -362,23 +370,23 @@ def test_a_callback_of_a_blocking_lock_can_be_a_coroutine_function() -> None:
 
 @on_a_loop
 async def test_a_question_about_a_lock_is_repeated_until_its_timeout() -> None:
-    town = Town()
-    lock = town.lock()
-    await town.until(lock.acquire())
+    local_cluster = LocalCluster()
+    lock = local_cluster.lock()
+    await local_cluster.until(lock.acquire())
     ask, answers = lock._presence.ask, [Unavailable("no leader")]
     lock._presence.ask = lambda question, then: (  # type: ignore[method-assign]
         then(answers.pop()) if answers else ask(question, then)
     )
     locked = asyncio.ensure_future(lock.locked(timeout=60))
     while not locked.done():
-        await town.pass_time(0.001)
+        await local_cluster.pass_time(0.001)
     assert locked.result()
 
 
 @on_a_loop
 async def test_a_release_of_what_is_not_held_says_so() -> None:
     with pytest.raises(NotHeld, match="acquire it first"):
-        await Town().lock().release()
+        await LocalCluster().lock().release()
 
 
 def test_a_name_that_is_no_text_is_refused() -> None:

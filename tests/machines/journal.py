@@ -23,7 +23,7 @@ SECOND = 1_000_000
 ANSWERS: msgspec.msgpack.Decoder[SessionAnswer] = msgspec.msgpack.Decoder(SessionAnswer)
 
 
-class Journal:
+class RecordingMachine:
     """A machine that writes down what it carried out; its answers tell the position."""
 
     def __init__(self, state: State) -> None:
@@ -103,7 +103,7 @@ class Group:
         self.restart()
 
     def restart(self) -> None:
-        self.journal = Journal(self.state)
+        self.journal = RecordingMachine(self.state)
         self.table = SessionTable(self.journal, self.state, self.settings)
         self.table.load()
 

@@ -20,7 +20,7 @@ GROUP = 1
 CLIENT = 7
 
 
-class Recorder(MemoryStore):
+class RecordingStore(MemoryStore):
     """A store that remembers its batches, so that a test can crash after any of them."""
 
     def __init__(self) -> None:
@@ -31,15 +31,15 @@ class Recorder(MemoryStore):
         self.batches.append(batch)
         super().write(batch)
 
-    def after_crash(self, batches: int) -> Recorder:
+    def after_crash(self, batches: int) -> RecordingStore:
         """What a crash leaves that only the first `batches` batches survived."""
-        survivor = Recorder()
+        survivor = RecordingStore()
         for batch in self.batches[:batches]:
             survivor.write(batch)
         return survivor
 
 
-class Journal:
+class RecordingMachine:
     """A machine that keeps every command under its index, and counts them."""
 
     def __init__(self, state: State) -> None:
@@ -109,7 +109,7 @@ class Journal:
 class Node:
     """One engine's side of the world: the `EnginePorts`."""
 
-    def __init__(self, world: World, id: int, store: Recorder) -> None:
+    def __init__(self, world: World, id: int, store: RecordingStore) -> None:
         self.world = world
         self.id = id
         self.alive = True
@@ -119,7 +119,7 @@ class Node:
         self.disk_stalled = False
         self.stalled: list[tuple[int, int]] = []
         self.events: list[tuple[str, dict[str, Any]]] = []
-        self.machine: Journal | None = None
+        self.machine: RecordingMachine | None = None
         self.engine = Engine(
             group=GROUP,
             store=store,
@@ -132,8 +132,8 @@ class Node:
             version=world.handled.get(id, VERSION),
         )
 
-    def _make_machine(self, state: State) -> Journal:
-        self.machine = Journal(state)
+    def _make_machine(self, state: State) -> RecordingMachine:
+        self.machine = RecordingMachine(state)
         return self.machine
 
     def send(self, to: int, message: Any) -> None:
@@ -205,17 +205,17 @@ class World:
         peers = tuple(Peer(id, 100 + id, Role.VOTER) for id in range(1, size + 1))
         self.configuration = Configuration(peers, size + 1, version=VERSION)
         for id in range(1, size + 1) if founded else ():
-            store = Recorder()
+            store = RecordingStore()
             bootstrap(store, GROUP, id, 100 + id, self.configuration)
             self.open(id, store)
 
-    def open(self, id: int, store: Recorder) -> Node:
+    def open(self, id: int, store: RecordingStore) -> Node:
         node = Node(self, id, store)
         node.batches_synced = len(store.batches)
         self.nodes[id] = node
         return node
 
-    def crash(self, id: int) -> Recorder:
+    def crash(self, id: int) -> RecordingStore:
         """Kill a node; gives what its disk holds for certain."""
         node = self.nodes.pop(id)
         node.alive = False

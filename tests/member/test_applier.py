@@ -25,7 +25,7 @@ from raycons.member.storage.layout import bootstrap
 from raycons.member.storage.slot_ledger import MultiPaxosStorage
 from raycons.store.memory import MemoryStore
 
-from .harness import CLIENT, GROUP, Journal
+from .harness import CLIENT, GROUP, RecordingMachine
 
 FIRST = Configuration(
     tuple(Peer(id, 9, Role.LEARNER, duty=Duty.REPLICA) for id in (1, 2)), 3, window=4
@@ -43,7 +43,7 @@ class World:
         bootstrap(store, GROUP, 1, 9, FIRST, "multipaxos")
         self.ledger = MultiPaxosStorage(store, GROUP, MemberSettings())
         self.requests = PendingRequests(self)
-        self.machine = Journal(self.ledger.state)
+        self.machine = RecordingMachine(self.ledger.state)
         self.applier = Applier(
             self.ledger,
             self.machine,

@@ -13,7 +13,7 @@ from raycons.member.serving.streams import COPY_IDLE_S
 from raycons.member.storage.layout import LogBase
 from raycons.member.storage.state_view import SnapshotInstaller
 
-from .harness import CLIENT, GROUP, Recorder, World
+from .harness import CLIENT, GROUP, RecordingStore, World
 
 decode_copied = msgspec.msgpack.Decoder(BackupChunk).decode
 
@@ -114,7 +114,7 @@ def test_a_group_begins_with_the_copied_state(protocol: str) -> None:
     configuration = msgspec.structs.replace(new.configuration, window=WINDOW)
     base = LogBase(pieces[0].index, pieces[0].term, pieces[0].time_us)
     for id in (1, 2, 3):
-        store = Recorder()
+        store = RecordingStore()
         staging = SnapshotInstaller(store, GROUP, 1)
         for piece in pieces:
             staging.add(piece.records)

@@ -13,7 +13,7 @@ from raycons.consensus.raft.progress import Mode
 from raycons.member.storage.state_view import STAGED_PER_BATCH
 from raycons.store.contract import Space
 
-from .harness import Recorder, World
+from .harness import RecordingStore, World
 
 
 def led(**member: Any) -> tuple[World, int, int]:
@@ -35,7 +35,7 @@ def has_all(world: World, id: int) -> bool:
     return bool(world.nodes[id].engine.replica.commit == log.last_index)
 
 
-def behind_the_log(world: World, leader: int, follower: int) -> Recorder:
+def behind_the_log(world: World, leader: int, follower: int) -> RecordingStore:
     """Crash the follower, and write until the leader's log no longer reaches back to it."""
     store = world.crash(follower)
     write(world, 400)

@@ -34,7 +34,7 @@ from raycons.member.storage.layout import GroupKeys, restore
 from raycons.member.storage.state import CHUNK_BYTES
 from raycons.store.contract import Batch, Space
 
-from .harness import CLIENT, GROUP, Recorder, World
+from .harness import CLIENT, GROUP, RecordingStore, World
 
 
 def elected(size: int = 3, **member: object) -> tuple[World, int]:
@@ -52,7 +52,7 @@ def add_replica(world: World, replaces: int = 0) -> int:
     id = next(
         m.value for _, m in world.responses if isinstance(m, MembershipChanged) and m.request == 901
     )
-    store = Recorder()
+    store = RecordingStore()
     bootstrap(store, GROUP, id, 100 + id, Configuration((), 0))
     world.open(id, store)
     based_on = world.nodes[leader].engine.replica.configuration_index

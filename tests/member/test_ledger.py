@@ -9,13 +9,13 @@ from raycons.machines.contract import Table
 from raycons.member.storage.layout import bootstrap, restore
 from raycons.member.storage.raft_ledger import RaftStorage
 
-from .harness import GROUP, Recorder
+from .harness import GROUP, RecordingStore
 
 ALL = 10**9  # no follower needs anything
 
 
 def ledger(limit_bytes: int, id: int = 1) -> RaftStorage:
-    store = Recorder()
+    store = RecordingStore()
     bootstrap(store, GROUP, id, 100 + id, Configuration((Peer(id, 100 + id, Role.VOTER),), id + 1))
     return RaftStorage(store, GROUP, MemberSettings(log_limit_bytes=limit_bytes))
 

@@ -12,7 +12,7 @@ from raycons.machines.contract import VERSION
 from raycons.machines.kv.etcd.messages import EtcdLeaseGrant
 from raycons.machines.kv.machine import KeyValueMachine
 from raycons.member.engine import bootstrap
-from tests.member.harness import GROUP, Node, Recorder, World
+from tests.member.harness import GROUP, Node, RecordingStore, World
 
 NAME, TTL_S = 5, 60
 KINDS = {
@@ -35,7 +35,7 @@ def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Wo
     configuration = Configuration(peers, len(peers) + 1, version=VERSION, window=window)
     world = World(founded=False)
     for peer in peers:
-        store = Recorder()
+        store = RecordingStore()
         bootstrap(store, GROUP, peer.id, peer.nonce, configuration, protocol, peer.duty)
         world.open(peer.id, store)
     world.run(5)

@@ -12,8 +12,8 @@ from raycons.bench.suite.records import (
     Case,
     Environment,
     Family,
-    Records,
     Result,
+    ResultStore,
     Round,
     Samples,
     Suite,
@@ -28,13 +28,13 @@ CURVES = {"raycons, Raft": 1.0, "raycons, MultiPaxos": 0.9}
 PEERS = {"etcd": 0.09, "a plain Ray actor": 0.05, "physical bound": 2.1}
 
 
-class Maker:
+class SuiteBuilder:
     """Fills a directory; `pace` is how fast the machine is."""
 
     def __init__(
         self, path: Path, pace: float = 1.0, rounds: int = 3, seconds: float = 1.5
     ) -> None:
-        self.records = Records(path)
+        self.records = ResultStore(path)
         self.random = Random(pace)
         self.pace = pace
         self.rounds = rounds
@@ -67,11 +67,11 @@ class Maker:
         )  # fmt: skip
         rounds: tuple[Round, ...] = ()
         self.begin()
-        self.records.keep(Result(case=case, problem=problem))
+        self.records.save(Result(case=case, problem=problem))
         for number in range(0 if problem else self.rounds):
             noisy = {key: value * self.random.uniform(0.98, 1.02) for key, value in figures.items()}
             rounds = (*rounds, Round(at_s=float(number), figures=noisy))
-            self.records.keep(Result(case=case, settings=self.settings, rounds=rounds), samples)
+            self.records.save(Result(case=case, settings=self.settings, rounds=rounds), samples)
 
     def load(
         self, family: Family, subject: str, share: float, clients: int, **more: str | int
@@ -91,9 +91,9 @@ class Maker:
         self.case(family, subject, {**usual, "clients": clients, **more}, figures)
 
 
-def fill(path: Path, pace: float = 1.0, rounds: int = 3) -> Maker:
+def fill(path: Path, pace: float = 1.0, rounds: int = 3) -> SuiteBuilder:
     """A directory with something of every family."""
-    maker = Maker(path, pace, rounds)
+    maker = SuiteBuilder(path, pace, rounds)
     chance = np.random.default_rng(1)
     for subject, share in CURVES.items():
         for clients in (1, 4, 16, 64, 256, 1024):

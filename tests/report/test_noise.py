@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from raycons.report.noise import Judgement, judge
+from raycons.report.noise import Significance, compare_rounds
 
 STEADY = [100.0, 101.0, 102.0]
 
@@ -13,29 +13,33 @@ STEADY = [100.0, 101.0, 102.0]
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
     [
-        (STEADY, [120.0, 121.0, 123.0], Judgement.BETTER),
-        (STEADY, [80.0, 81.0, 83.0], Judgement.WORSE),
-        (STEADY, [103.0, 104.0, 105.0], Judgement.SAME),  # apart, but by less than 5 %
-        (STEADY, [101.5, 121.0, 123.0], Judgement.SAME),  # a round lies among the others
-        ([80.0, 100.0, 102.0], [103.0, 110.0, 111.0], Judgement.SAME),  # scattered wider than apart
-        (STEADY, [200.0, 201.0], Judgement.UNKNOWN),
-        ([0.0, 0.0, 0.0], [1.0, 1.0, 1.0], Judgement.BETTER),
+        (STEADY, [120.0, 121.0, 123.0], Significance.BETTER),
+        (STEADY, [80.0, 81.0, 83.0], Significance.WORSE),
+        (STEADY, [103.0, 104.0, 105.0], Significance.SAME),  # apart, but by less than 5 %
+        (STEADY, [101.5, 121.0, 123.0], Significance.SAME),  # a round lies among the others
+        (
+            [80.0, 100.0, 102.0],
+            [103.0, 110.0, 111.0],
+            Significance.SAME,
+        ),  # scattered wider than apart
+        (STEADY, [200.0, 201.0], Significance.UNKNOWN),
+        ([0.0, 0.0, 0.0], [1.0, 1.0, 1.0], Significance.BETTER),
     ],
 )
 def test_a_change_counts_beyond_the_noise(
-    before: list[float], after: list[float], expected: Judgement
+    before: list[float], after: list[float], expected: Significance
 ) -> None:
-    assert judge(before, after, more_is_better=True) is expected
-    mirrored = {Judgement.BETTER: Judgement.WORSE, Judgement.WORSE: Judgement.BETTER}
-    assert judge(before, after, more_is_better=False) is mirrored.get(expected, expected)
+    assert compare_rounds(before, after, more_is_better=True) is expected
+    mirrored = {Significance.BETTER: Significance.WORSE, Significance.WORSE: Significance.BETTER}
+    assert compare_rounds(before, after, more_is_better=False) is mirrored.get(expected, expected)
 
 
 def test_of_mere_noise_it_seldom_says_more_than_that() -> None:
     chance = np.random.default_rng(1)
     alarms = {
         rounds: sum(
-            judge(*chance.normal(100, 10, (2, rounds)).tolist(), more_is_better=True)
-            is not Judgement.SAME
+            compare_rounds(*chance.normal(100, 10, (2, rounds)).tolist(), more_is_better=True)
+            is not Significance.SAME
             for _ in range(4000)
         )
         / 4000

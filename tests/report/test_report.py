@@ -26,8 +26,8 @@ from raycons.report.loading import read
 from raycons.report.peers import ratios
 from raycons.report.plot import Line, Point, plot
 from raycons.report.sections import sections
-from raycons.report.text import method
-from tests.report.suites import Maker, fill
+from raycons.report.text import methodology
+from tests.report.suites import SuiteBuilder, fill
 
 SECTIONS = (
     "throughput", "rate", "mix", "election", "simulated-election", "failover", "growth", "watch",
@@ -97,7 +97,7 @@ def test_every_picture_has_a_description(full: Path) -> None:
 
 
 def test_the_report_of_an_interrupted_run_says_how_to_resume_it(tmp_path: Path) -> None:
-    maker = Maker(tmp_path / "run")
+    maker = SuiteBuilder(tmp_path / "run")
     for clients in (1, 64):
         maker.load("throughput", "raycons, Raft", 1.0, clients)
     assert "All 2 planned cases were measured." in written(tmp_path / "run")[1]
@@ -113,7 +113,7 @@ def test_the_report_of_an_interrupted_run_says_how_to_resume_it(tmp_path: Path) 
 
 
 def test_a_family_that_was_not_measured_is_left_out(tmp_path: Path) -> None:
-    Maker(tmp_path / "run").load("throughput", "raycons, Raft", 1.0, 64)
+    SuiteBuilder(tmp_path / "run").load("throughput", "raycons, Raft", 1.0, 64)
     names = Outline(written(tmp_path / "run")[0]).values("id")
     assert "throughput" in names
     assert not set(SECTIONS[1:]) & set(names)
@@ -126,7 +126,7 @@ def test_an_unmeasured_case_is_listed_with_its_remedy(full: Path) -> None:
 
 
 def test_one_round_is_not_described_as_several(tmp_path: Path, full: Path) -> None:
-    Maker(tmp_path / "run", rounds=1).load("throughput", "raycons, Raft", 1.0, 64)
+    SuiteBuilder(tmp_path / "run", rounds=1).load("throughput", "raycons, Raft", 1.0, 64)
     for once, often in zip(written(tmp_path / "run"), written(full), strict=True):
         assert "several rounds" in often
         assert "several rounds" not in once
@@ -138,14 +138,14 @@ def test_figures_of_a_slow_disk_are_marked(full: Path) -> None:
     assert reading.suite is not None
     slow = msgspec.structs.replace(reading.suite.environment, sync_ms=430.0)
     suite = msgspec.structs.replace(reading.suite, environment=slow)
-    assert "TMPDIR" not in " ".join(method(reading))
-    assert "took 430 ms for a sync" in method(reading._replace(suite=suite))[-1]
+    assert "TMPDIR" not in " ".join(methodology(reading))
+    assert "took 430 ms for a sync" in methodology(reading._replace(suite=suite))[-1]
 
 
 def test_a_cluster_of_several_machines_is_not_described_as_one_machine(
     full: Path, tmp_path: Path
 ) -> None:
-    maker = Maker(tmp_path / "run")
+    maker = SuiteBuilder(tmp_path / "run")
     maker.load("throughput", "raycons, Raft", 1.0, 64)
     suite = maker.records.suite()
     assert suite is not None
@@ -175,7 +175,7 @@ def test_samples_that_are_too_large_are_left_out_and_named(full: Path) -> None:
 
 
 def test_names_from_records_cannot_write_html_or_markdown(tmp_path: Path) -> None:
-    Maker(tmp_path / "run").load("throughput", "<script>|x|\n# y", 1.0, 64)
+    SuiteBuilder(tmp_path / "run").load("throughput", "<script>|x|\n# y", 1.0, 64)
     page, summary = written(tmp_path / "run")
     assert "<script" not in page
     assert "\n# y" not in summary
@@ -201,14 +201,14 @@ def test_a_comparison_with_another_run_lists_the_changes(full: Path, tmp_path: P
 
 def test_rounds_of_another_length_are_pointed_out(tmp_path: Path) -> None:
     for name, seconds in (("quick", 1.5), ("full", 5.0)):
-        Maker(tmp_path / name, seconds=seconds).load("throughput", "raycons, Raft", 1.0, 64)
+        SuiteBuilder(tmp_path / name, seconds=seconds).load("throughput", "raycons, Raft", 1.0, 64)
     told = "The settings differ, which may explain changes: 1.5 seconds, now 5 seconds."
     assert told in written(tmp_path / "full", tmp_path / "quick")[1]
     assert "The rounds differ" not in written(tmp_path / "full", tmp_path / "full")[1]
 
 
 def test_runs_without_a_case_in_common_compare_with_nothing(full: Path, tmp_path: Path) -> None:
-    Maker(tmp_path / "run").load("throughput", "raycons, Raft", 1.0, 3)
+    SuiteBuilder(tmp_path / "run").load("throughput", "raycons, Raft", 1.0, 3)
     assert "no case in common" in written(tmp_path / "run", full)[0]
 
 
@@ -229,7 +229,7 @@ def test_a_directory_without_a_report_in_it_is_refused(
 ) -> None:
     directory = tmp_path / "run"
     if damage == "planned":
-        Maker(directory).begin()
+        SuiteBuilder(directory).begin()
     elif damage != "nothing":
         directory.mkdir()
     if damage == "other format":
@@ -243,7 +243,7 @@ def test_a_directory_without_a_report_in_it_is_refused(
 
 @pytest.mark.parametrize("place", ["suite.json", "results", "samples"])
 def test_what_is_left_of_a_damaged_directory_is_reported(tmp_path: Path, place: str) -> None:
-    maker = Maker(tmp_path / "run")
+    maker = SuiteBuilder(tmp_path / "run")
     for fault in ("kill", "pause"):
         maker.case("election", "raycons, Raft", {"fault": fault}, {"p50_ms": 9.0}, np.ones(3))
     file = tmp_path / "run" / place
@@ -307,7 +307,7 @@ def test_a_peer_that_was_installed_later_is_not_compared(
 
 
 def test_the_verdict_compares_writes_though_reads_were_measured_last(tmp_path: Path) -> None:
-    maker = Maker(tmp_path / "run")
+    maker = SuiteBuilder(tmp_path / "run")
     for operation, share in (("write", 0.1), ("read", 0.5)):
         for clients in (1, 64):
             maker.load("peer", "raycons, Raft", 1.0, clients, operation=operation)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from .town import leave_ray_out
+from .local_cluster import leave_ray_out
 
 
 @pytest.fixture(autouse=True)

@@ -80,7 +80,7 @@ async def eventually(
         await asyncio.sleep(0.002)
 
 
-class Town:
+class LocalCluster:
     """Some members of one cluster, each with a data root of its own."""
 
     def __init__(self, path: Path, **spec: Any) -> None:
@@ -104,17 +104,17 @@ class Town:
         self.members[id] = member
         return member
 
-    async def found(self, ids: Iterable[int] = (1, 2, 3), lease_s: float = 0.0) -> None:
+    async def bootstrap(self, ids: Iterable[int] = (1, 2, 3), lease_s: float = 0.0) -> None:
         """Make the cluster, and wait for a leader."""
         made = [await self.open(id).make() for id in ids]
         peers = tuple(Peer(each.id, each.nonce, Role.VOTER, host=each.host) for each in made)
         self.configuration = Configuration(peers, len(peers) + 1, lease_s=lease_s)
         for each in made:
             await self.members[each.id].begin(self.configuration, {})
-        self.introduce_all()
+        self.share_addresses()
         await eventually(self.leader, "a leader")
 
-    def introduce_all(self) -> None:
+    def share_addresses(self) -> None:
         """Tell everybody where everybody listens."""
         addresses = self.addresses()
         for member in self.members.values():
@@ -133,7 +133,7 @@ class Town:
         member = self.open(id, root)
         await eventually(lambda: member.state is not MemberState.OPENING)
         assert member.state is MemberState.SERVING, member.reason
-        self.introduce_all()
+        self.share_addresses()
         return member
 
     async def stop(self, id: int) -> None:
@@ -148,7 +148,7 @@ class Town:
         """What a member's transport counted."""
         return dict(self.members[id].wiring.transport.counters)
 
-    async def counted(self, id: int, counter: str, count: int = 1) -> None:
+    async def wait_for_counter(self, id: int, counter: str, count: int = 1) -> None:
         """Wait until a member's transport counted something so often."""
         await eventually(lambda: self.counters(id)[counter] >= count, counter)
 
@@ -191,10 +191,10 @@ def client_greeting() -> Greeting:
 
 
 @asynccontextmanager
-async def town(path: Path, **spec: Any) -> AsyncIterator[Town]:
-    """A town that is closed at the end, with the collector as it was before."""
+async def local_cluster(path: Path, **spec: Any) -> AsyncIterator[LocalCluster]:
+    """A local cluster that is closed at the end, with the collector as it was before."""
     before = gc.get_threshold()
-    made = Town(path, **spec)
+    made = LocalCluster(path, **spec)
     try:
         yield made
     finally:
@@ -203,7 +203,7 @@ async def town(path: Path, **spec: Any) -> AsyncIterator[Town]:
         gc.set_threshold(*before)
 
 
-def play(story: Callable[[], Awaitable[None]]) -> None:
+def run_async(story: Callable[[], Awaitable[None]]) -> None:
     """Run a story on the loop that Ray uses; what a callback raised unseen fails the test."""
     unseen: list[dict[str, Any]] = []
 

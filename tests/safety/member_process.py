@@ -24,7 +24,7 @@ importlib.import_module("raycons.member.process.hosting")  # as the actor's cons
 IMPORTS_S, IMPORTS_CPU_S = time.monotonic() - _before, time.process_time() - _before_cpu
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-town = importlib.import_module("safety.town")
+local_cluster = importlib.import_module("safety.local_cluster")
 
 import msgspec  # noqa: E402
 
@@ -39,7 +39,7 @@ def read_bytes() -> int:
     return int(Path("/proc/self/io").read_text().split()[1])
 
 
-class Obedient:
+class ControlledMember:
     """Carries out what the test asks for."""
 
     def __init__(self, member: MemberProcess, began: float) -> None:
@@ -122,8 +122,8 @@ async def main() -> None:
 
     threading.Thread(target=read, daemon=True).start()
     began = time.monotonic()
-    spec = town.member_spec(Path(sys.argv[1]), int(sys.argv[2]), member=settings)
-    obedient = Obedient(MemberProcess(spec), began)
+    spec = local_cluster.member_spec(Path(sys.argv[1]), int(sys.argv[2]), member=settings)
+    obedient = ControlledMember(MemberProcess(spec), began)
     while line := await lines.get():
         method, arguments = msgspec.json.decode(line)
         answer = await getattr(obedient, method)(*arguments)
@@ -131,6 +131,6 @@ async def main() -> None:
 
 
 if __name__ == "__main__":
-    town.leave_ray_out(pytest.MonkeyPatch())
+    local_cluster.leave_ray_out(pytest.MonkeyPatch())
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main())

@@ -13,7 +13,7 @@ from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
 
-from .town import eventually, play, town
+from .local_cluster import eventually, local_cluster, play
 
 
 async def break_down(member: MemberProcess) -> None:
@@ -32,8 +32,8 @@ def test_in_memory_it_goes_on_with_what_it_held(
     monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.05)
 
     async def story() -> None:
-        async with town(tmp_path, storage="memory") as members:
-            await members.found([1])
+        async with local_cluster(tmp_path, storage="memory") as members:
+            await members.bootstrap([1])
             kv = recordings.wrap(AsyncKv(members.client()))
             await kv.put("a", b"1")
             for _ in range(2):
@@ -51,7 +51,7 @@ def test_in_memory_it_begins_a_new_life(
     monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.05)
 
     async def story() -> None:
-        async with town(tmp_path, storage="memory", protocol="caspaxos") as members:
+        async with local_cluster(tmp_path, storage="memory", protocol="caspaxos") as members:
             member = members.open(1)
             made = await member.make()
             founder = Peer(1, made.nonce, Role.VOTER, host=made.host)
@@ -77,8 +77,8 @@ def test_on_disk_its_process_ends_the_later_the_sooner_it_broke(
     monkeypatch.setattr(hosting, "BROKE_AGAIN_S", 0.3)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found([1])
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap([1])
             member = members.members[1]
             monkeypatch.setattr(hosting.os, "_exit", ends.append)
             broke_at = hosting.boottime()

@@ -18,7 +18,7 @@ from raycons.member.clock import boottime
 from raycons.store.contract import Space
 from tests.recording import Recordings
 
-from .town import Town, eventually, play, town
+from .local_cluster import LocalCluster, eventually, local_cluster, play
 
 PACKAGE = Path(raycons.__file__).parent
 WALL_CLOCKS = {"time", "time_ns", "now", "utcnow", "today", "localtime", "gmtime", "CLOCK_REALTIME"}
@@ -94,7 +94,7 @@ def test_promises_are_counted_by_a_clock_that_runs_on_in_suspension() -> None:
     assert before <= boottime() <= time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def sessions(members: Town, id: int) -> set[int]:
+def sessions(members: LocalCluster, id: int) -> set[int]:
     """The sessions in a member's table."""
     shell = members.members[id].shell
     assert shell is not None
@@ -122,8 +122,8 @@ def test_a_wall_clock_that_jumps_expires_nobody(
     asked = listen_to(monkeypatch)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found()
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap()
             kv = recordings.wrap(AsyncKv(members.client(session_ttl_s=5.0)))
             await kv.put("key", b"before")
             opened = sessions(members, members.leader())
@@ -150,7 +150,7 @@ def test_a_wall_clock_that_jumps_expires_nobody(
     assert {"raycons.member.shell", "raycons.client.shell"} <= {module for module, _ in asked}
 
 
-def times_us(members: Town, id: int) -> list[int]:
+def times_us(members: LocalCluster, id: int) -> list[int]:
     """The replicated times of a member's log."""
     store = members.members[id].local.store
     assert store is not None
@@ -163,8 +163,8 @@ def test_replicated_time_goes_on_after_a_reboot(
 ) -> None:
     # Each boot begins to count at nought: only what a leader counted itself is added.
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found([1])
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap([1])
             await AsyncKv(members.client()).put("key", b"value")
             before = times_us(members, 1)
             await members.stop(1)

@@ -18,7 +18,7 @@ from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
 from raycons.store.memory import MemoryStore
 
-from .town import eventually, member_spec, play, town
+from .local_cluster import eventually, local_cluster, member_spec, play
 
 
 class FailingOnce(MemoryStore):
@@ -59,7 +59,7 @@ ENDS = """
     from pathlib import Path
     import pytest
     sys.path.insert(0, sys.argv[1])
-    from safety import town
+    from safety import local_cluster
     from raycons.kv.handle import AsyncKv
     from raycons.errors import StoreFull
 
@@ -81,9 +81,9 @@ ENDS = """
             self.fail() if self.full and WHERE == "write" else self.store.write(batch)
 
     async def main():
-        members = town.Town(Path(sys.argv[2]))
+        members = local_cluster.LocalCluster(Path(sys.argv[2]))
         stores = []
-        town.wrap_stores(pytest.MonkeyPatch(), lambda id, store: stores.append(Full(store))
+        local_cluster.wrap_stores(pytest.MonkeyPatch(), lambda id, store: stores.append(Full(store))
                          or stores[-1])
         await members.found([1])
         kv = AsyncKv(members.client())
@@ -94,7 +94,7 @@ ENDS = """
         print("acknowledged", flush=True)
 
     WHERE, BY = sys.argv[3:]
-    town.leave_ray_out(pytest.MonkeyPatch())
+    local_cluster.leave_ray_out(pytest.MonkeyPatch())
     asyncio.run(main())
 """
 
@@ -124,7 +124,7 @@ def test_a_member_that_is_out_of_room_says_so_and_comes_back(
     monkeypatch.setattr(hosting, "REOPEN_AFTER_S", 0.05)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found([1])
             await members.stop(1)
             original = directory.MemberDirectory.open_store

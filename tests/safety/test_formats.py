@@ -25,7 +25,7 @@ from raycons.transport.greeting import MAGIC
 from raycons.transport.inlet import FrameReceiver
 from raycons.transport.tcp import TcpMemberTransport
 
-from .town import SECRET, UUID, Town, eventually, play, town
+from .local_cluster import SECRET, UUID, LocalCluster, eventually, local_cluster, play
 
 # Only a connection's loss could bring an election on meanwhile, not a busy machine.
 PATIENT = RaftSettings(election_timeout_s=2.0)
@@ -70,7 +70,7 @@ class Listener:
 
 
 async def impostor(
-    members: Town, id: int, known: dict[int, Address], listener: Listener
+    members: LocalCluster, id: int, known: dict[int, Address], listener: Listener
 ) -> TcpMemberTransport:
     """A transport that greets as replica `id`, to say what that replica never would."""
     status = members.status(id)
@@ -87,7 +87,7 @@ async def impostor(
     return transport
 
 
-async def three_and_an_impostor(members: Town) -> tuple[int, int, TcpMemberTransport]:
+async def three_and_an_impostor(members: LocalCluster) -> tuple[int, int, TcpMemberTransport]:
     """The leader, a follower that was replaced by an impostor, and the impostor's transport."""
     await members.found()
     await AsyncKv(members.client()).put("key", b"value")
@@ -104,7 +104,7 @@ async def three_and_an_impostor(members: Town) -> tuple[int, int, TcpMemberTrans
 
 def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             leader, replaced, speaker = await three_and_an_impostor(members)
             for _ in range(3):
                 speaker.send(leader, 0, (FROM_THE_FUTURE, b"news"))
@@ -123,7 +123,7 @@ def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None
 )
 def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             leader, _, speaker = await three_and_an_impostor(members)
             term = members.status(leader)["term"]
             kind = MemberCodec().encode(message)[0]
@@ -139,7 +139,7 @@ def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> No
 
 def test_what_only_peers_say_has_no_effect_from_a_client(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found()
             client = members.client()
             await AsyncKv(client).put("key", b"value")
@@ -167,7 +167,7 @@ def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
     tmp_path: Path, strange: int
 ) -> None:
     async def story() -> None:
-        async with town(tmp_path, raft=PATIENT) as members:
+        async with local_cluster(tmp_path, raft=PATIENT) as members:
             await members.found()
             await AsyncKv(members.client()).put("key", b"value")
             leader, address = members.leader(), members.addresses()[members.leader()]
@@ -212,7 +212,7 @@ class NewVersion:
 
 def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path, raft=PATIENT) as members:
+        async with local_cluster(tmp_path, raft=PATIENT) as members:
             await members.found()
             client = members.client()
             await AsyncKv(client).put("key", b"value")
@@ -258,7 +258,7 @@ def test_frames_carry_version_kind_group_and_incarnation(
     monkeypatch.setattr(FrameReceiver, "_frame", frame)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found()
             follower = next(id for id in members.members if id != members.leader())
             await members.stop(follower)
@@ -275,7 +275,7 @@ def test_frames_carry_version_kind_group_and_incarnation(
 
 def test_entries_carry_kind_machine_and_version(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found([1])
             await AsyncKv(members.client()).put("key", b"value")
             store = members.members[1].local.store

@@ -19,7 +19,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.store.room import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
 
-from .town import eventually, play, town
+from .local_cluster import eventually, local_cluster, play
 
 HEAD = ActorMetadata(kind="A", version=0, parameters=[], epoch=1, made=True, host="here", pid=1)
 PARTS = 40  # in which the keys are deleted
@@ -37,7 +37,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
     monkeypatch.setattr(SpaceReserve, "look", look)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found()
             kv = AsyncKv(members.client())
             await kv.put("old", b"1")
@@ -74,7 +74,7 @@ def test_what_frees_space_may_store_small_records(
     monkeypatch.setattr(SpaceReserve, "look", look)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found()
             client = members.client()
             records, actor = TransactionRecords(client), ActorStorage(AsyncKv(client), "a")
@@ -129,7 +129,7 @@ def test_a_disk_that_three_members_filled_is_freed_through_them(
         raise AssertionError("unreachable")
 
     async def story(disk: Path) -> None:
-        async with town(disk) as members:
+        async with local_cluster(disk) as members:
             members.root = lambda id: disk  # type: ignore[method-assign]  # one host
             await members.found()
             kv = AsyncKv(members.client())

@@ -24,7 +24,7 @@ from raycons.store.rocks import RocksStore
 from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
 from raycons.transport.greeting import MAX_GREETING_BYTES, encode_greeting
 
-from .town import CLUSTER, Town, eventually, member_spec, play, town
+from .local_cluster import CLUSTER, LocalCluster, eventually, local_cluster, member_spec, play
 
 
 async def opened(member: MemberProcess) -> MemberProcess:
@@ -33,8 +33,8 @@ async def opened(member: MemberProcess) -> MemberProcess:
     return member
 
 
-async def founded_and_written(members: Town) -> None:
-    await members.found()
+async def founded_and_written(members: LocalCluster) -> None:
+    await members.bootstrap()
     await AsyncKv(members.client()).put("key", b"value")
 
 
@@ -43,7 +43,7 @@ async def founded_and_written(members: Town) -> None:
 
 def test_a_constructor_run_again_on_a_lost_disk_makes_nothing(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             lost = next(id for id in members.members if id != members.leader())
             await members.stop(lost)
@@ -72,7 +72,7 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
     """The bug that the test above looks for, planted: it makes a store; nobody lets that in."""
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             leader = members.leader()
             lost = next(id for id in members.members if id != leader)
@@ -84,8 +84,8 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
             assert again.state is MemberState.MADE
             assert members.configuration is not None
             await again.begin(members.configuration, {})
-            members.introduce_all()
-            await members.counted(leader, "rejected_admission")
+            members.share_addresses()
+            await members.wait_for_counter(leader, "rejected_admission")
             assert members.status(lost)["connections"] == []
 
     play(story)
@@ -93,7 +93,7 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
 
 def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             leader = members.leader()
             lost = next(id for id in members.members if id != leader)
@@ -103,8 +103,8 @@ def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None
             await again.make()
             assert members.configuration is not None
             await again.begin(members.configuration, {})
-            members.introduce_all()
-            await members.counted(leader, "rejected_admission")
+            members.share_addresses()
+            await members.wait_for_counter(leader, "rejected_admission")
             await asyncio.sleep(0.5)  # more than two election timeouts: it campaigns in vain
             assert members.status(lost)["connections"] == []
             assert members.status(lost)["commit"] == 0
@@ -138,7 +138,7 @@ def leave_a_log(path: Path) -> None:
 
 def test_a_damaged_log_retires_the_identity_for_good(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             hurt = next(id for id in members.members if id != members.leader())
             await members.stop(hurt)
@@ -162,7 +162,7 @@ def test_a_damaged_log_retires_the_identity_for_good(tmp_path: Path) -> None:
 
 def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             hurt = members.leader()
             member = members.members[hurt]
@@ -191,7 +191,7 @@ def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> No
 
 def test_a_disk_image_from_yesterday_does_not_serve(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             leader = members.leader()
             copied = next(id for id in members.members if id != leader)
@@ -205,7 +205,7 @@ def test_a_disk_image_from_yesterday_does_not_serve(tmp_path: Path) -> None:
             for _ in range(3):  # opening it again and again makes it no younger
                 rejected = members.counters(leader)["rejected_admission"]
                 old = await members.reopen(copied, image)
-                await members.counted(leader, "rejected_admission", rejected + 1)
+                await members.wait_for_counter(leader, "rejected_admission", rejected + 1)
                 assert copied not in members.status(leader)["connections"]
                 assert old.status()["connections"] == []
                 await members.stop(copied)
@@ -245,7 +245,7 @@ def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
 
 def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             leader = members.leader()
             copied = next(id for id in members.members if id != leader)
@@ -272,7 +272,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
 
 def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             copied = next(id for id in members.members if id != members.leader())
             await members.stop(copied)
@@ -288,7 +288,7 @@ def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
                 await members.reopen(other)
             await members.reopen(copied, tmp_path / "image")
             for other in others:
-                await members.counted(other, "rejected_admission")
+                await members.wait_for_counter(other, "rejected_admission")
             assert members.status(copied)["connections"] == []
 
     play(story)
@@ -296,7 +296,7 @@ def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
 
 def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await founded_and_written(members)
             one = members.members[1]
             assert one.shell is not None
@@ -324,8 +324,8 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
 
 def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found([1])
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap([1])
             twin = await opened(MemberProcess(member_spec(members.root(1), 1)))
             assert twin.state is MemberState.FAILED
             assert "held by process" in twin.reason

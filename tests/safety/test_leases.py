@@ -14,13 +14,13 @@ from raycons.kv.handle import AsyncKv
 from raycons.member.clock import boottime
 from tests.recording import Recordings
 
-from .town import Town, eventually, play, town
+from .local_cluster import LocalCluster, eventually, local_cluster, play
 
 LEASE_S = 0.2
 READS = 100
 
 
-def leading(members: Town) -> RaftReplica:
+def leading(members: LocalCluster) -> RaftReplica:
     """The core of the member that leads."""
     shell = members.members[members.leader()].shell
     assert shell is not None
@@ -33,8 +33,8 @@ def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
     """Without a lease a read begins a round of heartbeats; with one, only their timer does."""
 
     async def rounds(lease_s: float) -> tuple[int, float]:
-        async with town(tmp_path / f"lease-{lease_s}") as members:
-            await members.found(lease_s=lease_s)
+        async with local_cluster(tmp_path / f"lease-{lease_s}") as members:
+            await members.bootstrap(lease_s=lease_s)
             kv = recordings.wrap(AsyncKv(members.client()), of=f"lease-{lease_s}")
             await kv.put("a", b"1")
             if lease_s:
@@ -61,8 +61,8 @@ def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
     """Its dropped connections let the others ask for a new leader at once; their promise binds."""
 
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found(lease_s=LEASE_S)
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap(lease_s=LEASE_S)
             kv = recordings.wrap(AsyncKv(members.client()))
             await kv.put("a", b"1")
             await eventually(lambda: leading(members).lease_holds(boottime()), "a lease")

@@ -33,7 +33,7 @@ from raycons.member.codec import MemberCodec
 from raycons.transport.contract import Address
 from raycons.transport.tcp_client import TcpClientTransport
 
-from .town import SECRET, client_greeting
+from .local_cluster import SECRET, client_greeting
 
 KEYS = 1_000_000
 LOADERS = 2000

@@ -11,7 +11,7 @@ from raycons.cluster.hosts import look_here
 from raycons.errors import StoreError
 from raycons.store import directory, filesystem
 
-from .town import play, town
+from .local_cluster import local_cluster, play
 
 
 def test_an_override_in_the_environment_reaches_all_of_a_member(
@@ -22,13 +22,13 @@ def test_an_override_in_the_environment_reaches_all_of_a_member(
     root = tmp_path / "host-1"
 
     async def refused() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             with pytest.raises(StoreError, match="RAYCONS_ALLOW_NETWORK_FILE_SYSTEM=1"):
                 await members.open(1).make()
 
     async def made_and_opened_again() -> None:
-        async with town(tmp_path) as members:
-            await members.found([1])
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap([1])
             await members.stop(1)
             await members.reopen(1)
 

@@ -25,7 +25,7 @@ from raycons.member.protocol import GROUP
 from raycons.store.directory import DATABASE, SETTINGS
 from raycons.store.memory import MemoryStore
 
-from .town import CLUSTER, UUID, play, town
+from .local_cluster import CLUSTER, UUID, local_cluster, play
 
 
 class Power:
@@ -76,13 +76,13 @@ def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
     marker = ClusterMarker(name=CLUSTER, uuid=UUID)
 
     async def before() -> None:
-        async with town(tmp_path, settings=encode_settings(settings)) as members:
+        async with local_cluster(tmp_path, settings=encode_settings(settings)) as members:
             await members.found([1])
             assert write_marker(marker) == ""
             await AsyncKv(members.client()).put(b"a", b"1")
 
     async def after() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.reopen(1)
             assert await AsyncKv(members.client()).get(b"a") == b"1"
 
@@ -98,7 +98,7 @@ def test_a_member_writes_lost_settings_again(tmp_path: Path) -> None:
     settings = encode_settings(ClusterSettings(replicas=1))
 
     async def story() -> None:
-        async with town(tmp_path, settings=settings) as members:
+        async with local_cluster(tmp_path, settings=settings) as members:
             await members.found([1])
             file = members.store_path(1) / SETTINGS
             for lost in (b"", bytes(100)):  # ext4 leaves the one, xfs the other
@@ -158,7 +158,7 @@ def test_quorums_that_name_replaced_members_are_as_asked_for(shape: Shape, known
 
 def test_a_store_that_is_held_says_so_and_the_others_speak(tmp_path: Path) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await members.found([1])
             root = str(members.root(1))
             (held,) = origins_here(CLUSTER, root, UUID, "n1")

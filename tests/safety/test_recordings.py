@@ -15,7 +15,7 @@ import pytest
 from raycons.kv.handle import AsyncKv
 from tests.recording import Recordings
 
-from .town import Town, play, town
+from .local_cluster import LocalCluster, local_cluster, play
 
 
 class Careless:
@@ -28,9 +28,9 @@ class Careless:
         return await self._kv.get(key, level="stale")
 
 
-async def only_one_without_the_news(members: Town, recordings: Recordings) -> list[int]:
+async def only_one_without_the_news(members: LocalCluster, recordings: Recordings) -> list[int]:
     """Two of three members go on without the third; then it is the only one. Gives the others."""
-    await members.found()
+    await members.bootstrap()
     kv = recordings.wrap(AsyncKv(members.client()))
     await kv.put("x", b"old")
     apart = next(id for id in members.members if id != members.leader())
@@ -47,13 +47,13 @@ def test_a_stale_read_of_a_member_that_was_cut_off_fails_the_test(tmp_path: Path
     recordings = Recordings(tmp_path)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             await only_one_without_the_news(members, recordings)
             await recordings.wrap(Careless(AsyncKv(members.client()))).get("x")
 
     play(story)
     with pytest.raises(pytest.fail.Exception) as failed:
-        recordings.judge()
+        recordings.assert_linearizable()
     told = str(failed.value)
     assert told.startswith(f"not linearizable: {tmp_path / 'history-cluster.jsonl'}")
     assert '0: put "new"    then "new"' in told
@@ -62,7 +62,7 @@ def test_a_stale_read_of_a_member_that_was_cut_off_fails_the_test(tmp_path: Path
 
 def test_a_linearizable_read_waits_for_the_others(tmp_path: Path, recordings: Recordings) -> None:
     async def story() -> None:
-        async with town(tmp_path) as members:
+        async with local_cluster(tmp_path) as members:
             others = await only_one_without_the_news(members, recordings)
             read = asyncio.create_task(recordings.wrap(AsyncKv(members.client())).get("x"))
             await asyncio.sleep(0.1)
@@ -78,7 +78,7 @@ def test_a_history_without_operations_fails_the_test(tmp_path: Path) -> None:
     recordings = Recordings(tmp_path)
     recordings.wrap({})
     with pytest.raises(pytest.fail.Exception, match="nothing was recorded"):
-        recordings.judge()
+        recordings.assert_linearizable()
 
 
 def test_what_cannot_be_decided_fails_the_test(
@@ -89,7 +89,7 @@ def test_what_cannot_be_decided_fails_the_test(
     call = recordings.recorder("cluster").begin("put", "x", b"1")
     recordings.recorder("cluster").done(call, None)
     with pytest.raises(pytest.fail.Exception, match="undecided"):
-        recordings.judge()
+        recordings.assert_linearizable()
 
 
 # --- no test forgets it ---------------------------------------------------------------------------
@@ -205,8 +205,8 @@ def test_every_handle_to_a_cluster_records() -> None:
 
 def test_a_handle_that_does_not_record_is_found() -> None:
     text = """
-def test_something(yard, recordings):
-    recordings.wrap(yard.start().kv()).put("a", b"1")
+def test_something(cluster_factory, recordings):
+    recordings.wrap(cluster_factory.start().kv()).put("a", b"1")
     assert not cluster.kv().range(prefix="b")
     {}
 

@@ -19,7 +19,7 @@ from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from tests.recording import Recordings
 
-from .town import DEADLINE_S, eventually, play, town, wrap_stores
+from .local_cluster import DEADLINE_S, eventually, local_cluster, play, wrap_stores
 
 
 class StuckStore:
@@ -52,8 +52,8 @@ def test_with_a_stuck_disk_nobody_waits_and_another_leads(
     wrap_stores(monkeypatch, wrapped)
 
     async def story() -> None:
-        async with town(tmp_path) as members:
-            await members.found()
+        async with local_cluster(tmp_path) as members:
+            await members.bootstrap()
             kv = recordings.wrap(AsyncKv(members.client()))
             await kv.put("before", b"1")
             first = members.leader()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from raycons.simulation.campaign import Campaign
+from raycons.simulation.campaign import CampaignResult
 
 
 def first_seed(default: int) -> int:
@@ -12,7 +12,7 @@ def first_seed(default: int) -> int:
     return int(os.environ.get("FIRST_SEED", default))
 
 
-def replay(campaign: Campaign) -> str:
+def replay(campaign: CampaignResult) -> str:
     """The command that runs a whole campaign again, for one that did not meet all it should."""
     return (
         f"replay: raycons simulate --protocol {campaign.protocol} --seeds {campaign.seeds} "

@@ -21,36 +21,36 @@ from raycons.simulation.atomic_commit.protocols import (
     FAILURES,
     PARTICIPANTS,
     PROTOCOLS,
-    study,
+    analyze_protocol,
 )
-from raycons.simulation.atomic_commit.state_space import CommitScope, Faults
-from raycons.simulation.atomic_commit.verdict import Verdict, judge
+from raycons.simulation.atomic_commit.state_space import CommitStateSpace, FailureModel
+from raycons.simulation.atomic_commit.verdict import Verdict, check_all_states
 from raycons.simulation.model_checking.explorer import explore
 from raycons.simulation.mutants.patch import Patch
 from tests.consensus.runner import Run
 
 DOCS = Path(__file__).parents[2] / "docs" / "internals"
 THREE = ("p1", "p2", "p3")
-CRASH = Faults(crashes=1)
+CRASH = FailureModel(crashes=1)
 
 
 def page(name: str) -> str:
     return (DOCS / f"{name}.md").read_text()
 
 
-def cut(*names: str, crashes: int = 0) -> Faults:
-    return Faults(crashes, frozenset(names))
+def cut(*names: str, crashes: int = 0) -> FailureModel:
+    return FailureModel(crashes, frozenset(names))
 
 
-def verdict(roles: tuple[Role, ...], faults: Faults) -> Verdict:
-    return judge("", CommitScope(roles, faults))
+def verdict(roles: tuple[Role, ...], faults: FailureModel) -> Verdict:
+    return check_all_states("", CommitStateSpace(roles, faults))
 
 
 # --- the verdicts ---------------------------------------------------------------------------------
 
 
 def test_two_phase_commit_blocks_if_its_coordinator_crashes() -> None:
-    found, (chart, *_) = study("2pc")
+    found, (chart, *_) = analyze_protocol("2pc")
     crash, partition, both = found.verdicts
     assert (crash.blocked, crash.broken) == (["p1", "p2"], None)
     assert crash.story == ["c starts", "c -> p1: prepare", "c -> p2: prepare", "c crashes"]
@@ -60,7 +60,7 @@ def test_two_phase_commit_blocks_if_its_coordinator_crashes() -> None:
 
 
 def test_three_phase_commit_does_not_block_but_a_partition_breaks_it() -> None:
-    found, charts = study("3pc")
+    found, charts = analyze_protocol("3pc")
     crash, partition, both = found.verdicts
     assert (crash.blocked, crash.broken) == ([], None)
     assert "p1 takes over" in crash.story
@@ -72,7 +72,7 @@ def test_three_phase_commit_does_not_block_but_a_partition_breaks_it() -> None:
 
 
 def test_paxos_commit_neither_blocks_nor_breaks() -> None:
-    found, charts = study("paxos")
+    found, charts = analyze_protocol("paxos")
     for each in found.verdicts:
         assert (each.blocked, each.broken) == ([], None)
         assert f" {each.states:,} " in page("verification")
@@ -92,13 +92,13 @@ def test_paxos_commit_neither_blocks_nor_breaks() -> None:
         ),
         pytest.param(
             paxos_commit.actors(("p1",), ("a1", "a2", "a3")),
-            Faults(crashes=2),
+            FailureModel(crashes=2),
             True,
             False,
             id="paxos-majority-of-acceptors-down",
         ),
         pytest.param(
-            three_phase.actors(THREE), Faults(crashes=2), False, False, id="3pc-two-crashes"
+            three_phase.actors(THREE), FailureModel(crashes=2), False, False, id="3pc-two-crashes"
         ),
         pytest.param(
             three_phase.actors(PARTICIPANTS), cut("c"), False, True, id="3pc-coordinator-cut-off"
@@ -106,7 +106,7 @@ def test_paxos_commit_neither_blocks_nor_breaks() -> None:
     ],
 )
 def test_the_verdicts_hold_in_other_scopes(
-    actors: tuple[Role, ...], faults: Faults, blocked: bool, broken: bool
+    actors: tuple[Role, ...], faults: FailureModel, blocked: bool, broken: bool
 ) -> None:
     found = verdict(actors, faults)
     assert (bool(found.blocked), found.broken is not None) == (blocked, broken)
@@ -117,14 +117,14 @@ def test_the_verdicts_hold_in_other_scopes(
 )
 def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]) -> None:
     """Some of all ways through a crash and a partition, which together have millions of states."""
-    scope = CommitScope(PROTOCOLS["paxos"].actors, cut(*cut_off, crashes=1))
+    scope = CommitStateSpace(PROTOCOLS["paxos"].actors, cut(*cut_off, crashes=1))
     draw = random.Random(7)
     ends = set()
     for _ in range(150):
         state = scope.initial()
         while following := [after for _, after in scope.successors(state)]:
             state = draw.choice(following)
-            assert scope.broken(state) is None
+            assert scope.violation(state) is None
         ends.add(frozenset(scope.stage(state, name) for name in PARTICIPANTS))
     assert len(ends) > 1
 
@@ -138,7 +138,7 @@ def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]
         pytest.param(
             PROTOCOLS["2pc"].actors,
             CRASH,
-            two_phase.Participant.stop_waiting,
+            two_phase.Participant.on_timeout,
             "self.stage is Stage.WORKING",
             "not self.stage.is_final",
             id="2pc-participant-aborts-after-its-vote",
@@ -161,15 +161,15 @@ def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]
         ),
         pytest.param(
             PROTOCOLS["3pc"].actors,
-            Faults(crashes=2),
-            three_phase.Participant.stop_waiting,
+            FailureModel(crashes=2),
+            three_phase.Participant.on_timeout,
             "not self.moved | unreachable >= set(self.others)",
             "False",
             id="3pc-successor-decides-before-the-others-have-moved",
         ),
         pytest.param(
             PROTOCOLS["3pc"].actors,
-            Faults(crashes=2),
+            FailureModel(crashes=2),
             three_phase.Participant.receive,
             "if term >= self.term",
             "if True",
@@ -186,7 +186,7 @@ def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]
         pytest.param(
             PROTOCOLS["paxos"].fewer,
             FAILURES["both"],
-            paxos_commit.Participant._promised,
+            paxos_commit.Participant._on_promise,
             "newest(reported, name)",
             "False",
             id="paxos-accepted-votes-ignored",
@@ -202,11 +202,11 @@ def test_paxos_commit_keeps_its_promise_when_more_fails(cut_off: tuple[str, ...]
     ],
 )
 def test_a_planted_change_breaks_atomicity(
-    roles: tuple[Role, ...], faults: Faults, function: Callable[..., Any], old: str, new: str
+    roles: tuple[Role, ...], faults: FailureModel, function: Callable[..., Any], old: str, new: str
 ) -> None:
     with Patch() as patch:
         patch.edit(function, old, new)
-        found = explore(CommitScope(roles, faults))
+        found = explore(CommitStateSpace(roles, faults))
     assert found.broken is not None
 
 
@@ -220,7 +220,7 @@ def test_a_planted_change_blocks_paxos_commit() -> None:
 
 def test_a_protocol_that_is_not_there() -> None:
     with pytest.raises(BadArgument, match="2pc, 3pc, paxos"):
-        study("4pc")
+        analyze_protocol("4pc")
 
 
 # --- costs ----------------------------------------------------------------------------------------

@@ -7,20 +7,25 @@ from click.testing import CliRunner
 
 from raycons.cli.tools.simulate import command
 from raycons.provocation import buggify_points
-from raycons.simulation.nemesis.buggify import BENDS, POINTS, SLOT_POINTS, parts
+from raycons.simulation.nemesis.buggify import (
+    MULTIPAXOS_POINTS,
+    POINTS,
+    WRAPPERS,
+    instrumented_parts,
+)
 from raycons.simulation.processes.members import VirtualMember
-from raycons.simulation.rare_events import LISTED, never_reached
-from raycons.simulation.run import Run
+from raycons.simulation.rare_events import RAFT_EVENTS, never_reached
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import World
 
 
-def bent_run(seed: int, bends: dict[str, float], protocol: str = "raft") -> Run:
+def bent_run(seed: int, bends: dict[str, float], protocol: str = "raft") -> LogRun:
     scenario = draw(World(seed).random("scenario"), protocol)
-    return Run(seed, msgspec.structs.replace(scenario, bends=bends, rates={}, voters=3))
+    return LogRun(seed, msgspec.structs.replace(scenario, bends=bends, rates={}, voters=3))
 
 
-def a_member(run: Run) -> VirtualMember:
+def a_member(run: LogRun) -> VirtualMember:
     member = run.members[1]
     member.start()
     return member
@@ -29,19 +34,23 @@ def a_member(run: Run) -> VirtualMember:
 def test_every_point_is_marked_once_and_has_a_bend() -> None:
     engine = a_member(bent_run(1, {})).engine
     assert engine is not None
-    found = [point for part in parts(engine) for point, _ in buggify_points(type(part))]
+    found = [
+        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
+    ]
     assert sorted([*found, "late-sync"]) == sorted(POINTS)
-    of_raft = [point for point in BENDS if point not in SLOT_POINTS]
+    of_raft = [point for point in WRAPPERS if point not in MULTIPAXOS_POINTS]
     assert sorted(found) == sorted(of_raft)
 
 
 def test_multipaxos_has_points_of_its_own() -> None:
-    bends = {**POINTS, **dict.fromkeys(SLOT_POINTS, 0.5)}
+    bends = {**POINTS, **dict.fromkeys(MULTIPAXOS_POINTS, 0.5)}
     run = bent_run(1, bends, "multipaxos")
     engine = a_member(run).engine
     assert engine is not None
-    found = {point for part in parts(engine) for point, _ in buggify_points(type(part))}
-    assert found == set(BENDS) - {"early-snapshot"}
+    found = {
+        point for part in instrumented_parts(engine) for point, _ in buggify_points(type(part))
+    }
+    assert found == set(WRAPPERS) - {"early-snapshot"}
     reached: set[str] = set()
     for seed in range(4):
         outcome = bent_run(seed, bends, "multipaxos").execute(5.0)
@@ -53,9 +62,9 @@ def test_multipaxos_has_points_of_its_own() -> None:
 def test_only_the_points_that_a_seed_drew_are_bent() -> None:
     plain, bent = a_member(bent_run(1, {})).engine, a_member(bent_run(1, POINTS)).engine
     assert plain is not None and bent is not None
-    for part in parts(plain):
+    for part in instrumented_parts(plain):
         assert not {name for _, name in buggify_points(type(part))} & set(vars(part))
-    for part in parts(bent):
+    for part in instrumented_parts(bent):
         assert {name for _, name in buggify_points(type(part))} <= set(vars(part))
 
 
@@ -70,7 +79,7 @@ def test_every_point_is_reached_and_breaks_nothing() -> None:
 
 
 def test_what_was_never_reached_is_named_and_may_be_an_error() -> None:
-    assert never_reached({}) == list(LISTED)
+    assert never_reached({}) == list(RAFT_EVENTS)
     arguments = ["--seeds", "1", "--seconds", "0.1"]
     told = CliRunner().invoke(command, arguments)
     assert told.exit_code == 0, told.output

@@ -14,7 +14,7 @@ from raycons.cli.main import run
 from raycons.cli.tools.simulate import command
 from raycons.consensus.raft.core import Core
 from raycons.errors import BadArgument
-from raycons.simulation.campaign import Campaign, simulate
+from raycons.simulation.campaign import CampaignResult, simulate
 from tests.lanes import JOBS
 from tests.simulation.seeds import first_seed, replay
 
@@ -70,7 +70,7 @@ TOO_RARE = {
 }
 
 
-def check(campaign: Campaign) -> None:
+def check(campaign: CampaignResult) -> None:
     for finding in campaign.violations:
         story = "\n".join(finding.story[-40:])
         pytest.fail(f"{story}\n{finding.invariant}: {finding.message}\nreplay: {finding.replay}")

@@ -13,17 +13,17 @@ from raycons.machines.kv.coordination import (
     RevokeLease,
 )
 from raycons.machines.kv.formats import Coordination
-from raycons.simulation.coordination.lease_checker import Referee
+from raycons.simulation.coordination.lease_checker import LeaseChecker
 from raycons.simulation.coordination.lock_clients import GRACE_S
-from raycons.simulation.coordination.model import IDS_A_COMMAND, CoordinationOracle
+from raycons.simulation.coordination.model import IDS_PER_COMMAND, CoordinationOracle
 from raycons.simulation.environment.network import Network
-from raycons.simulation.mutants.lock_scenarios import shared
+from raycons.simulation.mutants.lock_scenarios import contended_locks
 from raycons.simulation.scenario import draw, draw_seed
 from raycons.simulation.world import Violation, World
 from tests.simulation.test_oracle import command, encode
 
 OWNER = -101
-LEASE = IDS_A_COMMAND  # made by the first operation of entry 1
+LEASE = IDS_PER_COMMAND  # made by the first operation of entry 1
 CLAIM = (LEASE, 1)
 
 
@@ -40,19 +40,19 @@ class Judged:
 
     def __init__(self) -> None:
         self.world = World(1)
-        scenario = shared(draw(self.world.random("scenario")))
+        scenario = contended_locks(draw(self.world.random("scenario")))
         self.network = Network(self.world, self.world.random("network"), scenario.weather)
         self.network.streams[OWNER] = []
-        self.referee = Referee(self.world, self.network, scenario, GRACE_S)
-        self.oracle = CoordinationOracle(100, self.referee)
-        self.referee.granted = self.oracle.granted
+        self.lease_checker = LeaseChecker(self.world, self.network, scenario, GRACE_S)
+        self.oracle = CoordinationOracle(100, self.lease_checker)
+        self.lease_checker.granted = self.oracle.granted
         self.index = 0
         self.told(GrantLease(2_000_000, b"%d" % OWNER), LeaseGranted(LEASE))
-        self.referee.renewed(LEASE, 0.0)
+        self.lease_checker.on_renewed(LEASE, 0.0)
 
     def told(self, operation: Coordination, result: object) -> None:
         self.index += 1
-        self.oracle.applied(command(self.index, operation), encode((result,)))
+        self.oracle.on_applied(command(self.index, operation), encode((result,)))
 
 
 def test_only_some_seeds_have_such_clients() -> None:
@@ -69,10 +69,10 @@ def test_a_second_holder_is_a_wrong_answer() -> None:
 def test_no_client_gets_a_grant_that_has_expired_on_its_clock() -> None:
     group = Judged()
     group.told(Claim(LEASE, 1, b"lock"), ClaimState(1, False))
-    group.referee.holds(Client(), CLAIM, 1)
+    group.lease_checker.on_acquired(Client(), CLAIM, 1)
     group.world.run(2.1)
     with pytest.raises(Violation, match="under a lease that has run out"):
-        group.referee.holds(Client(), CLAIM, 1)
+        group.lease_checker.on_acquired(Client(), CLAIM, 1)
 
 
 def test_only_a_lost_connection_ends_a_lease_early() -> None:
@@ -89,8 +89,8 @@ def test_only_a_lost_connection_ends_a_lease_early() -> None:
 def test_a_client_must_notice_that_its_lease_has_ended() -> None:
     group = Judged()
     group.told(Claim(LEASE, 1, b"lock"), ClaimState(1, False))
-    group.referee.holds(Client(), CLAIM, 1)
-    group.referee.gives_back(LEASE)
+    group.lease_checker.on_acquired(Client(), CLAIM, 1)
+    group.lease_checker.on_revoke_sent(LEASE)
     group.told(RevokeLease(LEASE), Revoked(1, True))
     with pytest.raises(Violation, match="still believes"):
         group.world.run(3.0)

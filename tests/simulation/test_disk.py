@@ -8,7 +8,7 @@ import pytest
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
 from raycons.simulation.environment.disk import Disk
-from raycons.simulation.environment.torn_writes import Written, read_back
+from raycons.simulation.environment.torn_writes import WrittenBatch, read_back
 from raycons.simulation.mutants import find
 from raycons.simulation.world import Violation, World
 from raycons.store import wal
@@ -103,7 +103,7 @@ def test_a_torn_end_is_read_back_as_a_prefix_of_its_batches() -> None:
     for number in range(8):
         batch = Batch()
         batch.put(Space.LOG, b"%d" % number, b"x" * 700)
-        batches.append(Written(batch, durable=0))
+        batches.append(WrittenBatch(batch, durable=0))
     kept = [read_back(1, batches, Random(seed)) for seed in range(200)]
     assert set(kept) == set(range(9))
 
@@ -114,10 +114,10 @@ def test_a_torn_batch_that_is_taken_for_whole_is_a_violation() -> None:
 
     def tear_often() -> None:
         for seed in range(200):
-            read_back(1, [Written(batch, 0)], Random(seed))
+            read_back(1, [WrittenBatch(batch, 0)], Random(seed))
 
     tear_often()
-    with find("torn-batch-taken-for-whole").planted(), pytest.raises(Violation, match="torn-batch"):
+    with find("torn-batch-taken-for-whole").applied(), pytest.raises(Violation, match="torn-batch"):
         tear_often()
 
 
@@ -128,7 +128,7 @@ def test_a_reader_that_takes_a_torn_end_for_a_damage_is_a_violation(
     batch.put(Space.LOG, b"key", b"x" * 2000)
     monkeypatch.setattr(wal, "_durable_after", lambda raw, salts, end: 0)
     with pytest.raises(Violation, match="torn-batch: a torn end counts as corrupt"):
-        read_back(1, [Written(batch, 0)], Random(0))
+        read_back(1, [WrittenBatch(batch, 0)], Random(0))
 
 
 def test_a_crash_ends_the_running_sync_without_a_word() -> None:
@@ -175,7 +175,7 @@ def test_a_slow_disk_takes_longer() -> None:
 def test_a_decayed_record_is_never_given_out_until_it_is_written_anew() -> None:
     world, disk = disk_of(1)
     put(disk, b"a", b"1")
-    assert disk.rot(world.random("rot")) == ("LOG", b"a")
+    assert disk.corrupt_record(world.random("rot")) == ("LOG", b"a")
     for read in (
         lambda: disk.get(Space.LOG, b"a"),
         lambda: content(disk),
@@ -186,7 +186,7 @@ def test_a_decayed_record_is_never_given_out_until_it_is_written_anew() -> None:
     assert disk.get(Space.LOG, b"b") is None
     put(disk, b"a", b"2")
     assert content(disk) == {b"a": b"2"}
-    assert not disk.rotten
+    assert not disk.is_corrupt
 
 
 def test_an_io_error_comes_between_two_writes_and_lasts_until_the_process_ends() -> None:
@@ -228,7 +228,7 @@ def test_a_full_disk_takes_no_write_and_no_sync() -> None:
 
 def test_a_disk_that_lied_forgets_the_newest_of_what_it_reported() -> None:
     world, disk = disk_of(1)
-    disk.lie()
+    disk.drop_syncs()
     put(disk, b"before", b"0")
     disk.sync()  # an opening of the store: nothing before it is ever forgotten
     for key in (b"a", b"b", b"c"):
@@ -245,11 +245,11 @@ def test_a_disk_that_lied_forgets_the_newest_of_what_it_reported() -> None:
     def vote(space: Space, key: bytes) -> bool:
         return key == b"vote"
 
-    assert disk.forget(1, vote) == 1
+    assert disk.lose_synced_batches(1, vote) == 1
     assert content(disk).keys() == {b"before", b"a", b"b", b"c", b"d"}
-    assert disk.forget(9, vote) == 1
+    assert disk.lose_synced_batches(9, vote) == 1
     assert disk.batches_durable == disk.batches_written == 5
-    assert disk.forget(9, lambda *_: False) == 4
+    assert disk.lose_synced_batches(9, lambda *_: False) == 4
     assert content(disk).keys() == {b"before"}
 
 
@@ -259,5 +259,5 @@ def test_a_disk_forgets_nothing_unless_it_lies() -> None:
     disk.request_sync(1, lambda _: None)
     world.run(1.0)
     disk.crash()
-    assert disk.forget(9, lambda *_: False) == 0
+    assert disk.lose_synced_batches(9, lambda *_: False) == 0
     assert content(disk) == {b"a": b"1"}

@@ -8,10 +8,10 @@ import numpy as np
 import pytest
 
 from raycons.simulation.elections import (
-    GIVEN_UP_AFTER_S,
     MEAN_SYNC_S,
+    NETWORK_CONDITIONS,
     SURVIVORS,
-    WEATHER,
+    TRIAL_TIMEOUT_S,
     Samples,
     Timeouts,
     Trial,
@@ -29,7 +29,9 @@ def test_the_broadcast_time_is_the_papers() -> None:
     random = Random(1)
 
     def answered_s() -> float:
-        ways_s = 2 * WEATHER.delay_s + random.gammavariate(2, WEATHER.jitter_s)
+        ways_s = 2 * NETWORK_CONDITIONS.delay_s + random.gammavariate(
+            2, NETWORK_CONDITIONS.jitter_s
+        )
         return ways_s + random.expovariate(1 / MEAN_SYNC_S)
 
     broadcasts_s = [max(answered_s() for _ in SURVIVORS) for _ in range(10_000)]
@@ -37,7 +39,7 @@ def test_the_broadcast_time_is_the_papers() -> None:
 
 
 def test_without_randomness_votes_split_again_and_again() -> None:
-    assert np.median(times(150, 150, trials=9)) == GIVEN_UP_AFTER_S
+    assert np.median(times(150, 150, trials=9)) == TRIAL_TIMEOUT_S
 
 
 def test_a_little_randomness_ends_it_and_more_bounds_the_worst() -> None:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from raycons.simulation.mutants.scenarios import copied
-from raycons.simulation.run import Run
-from raycons.simulation.scenario import FAULTS, JOINING, draw
+from raycons.simulation.mutants.scenarios import with_impostors
+from raycons.simulation.run import LogRun
+from raycons.simulation.scenario import FAULTS, MEMBERSHIP_FAULTS, draw
 from raycons.simulation.world import World
 
 SEEDS = range(6)
@@ -15,8 +15,8 @@ SEEDS = range(6)
 def test_copies_and_strangers_come_and_are_refused() -> None:
     seen: Counter[str] = Counter()
     for seed in SEEDS:
-        scenario = copied(draw(World(seed).random("scenario")))
-        outcome = Run(seed, scenario).execute(20.0)
+        scenario = with_impostors(draw(World(seed).random("scenario")))
+        outcome = LogRun(seed, scenario).execute(20.0)
         assert outcome.violation is None
         seen.update(outcome.coverage)
     assert seen["impostor copy"] >= 5
@@ -29,5 +29,5 @@ def test_nobody_joins_where_members_may_be_copied() -> None:
     scenarios = [draw(World(seed).random("scenario")) for seed in range(300)]
     with_impostors = [each for each in scenarios if "impostor" in each.rates]
     assert len(with_impostors) > 50
-    assert not any(kind in each.rates for each in with_impostors for kind in JOINING)
-    assert set(JOINING) < set(FAULTS)
+    assert not any(kind in each.rates for each in with_impostors for kind in MEMBERSHIP_FAULTS)
+    assert set(MEMBERSHIP_FAULTS) < set(FAULTS)

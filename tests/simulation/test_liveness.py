@@ -11,9 +11,9 @@ from raycons.consensus import quorum
 from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.errors import StoreError
 from raycons.simulation.caspaxos.run import RegisterRun
-from raycons.simulation.nemesis.healed_quorum import choose_core
-from raycons.simulation.processes.member_process import Process
-from raycons.simulation.run import Run
+from raycons.simulation.nemesis.healed_quorum import choose_quorum_to_heal
+from raycons.simulation.processes.member_process import MemberProcess
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import Violation, World
 
@@ -26,7 +26,7 @@ def members(voters: list[int], leaving: tuple[int, ...] = (), joining: int = 0) 
 
 
 def cores(configurations: list[Configuration], sound: list[int]) -> set[frozenset[int]]:
-    found = (choose_core(Random(seed), configurations, sound) for seed in range(50))
+    found = (choose_quorum_to_heal(Random(seed), configurations, sound) for seed in range(50))
     return {core for core in found if core is not None}
 
 
@@ -50,7 +50,7 @@ def test_a_core_is_a_quorum_of_both_halves_and_includes_joining_members() -> Non
 def execute(seed: int) -> tuple[str | None, dict[str, int]]:
     scenario = draw(World(seed).random("scenario"))
     calm = msgspec.structs.replace(scenario, rates={}, bends={}, voters=3, learners=0)
-    outcome = Run(seed, calm).execute(1.0)
+    outcome = LogRun(seed, calm).execute(1.0)
     return outcome.violation and outcome.violation.invariant, outcome.coverage
 
 
@@ -63,7 +63,7 @@ def test_a_bare_quorum_makes_progress() -> None:
 
 
 def test_nobody_keeps_a_slow_disk_while_only_a_quorum_is_healed() -> None:
-    run = Run(0)
+    run = LogRun(0)
     for member in run.members.values():
         member.disk.slowness = 50.0
     run.nemesis.heal_only(frozenset({1, 2}))
@@ -73,7 +73,7 @@ def test_nobody_keeps_a_slow_disk_while_only_a_quorum_is_healed() -> None:
 def test_a_member_with_a_failed_disk_restarts_only_when_all_faults_end() -> None:
     scenario = draw(World(0).random("scenario"))
     calm = msgspec.structs.replace(scenario, rates={}, bends={}, voters=3, learners=0)
-    run = Run(0, calm)
+    run = LogRun(0, calm)
     for member in run.members.values():
         member.start()
     doomed = run.members[3]
@@ -83,7 +83,7 @@ def test_a_member_with_a_failed_disk_restarts_only_when_all_faults_end() -> None
         run.nemesis.heal_only(frozenset({1, 2}))
         run.world.run(run.world.now + 2.0)
         assert not doomed.running
-        run.nemesis.calm()
+        run.nemesis.stop_faults()
         assert doomed.running
 
 
@@ -91,17 +91,17 @@ def test_a_member_with_a_failed_disk_restarts_only_when_all_faults_end() -> None
     ("error", "invariant"),
     [(KeyError("x"), "no-exception"), (Violation("recovery", "nothing is there"), "recovery")],
 )
-@pytest.mark.parametrize("kind", [Run, RegisterRun])
+@pytest.mark.parametrize("kind", [LogRun, RegisterRun])
 def test_what_a_process_raises_that_the_healing_starts_is_a_violation(
     monkeypatch: pytest.MonkeyPatch,
-    kind: type[Run] | type[RegisterRun],
+    kind: type[LogRun] | type[RegisterRun],
     error: Exception,
     invariant: str,
 ) -> None:
-    def fail(member: Process) -> None:
+    def fail(member: MemberProcess) -> None:
         raise error
 
-    monkeypatch.setattr(Process, "restart", fail)
+    monkeypatch.setattr(MemberProcess, "restart", fail)
     broken = kind(0).execute(0.5).violation
     assert broken is not None
     assert (broken.invariant, broken.step > 0, broken.time_s > 0.0) == (invariant, True, True)

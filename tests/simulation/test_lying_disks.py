@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from raycons.simulation.run import Run
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import World
 
@@ -18,7 +18,7 @@ def test_a_group_survives_a_voter_whose_disk_lied_and_its_leader_retires_it() ->
     for seed in range(5):
         drawn = draw(World(seed).random("scenario"))
         rates = {"lost-fsync": 1.0, "crash": 0.2, "membership": 0.3}
-        outcome = Run(seed, replace(drawn, voters=3, learners=0, rates=rates)).execute(20.0)
+        outcome = LogRun(seed, replace(drawn, voters=3, learners=0, rates=rates)).execute(20.0)
         assert outcome.violation is None
         seen.update(outcome.coverage)
     assert seen["order batches forgotten"] >= 20

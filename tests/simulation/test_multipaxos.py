@@ -11,9 +11,9 @@ from raycons.config import RaftSettings, Roles
 from raycons.consensus.configuration import Duty
 from raycons.simulation.campaign import simulate
 from raycons.simulation.determinism import check_determinism
-from raycons.simulation.protocols import simulated
-from raycons.simulation.run import Run
-from raycons.simulation.scenario import NOT_APART, draw, part_roles
+from raycons.simulation.protocols import simulator_for
+from raycons.simulation.run import LogRun
+from raycons.simulation.scenario import COLOCATED_ONLY_FAULTS, draw, with_separate_roles
 from raycons.simulation.world import World
 from tests.lanes import JOBS
 from tests.simulation.seeds import first_seed, replay
@@ -73,7 +73,7 @@ def test_the_scenario_is_rafts_but_for_its_own_part() -> None:
     for seed in range(20):
         raft = draw(World(seed).random("scenario"))
         paxos = draw(World(seed).random("scenario"), "multipaxos")
-        left_out = () if paxos.roles is None else NOT_APART
+        left_out = () if paxos.roles is None else COLOCATED_ONLY_FAULTS
         rates = {kind: rate for kind, rate in raft.rates.items() if kind not in left_out}
         assert (raft.raft, rates, raft.voters) == (paxos.raft, paxos.rates, paxos.voters)
         assert (raft.window, paxos.protocol) == (0, "multipaxos")
@@ -81,28 +81,30 @@ def test_the_scenario_is_rafts_but_for_its_own_part() -> None:
 
 
 def test_one_campaign_has_the_roles_apart_in_every_seed() -> None:
-    drawn = [simulated("multipaxos-apart").draw(seed) for seed in range(20)]
+    drawn = [simulator_for("multipaxos-apart").draw(seed) for seed in range(20)]
     assert all(scenario.roles is not None for scenario in drawn)
     assert {scenario.window for scenario in drawn} > {1, 2}
 
 
 def test_a_lost_replica_is_succeeded_though_the_rest_are_no_majority() -> None:
     drawn = replace(draw(World(0).random("scenario"), "multipaxos"), rates={}, raft=RaftSettings())
-    run = Run(0, part_roles(drawn, Roles(proposers=2, proxies=2, acceptors=3, replicas=2)))
+    run = LogRun(
+        0, with_separate_roles(drawn, Roles(proposers=2, proxies=2, acceptors=3, replicas=2))
+    )
 
     def lose(_: object) -> None:
-        run.operator.bury(run.members[8])
-        run.operator.change()
+        run.operator.decommission(run.members[8])
+        run.operator.change_members()
 
     def repair(_: object) -> None:
-        if run.operator.latest()[1].peer(8) is not None:
-            run.operator.change()
+        if run.operator.latest_configuration()[1].peer(8) is not None:
+            run.operator.change_members()
 
     run.world.after(1.0, lose)
     for number in range(10):
         run.world.after(2.0 + number, repair)
     outcome = run.execute(14.0)
     assert outcome.violation is None
-    _, configuration = run.operator.latest()
+    _, configuration = run.operator.latest_configuration()
     assert configuration.peer(8) is None
     assert len(configuration.playing(Duty.REPLICA)) == 2

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from raycons.simulation.environment.network import (
-    Block,
+    BlockMode,
     Network,
-    Weather,
+    NetworkConditions,
     bridge,
     isolate,
     one_way,
@@ -39,13 +39,13 @@ class Recorder:
         self.incarnation += 1
         self.running = True
         self.peers.clear()
-        self._network.started(self.id)
+        self._network.on_started(self.id)
 
     def die(self) -> None:
         self.running = False
-        self._network.died(self.id)
+        self._network.on_died(self.id)
 
-    def arrived(self, source: int, message: Any) -> None:
+    def on_message(self, source: int, message: Any) -> None:
         self.heard.append(message)
 
     def admits(self, peer: int, greeting: None) -> bool:
@@ -63,7 +63,7 @@ class Recorder:
 class Lab:
     """Some started and connected endpoints."""
 
-    def __init__(self, ids: list[int], weather: Weather) -> None:
+    def __init__(self, ids: list[int], weather: NetworkConditions) -> None:
         self.world = World(5)
         self.network = Network(self.world, self.world.random("network"), weather)
         self.ends = {id: Recorder(id, self.world, self.network) for id in ids}
@@ -77,7 +77,7 @@ class Lab:
 
 @pytest.fixture
 def lab() -> Lab:
-    return Lab([1, 2, 3], Weather())
+    return Lab([1, 2, 3], NetworkConditions())
 
 
 def test_a_refused_peer_reconnects_until_it_is_admitted(lab: Lab) -> None:
@@ -111,13 +111,13 @@ def test_messages_of_a_link_arrive_once_and_in_order(lab: Lab) -> None:
 
 
 def test_everyone_connects_except_clients_among_themselves() -> None:
-    lab = Lab([-2, -1, 1, 2], Weather())
+    lab = Lab([-2, -1, 1, 2], NetworkConditions())
     assert lab.ends[1].peers == {-2, -1, 2}
     assert lab.ends[-1].peers == {1, 2}
 
 
 def test_bad_weather_loses_repeats_and_reorders_between_members() -> None:
-    lab = Lab([1, 2], Weather(loss=0.2, duplication=0.2, reordering=0.5, jitter_s=0.01))
+    lab = Lab([1, 2], NetworkConditions(loss=0.2, duplication=0.2, reordering=0.5, jitter_s=0.01))
     for number in range(1000):
         lab.network.send(1, 2, number)
         lab.pass_time(0.001)
@@ -129,7 +129,7 @@ def test_bad_weather_loses_repeats_and_reorders_between_members() -> None:
 
 
 def test_bad_weather_never_repeats_or_reorders_for_clients() -> None:
-    lab = Lab([-1, 1], Weather(loss=0.2, duplication=0.5, reordering=0.5, jitter_s=0.01))
+    lab = Lab([-1, 1], NetworkConditions(loss=0.2, duplication=0.5, reordering=0.5, jitter_s=0.01))
     for number in range(500):
         lab.network.send(-1, 1, number)
     lab.pass_time(5.0)
@@ -149,7 +149,7 @@ def test_a_death_is_noticed_by_the_others_within_milliseconds(lab: Lab) -> None:
 
 
 def test_a_restarted_process_connects_anew_and_never_hears_what_was_for_its_predecessor() -> None:
-    lab = Lab([1, 2], Weather(delay_s=0.2, jitter_s=0.0))
+    lab = Lab([1, 2], NetworkConditions(delay_s=0.2, jitter_s=0.0))
     lab.network.send(1, 2, "for the first")
     lab.ends[2].die()
     lab.ends[2].start()
@@ -163,7 +163,7 @@ def test_a_restarted_process_connects_anew_and_never_hears_what_was_for_its_pred
 
 def test_a_partition_ends_no_connection_and_hides_a_death_until_it_heals(lab: Lab) -> None:
     links = split([1], [2, 3])
-    lab.network.block(links, Block.CUT)
+    lab.network.block(links, BlockMode.CUT)
     lab.pass_time(0.5)
     assert not lab.ends[2].lost
     lab.ends[1].die()
@@ -178,21 +178,21 @@ def test_a_partition_ends_no_connection_and_hides_a_death_until_it_heals(lab: La
 
 def test_a_restart_behind_a_partition_reconnects_after_the_healing(lab: Lab) -> None:
     links = isolate(1, [1, 2, 3])
-    lab.network.block(links, Block.CUT)
+    lab.network.block(links, BlockMode.CUT)
     lab.ends[1].die()
     lab.ends[1].start()
     lab.pass_time(0.5)
     assert lab.ends[1].peers == set()
     lab.network.heal()
-    assert lab.network.is_whole
+    assert lab.network.is_fully_connected
     lab.pass_time(0.5)
     assert lab.ends[1].peers == {2, 3}
     assert [peer for peer, _ in lab.ends[2].lost] == [1]
 
 
 def test_a_cut_link_loses_and_a_held_one_delivers_late(lab: Lab) -> None:
-    lab.network.block([(1, 2)], Block.CUT)
-    lab.network.block([(1, 3)], Block.HOLD)
+    lab.network.block([(1, 2)], BlockMode.CUT)
+    lab.network.block([(1, 3)], BlockMode.HOLD)
     lab.network.send(1, 2, "lost")
     lab.network.send(1, 3, "late")
     lab.network.send(2, 1, "the other way is open")
@@ -223,14 +223,14 @@ def test_shapes_of_partitions() -> None:
 
 
 def test_a_clog_delays_one_direction_only_and_ends(lab: Lab) -> None:
-    lab.network.clog([(1, 2)], 0.5)
+    lab.network.add_delay([(1, 2)], 0.5)
     lab.network.send(1, 2, "slow")
     lab.network.send(2, 1, "quick")
     lab.pass_time(0.3)
     assert (lab.ends[1].heard, lab.ends[2].heard) == (["quick"], [])
     lab.pass_time(0.3)
     assert lab.ends[2].heard == ["slow"]
-    lab.network.clog([(1, 2)], 0.0)
+    lab.network.add_delay([(1, 2)], 0.0)
     lab.network.send(1, 2, "quick again")
     lab.pass_time(0.1)
     assert lab.ends[2].heard == ["slow", "quick again"]

@@ -18,8 +18,8 @@ from raycons.simulation.mutants import Mutant, all_mutants, choose, find
 from raycons.simulation.mutants.detection import (
     CAMPAIGN_STRIDE,
     Detection,
-    campaign,
-    live,
+    run_campaign,
+    run_unmutated,
     summarize,
 )
 from raycons.simulation.mutants.patch import Patch, StaleEdit
@@ -78,10 +78,10 @@ OPEN: set[str] = set()
 
 
 def find_and_replay(mutant: Mutant) -> None:
-    found = campaign(mutant, 0, SEEDS)
+    found = run_campaign(mutant, 0, SEEDS)
     assert found is not None, f"none of {SEEDS} seeds found it"
-    with mutant.planted():
-        first, again = live(mutant, found.seed), live(mutant, found.seed)
+    with mutant.applied():
+        first, again = run_unmutated(mutant, found.seed), run_unmutated(mutant, found.seed)
     assert first.violation is not None
     assert first.violation.invariant == found.invariant
     assert again == first
@@ -116,7 +116,7 @@ QUICK_WORLDS = {(mutant.world, mutant.protocol) for mutant in map(find, QUICK)}
     ids=lambda one: f"{one.world.__name__} {one.protocol}",
 )
 def test_the_world_of_a_mutant_breaks_nothing_without_it(mutant: Mutant) -> None:
-    assert live(mutant, 0, 6.0).violation is None
+    assert run_unmutated(mutant, 0, 6.0).violation is None
 
 
 def test_each_is_in_the_published_tables() -> None:
@@ -130,7 +130,7 @@ def test_each_is_in_the_published_tables() -> None:
 @pytest.mark.parametrize("mutant", all_mutants(), ids=lambda one: one.name)
 def test_every_mutant_can_be_planted_and_leaves_no_trace(mutant: Mutant) -> None:
     before = code_of_shipped_functions()
-    with mutant.planted():
+    with mutant.applied():
         assert code_of_shipped_functions() != before
     assert code_of_shipped_functions() == before
 

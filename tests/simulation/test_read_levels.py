@@ -12,8 +12,12 @@ from raycons.client.requests.follower_reads import SESSION, StalenessBound
 from raycons.errors import OutcomeUnknown, Unavailable
 from raycons.machines.kv.commands import PutDone, RangeDone
 from raycons.member.protocol import ReadLevel
-from raycons.simulation.processes.read_levels import Expectations, Levels, Timeline
-from raycons.simulation.protocols import simulated
+from raycons.simulation.processes.read_levels import (
+    ReadLevelShares,
+    RevisionTimeline,
+    SessionExpectations,
+)
+from raycons.simulation.protocols import simulator_for
 from raycons.simulation.scenario import draw_seed
 from raycons.simulation.world import Violation
 
@@ -28,12 +32,14 @@ class Judged:
     def __init__(self, slowest: float = 1.0) -> None:
         self.committed = 0
         self.counts: Counter[str] = Counter()
-        self.timeline = Timeline()
-        self.session = Expectations(self.timeline, lambda: self.committed, slowest, self.counts)
+        self.timeline = RevisionTimeline()
+        self.session = SessionExpectations(
+            self.timeline, lambda: self.committed, slowest, self.counts
+        )
 
     def read(self, level: StalenessBound, revision: int, now: float) -> None:
-        least = self.session.least(level, now)
-        self.session.ended(StaleResult(RangeDone(revision, (), 0, False), 0.0), least, now)
+        least = self.session.min_revision(level, now)
+        self.session.on_done(StaleResult(RangeDone(revision, (), 0, False), 0.0), least, now)
 
 
 def test_a_session_never_goes_back() -> None:
@@ -48,7 +54,7 @@ def test_a_session_never_goes_back() -> None:
 
 def test_a_session_reads_what_it_wrote() -> None:
     judged = Judged()
-    judged.session.ended(PutDone(5), 0, 1.0)
+    judged.session.on_done(PutDone(5), 0, 1.0)
     with pytest.raises(Violation, match="sessions"):
         judged.read(SESSION, 4, 2.0)
 
@@ -56,28 +62,28 @@ def test_a_session_reads_what_it_wrote() -> None:
 def test_after_an_unknown_outcome_everything_committed_is_expected() -> None:
     judged = Judged()
     judged.committed = 7
-    judged.session.ended(Unavailable(""), 0, 1.0)
-    assert judged.session.least(SESSION, 1.0) == 0
-    judged.session.ended(OutcomeUnknown(""), 0, 1.0)
-    assert judged.session.least(SESSION, 1.0) == 7
+    judged.session.on_done(Unavailable(""), 0, 1.0)
+    assert judged.session.min_revision(SESSION, 1.0) == 0
+    judged.session.on_done(OutcomeUnknown(""), 0, 1.0)
+    assert judged.session.min_revision(SESSION, 1.0) == 7
 
 
 @pytest.mark.parametrize(("slowest", "at"), [(1.0, 1.6), (0.6, 1.85)])
 def test_a_limited_age_counts_from_the_answers_to_any_client(slowest: float, at: float) -> None:
     judged = Judged(slowest)
-    judged.timeline.note(1.0, 3)
-    assert judged.session.least(StalenessBound(0.5), at - 0.15) == 0
-    assert judged.session.least(StalenessBound(0.5), at) == 3
-    assert judged.session.least(ReadLevel.STALE, at) == 0
+    judged.timeline.record(1.0, 3)
+    assert judged.session.min_revision(StalenessBound(0.5), at - 0.15) == 0
+    assert judged.session.min_revision(StalenessBound(0.5), at) == 3
+    assert judged.session.min_revision(ReadLevel.STALE, at) == 0
 
 
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos", "caspaxos"])
 def test_all_levels_hold_under_all_faults(protocol: str) -> None:
-    levels = Levels(session_share=0.5, limited_share=0.2, max_lag_s=0.05)
+    levels = ReadLevelShares(session_share=0.5, limited_share=0.2, max_lag_s=0.05)
     behind = 0
     for seed in range(61_010_000, 61_010_006):
-        scenario = replace(simulated(protocol).draw(seed), levels=levels)
-        outcome = simulated(protocol).begin(seed, scenario).execute(3.0)
+        scenario = replace(simulator_for(protocol).draw(seed), levels=levels)
+        outcome = simulator_for(protocol).begin(seed, scenario).execute(3.0)
         assert outcome.violation is None, outcome.violation
         behind += outcome.coverage.get("session read behind", 0)
     assert (behind > 0) == (protocol != "caspaxos")

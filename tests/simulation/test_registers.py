@@ -10,9 +10,9 @@ from raycons.consensus.paxos.caspaxos.messages import Accepted, CarryOn
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.machines.kv.commands import Delete, DeleteDone, Put, PutDone
 from raycons.machines.register import RegisterRecord, Request, Session
-from raycons.simulation.campaign import Campaign, simulate
-from raycons.simulation.caspaxos.chains import Chain, Proposal
-from raycons.simulation.caspaxos.invariants import Invariants
+from raycons.simulation.campaign import CampaignResult, simulate
+from raycons.simulation.caspaxos.chains import Proposal, RegisterChain
+from raycons.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.simulation.determinism import check_determinism
 from raycons.simulation.world import Violation
 from tests.lanes import JOBS
@@ -44,7 +44,7 @@ LEAST_PER_SEED = {
 }
 
 
-def check(campaign: Campaign) -> None:
+def check(campaign: CampaignResult) -> None:
     for finding in campaign.violations:
         story = "\n".join(finding.story[-40:])
         pytest.fail(f"{story}\n{finding.invariant}: {finding.message}\nreplay: {finding.replay}")
@@ -88,8 +88,8 @@ def proposal(
     return Proposal(base, record, [request], [outcome], epoch, erased)
 
 
-def chain(*proposals: tuple[Ballot, Proposal]) -> Chain:
-    one = Chain(KEY, max_value_bytes=8)
+def chain(*proposals: tuple[Ballot, Proposal]) -> RegisterChain:
+    one = RegisterChain(KEY, max_value_bytes=8)
     for ballot, change in proposals:
         one.propose(ballot, change)
     return one
@@ -101,55 +101,55 @@ def test_a_chain_that_parts_is_seen() -> None:
         (SECOND, proposal(FIRST, b"b", 2)),
         (THIRD, proposal(FIRST, b"c", 3)),
     )
-    assert one.chosen(SECOND) == [b"a", b"b"]
-    assert one.chosen(FIRST) == []
+    assert one.on_chosen(SECOND) == [b"a", b"b"]
+    assert one.on_chosen(FIRST) == []
     with pytest.raises(Violation, match="one-chain"):
-        one.chosen(THIRD)
+        one.on_chosen(THIRD)
 
 
 def test_a_proposal_of_an_earlier_epoch_above_a_chosen_one_is_seen() -> None:
     late, early = proposal(NO_BALLOT, b"a", 1), proposal(NO_BALLOT, b"b", 2, epoch=SETTLED)
     with pytest.raises(Violation, match="ballots-rise-with-epochs"):
-        chain((SECOND, late), (FIRST, early)).chosen(FIRST)
+        chain((SECOND, late), (FIRST, early)).on_chosen(FIRST)
     one = chain((FIRST, early))
-    one.chosen(FIRST)
+    one.on_chosen(FIRST)
     with pytest.raises(Violation, match="ballots-rise-with-epochs"):
         one.propose(SECOND, late)
 
 
 def test_a_change_of_voters_that_leaves_out_a_proposed_key_is_seen() -> None:
-    invariants = Invariants(max_value_bytes=8)
-    invariants.adopted(1, electorate(1, 2, 3, 4))
-    invariants.proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
-    invariants.adopted(JOINT, electorate(1, 2, 3, leaving=4))
+    invariants = RegisterInvariants(max_value_bytes=8)
+    invariants.on_configuration_adopted(1, electorate(1, 2, 3, 4))
+    invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
+    invariants.on_configuration_adopted(JOINT, electorate(1, 2, 3, leaving=4))
     with pytest.raises(Violation, match="ballots-rise-with-epochs"):
-        invariants.adopted(SETTLED, electorate(1, 2, 3))
+        invariants.on_configuration_adopted(SETTLED, electorate(1, 2, 3))
 
 
 def test_a_proposal_must_cover_the_erasure_of_its_own_key_only() -> None:
     """One order erases several keys, and names the highest stamp of all."""
-    invariants = Invariants(max_value_bytes=8)
-    invariants.adopted(1, electorate(1, 2, 3))
-    invariants.proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
-    invariants.proposed(KEY, SECOND, proposal(FIRST, None, 2))
+    invariants = RegisterInvariants(max_value_bytes=8)
+    invariants.on_configuration_adopted(1, electorate(1, 2, 3))
+    invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1))
+    invariants.on_proposed(KEY, SECOND, proposal(FIRST, None, 2))
     for id in (1, 2, 3):
-        invariants.sent(id, Accepted(KEY, SECOND))
-    invariants.sent(1, CarryOn(((KEY, SECOND),), 99, 1))
-    invariants.proposed(KEY, THIRD, proposal(NO_BALLOT, b"c", 3, erased=2))
+        invariants.on_sent(id, Accepted(KEY, SECOND))
+    invariants.on_sent(1, CarryOn(((KEY, SECOND),), 99, 1))
+    invariants.on_proposed(KEY, THIRD, proposal(NO_BALLOT, b"c", 3, erased=2))
     with pytest.raises(Violation, match="erasures-are-known"):
-        invariants.proposed(KEY, Ballot(4, 1, 0), proposal(NO_BALLOT, b"d", 4, erased=1))
+        invariants.on_proposed(KEY, Ballot(4, 1, 0), proposal(NO_BALLOT, b"d", 4, erased=1))
 
 
 def test_a_value_is_chosen_once_a_read_finds_it_on_a_quorum_that_a_voter_left() -> None:
-    invariants = Invariants(max_value_bytes=8)
-    invariants.adopted(JOINT, electorate(1, 2, 3, leaving=4))
-    invariants.proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1, epoch=JOINT))
+    invariants = RegisterInvariants(max_value_bytes=8)
+    invariants.on_configuration_adopted(JOINT, electorate(1, 2, 3, leaving=4))
+    invariants.on_proposed(KEY, FIRST, proposal(NO_BALLOT, b"a", 1, epoch=JOINT))
     for id in (1, 2):
-        invariants.sent(id, Accepted(KEY, FIRST))
-    invariants.answered(KEY, FIRST, JOINT)
+        invariants.on_sent(id, Accepted(KEY, FIRST))
+    invariants.on_answer(KEY, FIRST, JOINT)
     assert invariants.chain(KEY).head == NO_BALLOT  # two of the four old voters are too few
-    invariants.adopted(SETTLED, electorate(1, 2, 3))
-    invariants.answered(KEY, FIRST, SETTLED)
+    invariants.on_configuration_adopted(SETTLED, electorate(1, 2, 3))
+    invariants.on_answer(KEY, FIRST, SETTLED)
     assert invariants.chain(KEY).head == FIRST
 
 

@@ -12,12 +12,12 @@ from click.testing import CliRunner
 
 from raycons.cli.tools.simulate import command
 from raycons.simulation.nemesis.faults import Nemesis
-from raycons.simulation.run import Run
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.shrink import shrink
 from raycons.simulation.world import Violation
 from raycons.trace.page import document
-from raycons.trace.replay import last_moments
+from raycons.trace.replay import trace_end_of_seed
 
 SECONDS = 3.0
 
@@ -39,7 +39,7 @@ def first_failing_seed() -> int:
 
 
 def fails(seed: int) -> bool:
-    run = Run(seed)
+    run = LogRun(seed)
     return len(run.scenario.rates) > 3 and run.execute(SECONDS).violation is not None
 
 
@@ -73,7 +73,7 @@ def test_json_holds_the_scenario_that_is_left(seed: int) -> None:
     assert (shrunk["faults"], shrunk["bends"]) == (["pause"], [])
     assert shrunk["outcome"]["violation"]["invariant"] == told["violations"][0]["invariant"]
     scenario = msgspec.convert(shrunk["scenario"], Scenario)
-    again = Run(seed, scenario).execute(SECONDS)
+    again = LogRun(seed, scenario).execute(SECONDS)
     assert msgspec.to_builtins(again) == shrunk["outcome"]
 
 
@@ -83,8 +83,8 @@ def test_the_trace_shows_the_shrunk_scenario(seed: int, tmp_path: Path) -> None:
     assert CliRunner().invoke(command, arguments).exit_code == 1
     shrunk = shrink(seed, SECONDS)
     assert shrunk is not None
-    left = last_moments("raft", seed, SECONDS, shrunk.scenario)
-    assert file.read_text() == document(left) != document(last_moments("raft", seed, SECONDS))
+    left = trace_end_of_seed("raft", seed, SECONDS, shrunk.scenario)
+    assert file.read_text() == document(left) != document(trace_end_of_seed("raft", seed, SECONDS))
 
 
 def test_without_the_option_nothing_is_shrunk(seed: int) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from raycons.machines.contract import Command, Notify, State, Table
-from raycons.simulation.checks.replica_states import States, WatchedState
+from raycons.simulation.checks.replica_states import RecordingState, StateChecker
 from raycons.simulation.world import Violation
 from tests.machines.dict_state import DictState
 
@@ -41,8 +41,8 @@ class Register:
         """Nothing ever is."""
 
 
-def replica(states: States, state: Applied, **options: Callable[[bytes], bytes]) -> Register:
-    watched = WatchedState(state, "replica 1", states)
+def replica(states: StateChecker, state: Applied, **options: Callable[[bytes], bytes]) -> Register:
+    watched = RecordingState(state, "replica 1", states)
     machine = Register(watched, **options)
     watched.watch(machine)
     machine.load()
@@ -54,7 +54,7 @@ def command(index: int, data: bytes) -> Command:
 
 
 def test_equal_replicas_are_equal_also_after_a_restart() -> None:
-    states = States()
+    states = StateChecker()
     first, second = Applied(), Applied()
     one, other = replica(states, first), replica(states, second)
     for index, data in enumerate([b"a", b"b", b"c"], 1):
@@ -71,7 +71,7 @@ def test_equal_replicas_are_equal_also_after_a_restart() -> None:
 
 
 def test_another_value_is_seen_at_the_entry_that_wrote_it() -> None:
-    states = States()
+    states = StateChecker()
     replica(states, Applied()).apply(command(1, b"a"))
     strange = replica(states, Applied(), spoil=bytes.upper)
     with pytest.raises(Violation, match="equal-states: entry 1"):
@@ -79,7 +79,7 @@ def test_another_value_is_seen_at_the_entry_that_wrote_it() -> None:
 
 
 def test_a_value_that_changes_on_the_disk_is_seen_at_the_next_start() -> None:
-    states, state = States(), Applied()
+    states, state = StateChecker(), Applied()
     replica(states, state).apply(command(1, b"a"))
     state.applied = (1, 1)
     replica(states, state)

@@ -6,11 +6,11 @@ import pytest
 
 from raycons.charts.events import Kind
 from raycons.config import RaftSettings
-from raycons.simulation.environment.network import Block, split
-from raycons.simulation.protocols import GROUPS, GroupLife, simulated
-from raycons.simulation.scripted_cluster import Stage
-from raycons.simulation.tracing import Onlooker
-from raycons.trace.pairing import told_by
+from raycons.simulation.environment.network import BlockMode, split
+from raycons.simulation.protocols import GROUP_PROTOCOLS, GroupRun, simulator_for
+from raycons.simulation.scripted_cluster import ScriptedCluster
+from raycons.simulation.tracing import GroupTracer
+from raycons.trace.pairing import merge_histories
 from raycons.trace.simulated import simulate
 from raycons.trace.spans import outages
 from raycons.trace.trace import Trace
@@ -18,26 +18,29 @@ from raycons.trace.trace import Trace
 
 @pytest.mark.parametrize(
     "protocol",
-    [pytest.param(name, marks=pytest.mark.long if name == "multipaxos" else ()) for name in GROUPS],
+    [
+        pytest.param(name, marks=pytest.mark.long if name == "multipaxos" else ())
+        for name in GROUP_PROTOCOLS
+    ],
 )
 def test_an_onlooker_changes_no_step_and_misses_no_message(protocol: str) -> None:
-    draw, begin, _ = simulated(protocol)
+    draw, begin, _ = simulator_for(protocol)
     life = begin(3, draw(3))
-    assert isinstance(life, GroupLife)
-    onlooker = Onlooker(life.world, life.network, life.members.values())
-    assert life.execute(3.0) == simulated(protocol).run(3, 3.0)
-    histories = onlooker.histories()
-    assert len(told_by(histories, complete=True)) == sum(map(len, histories))
+    assert isinstance(life, GroupRun)
+    tracer = GroupTracer(life.world, life.network, life.members.values())
+    assert life.execute(3.0) == simulator_for(protocol).run(3, 3.0)
+    histories = tracer.histories()
+    assert len(merge_histories(histories, complete=True)) == sum(map(len, histories))
     heard = sum(event.kind is Kind.RECEIVED for history in histories for event in history)
     assert heard > 100
 
 
 def test_a_message_that_is_held_back_is_not_called_lost() -> None:
-    stage = Stage(1, 3, "raft", RaftSettings())
+    stage = ScriptedCluster(1, 3, "raft", RaftSettings())
     stage.world.run(0.6)
-    stage.network.block(split([1], [2, 3]), Block.HOLD)
+    stage.network.block(split([1], [2, 3]), BlockMode.HOLD)
     stage.world.run(0.62)
-    events = told_by(stage.histories(), complete=True)
+    events = merge_histories(stage.histories(), complete=True)
     events = Trace(events, begin_s=0.0, end_s=0.62)[0.6:].events
     arrived = {event.message for event in events if event.kind is Kind.RECEIVED}
     assert {event.message for event in events if event.kind is Kind.SENT} == arrived

@@ -14,7 +14,7 @@ import pytest
 from raycons.machines.contract import VERSION
 from raycons.member.engine import Engine
 from raycons.simulation.processes import member_process
-from raycons.simulation.run import Run
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import World
 
@@ -35,7 +35,7 @@ def test_groups_go_over_to_the_next_format_amid_faults(monkeypatch: pytest.Monke
         opened: list[tuple[int, int]] = []
         monkeypatch.setattr(member_process, "Engine", partial(upgrading, opened, 3))
         scenario = draw(World(seed).random("scenario"))
-        run = Run(seed, msgspec.structs.replace(scenario, voters=3, learners=0, rates=FAULTS))
+        run = LogRun(seed, msgspec.structs.replace(scenario, voters=3, learners=0, rates=FAULTS))
         outcome = run.execute(12.0)
         assert outcome.violation is None, (seed, outcome.violation)
         configuration = run.invariants.committed_configuration

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from raycons.simulation.campaign import simulate
-from raycons.simulation.protocols import simulated
+from raycons.simulation.protocols import simulator_for
 from tests.work import counted_calls
 
 MOST_CALLS = 150  # for an event, with all invariants on; about 90 are usual in these seeds
@@ -22,7 +22,7 @@ def test_an_event_takes_few_calls_in_a_run_of_usual_length() -> None:
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_replicas_keep_most_of_what_they_have_in_slots(protocol: str) -> None:
     """Beyond 30 names in an object's dictionary, each of its methods is looked for there first."""
-    draw, begin, _ = simulated(protocol)
+    draw, begin, _ = simulator_for(protocol)
     life = begin(4, draw(4))
     life.execute(3.0)
     replicas = [member.engine.replica for member in life.members.values() if member.engine]

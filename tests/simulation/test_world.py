@@ -78,7 +78,7 @@ def test_an_exception_is_a_violation_with_step_and_time() -> None:
 def test_an_event_that_repeats_itself_without_time_passing_is_a_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(world_module, "EVENTS_PER_SECOND_BOUND", 50)
+    monkeypatch.setattr(world_module, "MAX_EVENTS_PER_SECOND", 50)
     world = World(1)
 
     def again(_: object) -> None:
@@ -91,17 +91,17 @@ def test_an_event_that_repeats_itself_without_time_passing_is_a_violation(
 
 def test_the_story_keeps_the_last_things_only() -> None:
     world = World(1)
-    for number in range(world_module.STORY_LENGTH + 5):
-        world.tell("count", number)
-    story = world.story()
-    assert len(story) == world_module.STORY_LENGTH
+    for number in range(world_module.EVENT_LOG_LENGTH + 5):
+        world.log_event("count", number)
+    story = world.event_log()
+    assert len(story) == world_module.EVENT_LOG_LENGTH
     assert story[0].split()[-1] == "5"
 
 
 def test_a_clock_drifts_and_jumps_but_never_goes_back() -> None:
     clock = Clock(offset_s=50.0, rate=1.1)
     readings = [clock.read(1.0)]
-    clock.run_at(0.9, 1.0)
+    clock.set_rate(0.9, 1.0)
     readings.append(clock.read(1.0))
     assert readings[0] == pytest.approx(readings[1])
     clock.jump(2.0)
@@ -116,13 +116,13 @@ def test_a_clock_drifts_and_jumps_but_never_goes_back() -> None:
 def test_a_timer_never_fires_before_its_deadline() -> None:
     clock = Clock(offset_s=123.456, rate=0.97)
     for deadline in (123.5, 124.789, 1000.1):
-        assert clock.read(clock.when(deadline)) >= deadline
+        assert clock.read(clock.virtual_time_of(deadline)) >= deadline
 
 
 def test_the_story_shows_time_step_and_no_more_of_a_payload_than_fits() -> None:
     world = World(1)
-    world.tell("deliver", 1, "->", 2, b"x" * 500)
-    [line] = world.story()
+    world.log_event("deliver", 1, "->", 2, b"x" * 500)
+    [line] = world.event_log()
     assert line.startswith("  0.000000  #0       deliver    1 -> 2 b'xxx")
     assert "x'" not in line and line.endswith("... (503 characters)")
     assert len(line) < 260

@@ -52,4 +52,4 @@ def test_a_relative_home_is_refused_but_where_it_holds_data(
 def test_a_home_that_cannot_be_written_is_named(home: Path) -> None:
     (home / "file").touch()
     with pytest.raises(ClusterError, match=f"{home}/file/data, .* set RAYCONS_HOME to"):
-        local_ray.writable(home / "file" / "data")
+        local_ray.writable_data_root(home / "file" / "data")

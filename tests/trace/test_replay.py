@@ -8,10 +8,10 @@ import pytest
 
 from raycons.charts.events import Kind
 from raycons.simulation.campaign import DEFAULT_SECONDS
-from raycons.simulation.environment.network import IMPOSTORS
+from raycons.simulation.environment.network import IMPOSTOR_ID_OFFSET
 from raycons.simulation.mutants import find
-from raycons.simulation.mutants.detection import campaign, live, scenario_of
-from raycons.trace.replay import SHOWN_S, last_moments
+from raycons.simulation.mutants.detection import run_campaign, run_unmutated, scenario_of
+from raycons.trace.replay import SHOWN_S, trace_end_of_seed
 
 
 @pytest.mark.parametrize(
@@ -19,12 +19,12 @@ from raycons.trace.replay import SHOWN_S, last_moments
 )
 def test_a_planted_bug_is_seen_where_it_broke_something(name: str, tmp_path: Path) -> None:
     mutant = find(name)
-    found = campaign(mutant, 0, 200)
+    found = run_campaign(mutant, 0, 200)
     assert found is not None
     scenario = scenario_of(mutant, found.seed)
-    with mutant.planted():
-        broken = live(mutant, found.seed).violation
-        trace = last_moments(mutant.protocol, found.seed, DEFAULT_SECONDS, scenario)
+    with mutant.applied():
+        broken = run_unmutated(mutant, found.seed).violation
+        trace = trace_end_of_seed(mutant.protocol, found.seed, DEFAULT_SECONDS, scenario)
     assert broken is not None
     end = trace.events[-1]
     assert (end.kind, end.text) == (Kind.CHOSEN, f"{broken.invariant} broken")
@@ -39,9 +39,9 @@ def test_a_planted_bug_is_seen_where_it_broke_something(name: str, tmp_path: Pat
 
 def test_an_impostor_with_a_members_id_has_its_own_name_in_the_trace() -> None:
     mutant = find("twin-not-fenced")
-    found = campaign(mutant, 0, 200)
+    found = run_campaign(mutant, 0, 200)
     assert found is not None
     scenario = scenario_of(mutant, found.seed)
-    with mutant.planted():
-        trace = last_moments("raft", found.seed, DEFAULT_SECONDS, scenario)
-    assert any(int(name[1:]) > IMPOSTORS for name in trace.members)
+    with mutant.applied():
+        trace = trace_end_of_seed("raft", found.seed, DEFAULT_SECONDS, scenario)
+    assert any(int(name[1:]) > IMPOSTOR_ID_OFFSET for name in trace.members)

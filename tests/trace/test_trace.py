@@ -17,10 +17,10 @@ from raycons.charts import Chart
 from raycons.config import RaftSettings
 from raycons.errors import BadArgument
 from raycons.trace import Event, Kind, Trace, simulate
-from raycons.trace.pairing import told_by
-from raycons.trace.recording import Process, assemble
+from raycons.trace.pairing import merge_histories
+from raycons.trace.recording import ProcessEvents, assemble
 from raycons.trace.shiviz import clocks
-from raycons.trace.time_scale import pace
+from raycons.trace.time_scale import make_time_scale
 
 SVG = "{http://www.w3.org/2000/svg}"
 
@@ -121,21 +121,23 @@ def received(at_s: float, text: str, source: str = "m1", target: str = "m2") -> 
 
 def test_a_receipt_belongs_to_the_last_message_before_it() -> None:
     lines = [[sent(1.0, "vote"), sent(2.0, "vote")], [received(2.1, "vote")]]
-    told = told_by(lines, complete=True)
+    told = merge_histories(lines, complete=True)
     assert [event.at_s for event in told if event.message == told[-1].message] == [2.0, 2.1]
 
 
 def test_nobody_claims_a_loss_that_was_not_seen() -> None:
     """Members tell of a part of their messages: one without a receipt may have arrived."""
-    quiet = told_by([[sent(1.0, "append")], [received(0.5, "vote")]], complete=False)
+    quiet = merge_histories([[sent(1.0, "append")], [received(0.5, "vote")]], complete=False)
     assert not any(event.text == "append" for event in quiet)
     dead = Event(0.9, "m2", Kind.CRASHED)
-    assert any(e.text == "append" for e in told_by([[sent(1.0, "append")], [dead]], complete=False))
+    assert any(
+        e.text == "append" for e in merge_histories([[sent(1.0, "append")], [dead]], complete=False)
+    )
 
 
 def test_what_the_network_repeats_was_sent_once() -> None:
     twice = [received(1.1, "vote"), received(1.2, "vote")]
-    told = told_by([[sent(1.0, "vote"), sent(3.0, "vote")], twice], complete=True)
+    told = merge_histories([[sent(1.0, "vote"), sent(3.0, "vote")], twice], complete=True)
     assert [event.at_s for event in told if event.message == told[0].message] == [1.0, 1.1, 1.2]
 
 
@@ -143,7 +145,7 @@ def test_the_same_words_much_later_are_another_message() -> None:
     """Else each of these two would wait for the other, and nobody's story would go on."""
     one = [received(1.0, "vote", "m2", "m1"), sent(2.0, "append")]
     other = [received(2.1, "append"), sent(3.0, "vote", "m2", "m1")]
-    told = told_by([one, other], complete=False)
+    told = merge_histories([one, other], complete=False)
     assert [event.at_s for event in told if event.actor == "m1"] == [1.0, 2.0]
 
 
@@ -203,9 +205,11 @@ def test_a_notebook_that_is_not_trusted_shows_images(failover: Trace) -> None:
 
 
 def test_much_room_is_given_to_what_is_short() -> None:
-    pacing = pace([Event(5.0, "m1", Kind.CRASHED), Event(5.01, "m2", Kind.ROLE)], 0.0, 10.0)
-    assert pacing.place(5.01) - pacing.place(5.0) > 0.4
-    places = [pacing.place(tenth / 10) for tenth in range(101)]
+    scale = make_time_scale(
+        [Event(5.0, "m1", Kind.CRASHED), Event(5.01, "m2", Kind.ROLE)], 0.0, 10.0
+    )
+    assert scale.position(5.01) - scale.position(5.0) > 0.4
+    places = [scale.position(tenth / 10) for tenth in range(101)]
     assert places == sorted(places)
     assert (places[0], places[-1]) == (0.0, pytest.approx(1.0))
 
@@ -288,7 +292,7 @@ def test_an_unknown_format_is_refused(failover: Trace, tmp_path: Path) -> None:
 
 
 def test_a_member_that_starts_anew_had_crashed_when_its_peers_noticed() -> None:
-    first, second, peer = Process(0.0), Process(5.0), Process(0.0)
+    first, second, peer = ProcessEvents(0.0), ProcessEvents(5.0), ProcessEvents(0.0)
     first.events = [Event(1.0, "m1", Kind.ROLE, "leader", term="1")]
     second.events = [Event(5.5, "m1", Kind.ROLE, "follower", term="2")]
     peer.events = [Event(1.2, "m2", Kind.NOTE, "lost the connection to m1", peer="m1")]

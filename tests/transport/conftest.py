@@ -109,7 +109,7 @@ async def eventually(condition: Callable[[], object]) -> None:
             await asyncio.sleep(0.002)
 
 
-class Harbour:
+class TransportFactory:
     """Makes transports on loopback and closes them when the test is over."""
 
     eventually = staticmethod(eventually)
@@ -195,7 +195,7 @@ class Harbour:
             await close()
 
 
-Scenario = Callable[[Harbour], Coroutine[Any, Any, None]]
+Scenario = Callable[[TransportFactory], Coroutine[Any, Any, None]]
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 
 
@@ -214,12 +214,12 @@ def play(
 
         async def whole() -> None:
             asyncio.get_running_loop().set_exception_handler(lambda _, what: unseen.append(what))
-            harbour = Harbour()
+            transport_factory = TransportFactory()
             try:
                 async with asyncio.timeout(2 * DEADLINE_S):
-                    await scenario(harbour)
+                    await scenario(transport_factory)
             finally:
-                await harbour.close()
+                await transport_factory.close()
 
         with asyncio.Runner(loop_factory=LOOPS[loop]) as runner:
             runner.run(whole())

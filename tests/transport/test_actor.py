@@ -51,11 +51,11 @@ def make_actor_class() -> Any:
         ) -> None:
             self.handler = self.support.Recorder()
             self.handler.refuse = refuse
-            harbour = self.support.Harbour()
+            transport_factory = self.support.TransportFactory()
             self.transport = ActorMemberTransport(
-                harbour.greeting(id, incarnation),
+                transport_factory.greeting(id, incarnation),
                 self.handler,
-                harbour.codec,
+                transport_factory.codec,
                 resolve=lambda peer: ray.get_actor(peers[peer]) if peer in peers else None,
                 random=Random(id),
             )
@@ -155,9 +155,9 @@ def test_a_client_gets_answers_and_notifications_and_notices_a_dead_member(stage
     async def scenario() -> None:
         told = support.Recorder()
         client = ActorClientTransport(
-            support.Harbour().greeting(0, 0),
+            support.TransportFactory().greeting(0, 0),
             told,
-            support.Harbour.codec,
+            support.TransportFactory.codec,
             resolve=lambda id: ray.get_actor(f"client-{id}"),
             random=Random(0),
             group=3,
@@ -238,9 +238,9 @@ def test_a_line_ends_quietly_with_the_interpreter(refused: str) -> None:
         loop = asyncio.get_running_loop()
         complaints: list[str] = []
         loop.set_exception_handler(lambda _, context: complaints.append(str(context)))
-        harbour = support.Harbour()
+        transport_factory = support.TransportFactory()
         told = support.Recorder()
-        reply = encode_reply(Reply(harbour.greeting(1, 1), "", b""))
+        reply = encode_reply(Reply(transport_factory.greeting(1, 1), "", b""))
         ending = Ending(refused, reply)
 
         def resolve(id: int) -> Any:
@@ -249,7 +249,12 @@ def test_a_line_ends_quietly_with_the_interpreter(refused: str) -> None:
             return ending
 
         client = ActorClientTransport(
-            harbour.greeting(0, 0), told, harbour.codec, resolve=resolve, random=Random(0), group=3
+            transport_factory.greeting(0, 0),
+            told,
+            transport_factory.codec,
+            resolve=resolve,
+            random=Random(0),
+            group=3,
         )
         client.update_addresses({1: ANYWHERE})
         [line] = [task for task in asyncio.all_tasks() if "line to member" in task.get_name()]
@@ -277,18 +282,18 @@ def test_a_line_ends_quietly_with_the_interpreter(refused: str) -> None:
 Play = Callable[[Callable[[Any], Any]], None]
 
 
-def alone(harbour: Any, **options: Any) -> tuple[ActorMemberTransport, Any]:
+def alone(transport_factory: Any, **options: Any) -> tuple[ActorMemberTransport, Any]:
     """A member whose methods the test calls itself, as Ray would."""
-    handler = harbour.recorder()
+    handler = transport_factory.recorder()
     transport = ActorMemberTransport(
-        harbour.greeting(1, 5),
+        transport_factory.greeting(1, 5),
         handler,
-        harbour.codec,
+        transport_factory.codec,
         resolve=lambda id: None,
         random=Random(1),
         **options,
     )
-    harbour.add(transport.close)
+    transport_factory.add(transport.close)
     return transport, handler
 
 
@@ -299,19 +304,21 @@ def frames_of(*bodies: bytes, kind: int = 1, incarnation: int = 5) -> bytes:
 
 
 def test_only_admitted_senders_of_this_cluster_are_heard(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
         cases = {
-            "rejected_cluster": harbour.greeting(2, cluster="other"),
-            "rejected_identity": harbour.greeting(1),
-            "rejected_version": harbour.greeting(2, versions=VersionRange(9, 11)),
+            "rejected_cluster": transport_factory.greeting(2, cluster="other"),
+            "rejected_identity": transport_factory.greeting(1),
+            "rejected_version": transport_factory.greeting(2, versions=VersionRange(9, 11)),
         }
         for counter, greeting in cases.items():
             reply = decode_reply(await member.deliver(encode_greeting(greeting), frames_of(b"x")))
             assert reply.refusal
             assert member.counters[counter] == 1
         told.refuse = "removed"
-        reply = decode_reply(await member.deliver(encode_greeting(harbour.greeting(2)), b""))
+        reply = decode_reply(
+            await member.deliver(encode_greeting(transport_factory.greeting(2)), b"")
+        )
         assert reply.refusal == "removed"
         assert decode_reply(await member.deliver(b"nonsense", b"")).refusal
         assert decode_reply(await member.exchange(b"token", b"nonsense", b"")).refusal
@@ -321,11 +328,19 @@ def test_only_admitted_senders_of_this_cluster_are_heard(play: Play) -> None:
 
 
 def test_an_older_life_or_a_twin_is_refused_and_a_newer_one_heard(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
         refusals = []
-        lives = [harbour.greeting(2, 3), harbour.greeting(2, 3, opening=1), harbour.greeting(2, 2)]
-        for greeting in [*lives, harbour.greeting(2, 4), harbour.greeting(2, 3)]:
+        lives = [
+            transport_factory.greeting(2, 3),
+            transport_factory.greeting(2, 3, opening=1),
+            transport_factory.greeting(2, 2),
+        ]
+        for greeting in [
+            *lives,
+            transport_factory.greeting(2, 4),
+            transport_factory.greeting(2, 3),
+        ]:
             encoded = encode_greeting(greeting)
             reply = decode_reply(await member.deliver(encoded, frames_of(b"x")))
             refusals.append(bool(reply.refusal))
@@ -336,9 +351,9 @@ def test_an_older_life_or_a_twin_is_refused_and_a_newer_one_heard(play: Play) ->
 
 
 def test_frames_are_checked_as_on_tcp(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
-        peer = encode_greeting(harbour.greeting(2))
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
+        peer = encode_greeting(transport_factory.greeting(2))
         frames = frames_of(b"old", incarnation=4) + frames_of(b"?", kind=200) + frames_of(b"good")
         assert not decode_reply(await member.deliver(peer, frames)).refusal
         assert told.named("received") == [(2, 3, (1, b"good"))]
@@ -352,11 +367,11 @@ def test_frames_are_checked_as_on_tcp(play: Play) -> None:
 
 
 def test_a_peer_can_be_dropped_in_the_turn_that_its_garbage_ends(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
         member.update_addresses({2: ANYWHERE})
         told.on_turn_over = lambda: member.update_addresses({})
-        peer = encode_greeting(harbour.greeting(2))
+        peer = encode_greeting(transport_factory.greeting(2))
         reply = decode_reply(await member.deliver(peer, frames_of(b"good", b"garbage")))
         assert reply.refusal.startswith("malformed")
         assert told.named("received") == [(2, 3, (1, b"good"))]
@@ -371,9 +386,9 @@ def test_a_client_that_stops_collecting_is_gone(
     monkeypatch.setattr(actor_clients, "GONE_S", 0.05)
     monkeypatch.setattr(actor_clients, "LISTEN_S", 0.2)
 
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
-        hello = encode_greeting(harbour.greeting(0, 0))
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
+        hello = encode_greeting(transport_factory.greeting(0, 0))
         await member.collect(b"token", hello)  # longer than GONE_S: one that collects stays
         assert told.named("client_gone") == []
         ((id,),) = told.named("client_connected")
@@ -385,9 +400,9 @@ def test_a_client_that_stops_collecting_is_gone(
 
 
 def test_a_later_collect_takes_over_from_one_whose_caller_gave_up(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, told = alone(harbour)
-        hello = encode_greeting(harbour.greeting(0, 0))
+    async def scenario(transport_factory: Any) -> None:
+        member, told = alone(transport_factory)
+        hello = encode_greeting(transport_factory.greeting(0, 0))
         first = asyncio.create_task(member.collect(b"token", hello))
         ((id,),) = await told.until_named("client_connected")
         second = asyncio.create_task(member.collect(b"token", hello))
@@ -400,10 +415,10 @@ def test_a_later_collect_takes_over_from_one_whose_caller_gave_up(play: Play) ->
 
 
 def test_a_client_that_lets_its_answers_pile_up_is_dropped(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        settings = harbour.settings(client_buffer_bytes=1000)
-        member, told = alone(harbour, settings=settings)
-        await member.exchange(b"token", encode_greeting(harbour.greeting(0, 0)), b"")
+    async def scenario(transport_factory: Any) -> None:
+        settings = transport_factory.settings(client_buffer_bytes=1000)
+        member, told = alone(transport_factory, settings=settings)
+        await member.exchange(b"token", encode_greeting(transport_factory.greeting(0, 0)), b"")
         ((id,),) = told.named("client_connected")
         for _ in range(20):
             member.respond(id, 3, (1, b"x" * 100))
@@ -414,14 +429,14 @@ def test_a_client_that_lets_its_answers_pile_up_is_dropped(play: Play) -> None:
 
 
 def test_a_tcp_member_serves_clients_of_both_kinds(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        tcp, told = await harbour.member(1)
-        clients = ActorClients(harbour.greeting(1), told, tcp.common)
+    async def scenario(transport_factory: Any) -> None:
+        tcp, told = await transport_factory.member(1)
+        clients = ActorClients(transport_factory.greeting(1), told, tcp.common)
         both = WithActorClients(tcp, clients)
-        client, told_client = harbour.client()
+        client, told_client = transport_factory.client()
         client.update_addresses({1: both.address})
         await told_client.until_named("connected")
-        hello = encode_greeting(harbour.greeting(0, 0))
+        hello = encode_greeting(transport_factory.greeting(0, 0))
         collecting = asyncio.create_task(clients.collect(b"token", hello))
         (by_tcp,), (by_calls,) = await told.until_named("client_connected", 2)
         both.respond(by_tcp, 3, (1, b"tcp"))

@@ -33,11 +33,11 @@ def few_files() -> Iterator[int]:
 def test_clients_are_refused_with_a_reason_before_the_store_lacks_files(
     play: Play, few_files: int
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        member, _ = await harbour.member(1)
+    async def scenario(transport_factory: Any) -> None:
+        member, _ = await transport_factory.member(1)
         clients = []
         while not member.counters["rejected_crowd"]:
-            client, told = harbour.client()
+            client, told = transport_factory.client()
             clients.append((client, told))
             client.update_addresses({1: member.address})
             await told.until(lambda told=told: told.events)
@@ -49,7 +49,7 @@ def test_clients_are_refused_with_a_reason_before_the_store_lacks_files(
             files.free_descriptors() - files.reserved_descriptors() * 3 // 4 - 6
         )  # which two connections of peers need
         others = [os.open(os.devnull, os.O_RDONLY) for _ in range(free)]
-        peer, told_peer = await harbour.member(2)  # members still find each other
+        peer, told_peer = await transport_factory.member(2)  # members still find each other
         peer.update_addresses({1: member.address})
         await told_peer.until_named("connected")
         for file in others:

@@ -62,12 +62,12 @@ def start_large() -> Iterator[Callable[[], subprocess.Popen[bytes]]]:
 def test_a_killed_process_is_missed_while_it_still_has_its_files(
     play: Callable[[Any], None], start_large: Callable[[], subprocess.Popen[bytes]]
 ) -> None:
-    async def files_are_open_at_the_end(harbour: Any) -> bool:
+    async def files_are_open_at_the_end(transport_factory: Any) -> bool:
         large = start_large()
         assert large.stdout is not None
         ended = asyncio.Event()
         grip = LivenessWatch(OPENING, ended.set)
-        await harbour.eventually(lambda: grip.holds)
+        await transport_factory.eventually(lambda: grip.holds)
         os.kill(large.pid, signal.SIGKILL)
         await ended.wait()
         assert not grip.holds
@@ -75,9 +75,9 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
         large.wait()
         return found is None
 
-    async def scenario(harbour: Any) -> None:
+    async def scenario(transport_factory: Any) -> None:
         for _ in range(ATTEMPTS):
-            if await files_are_open_at_the_end(harbour):
+            if await files_are_open_at_the_end(transport_factory):
                 return
         pytest.fail("its files were closed each time")
 
@@ -88,28 +88,28 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
 def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
     play: Callable[[Any], None],
 ) -> None:
-    async def hold_and_let_go(harbour: Any) -> None:
+    async def hold_and_let_go(transport_factory: Any) -> None:
         cut: list[str] = []
         lifeline = LivenessSocket(OPENING)
         held = LivenessWatch(OPENING, lambda: cut.append("held"))
         released = LivenessWatch(OPENING, lambda: cut.append("released"))
         LivenessWatch(OPENING, lambda: cut.append("released at once")).release()
-        await harbour.eventually(lambda: held.holds and released.holds)
+        await transport_factory.eventually(lambda: held.holds and released.holds)
         released.release()
         lifeline.close()
         lifeline.close()
-        await harbour.eventually(lambda: cut)
-        await harbour.eventually(lambda: "raycons-lifeline" not in _threads())
+        await transport_factory.eventually(lambda: cut)
+        await transport_factory.eventually(lambda: "raycons-lifeline" not in _threads())
         nothing = LivenessWatch(OPENING, lambda: cut.append("nothing"))
         await asyncio.sleep(0.01)
         assert cut == ["held"]
         assert not nothing.holds
 
-    async def scenario(harbour: Any) -> None:
-        await hold_and_let_go(harbour)
+    async def scenario(transport_factory: Any) -> None:
+        await hold_and_let_go(transport_factory)
         files = len(os.listdir("/proc/self/fd"))  # with what the loop opened once and for all
-        await hold_and_let_go(harbour)
-        await harbour.eventually(lambda: len(os.listdir("/proc/self/fd")) == files)
+        await hold_and_let_go(transport_factory)
+        await transport_factory.eventually(lambda: len(os.listdir("/proc/self/fd")) == files)
 
     play(scenario)
 
@@ -117,8 +117,8 @@ def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
 def test_a_peer_is_lost_with_its_lifeline_though_its_connections_are_open(
     play: Callable[[Any], None], request: pytest.FixtureRequest
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        _, told, two, _ = await harbour.pair()
+    async def scenario(transport_factory: Any) -> None:
+        _, told, two, _ = await transport_factory.pair()
         two._lifeline.close()
         if "between hosts" in request.node.name:
             await asyncio.sleep(0.05)

@@ -43,8 +43,8 @@ def test_another_user_s_listener_is_left_alone(monkeypatch: pytest.MonkeyPatch) 
 def test_members_meet_there_unless_they_are_on_different_hosts(
     play: Callable[[Any], None], request: pytest.FixtureRequest
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, *_ = await harbour.pair()
+    async def scenario(transport_factory: Any) -> None:
+        one, *_ = await transport_factory.pair()
         met = {connection._who == "this host" for connection in one._connections}
         assert met == {"between hosts" not in request.node.name}
 
@@ -60,9 +60,9 @@ def test_a_listener_that_dies_during_the_greeting_costs_no_other_file(
         with listen_locally(HERE, 1):  # type: ignore[union-attr]
             return connect_locally(HERE)
 
-    async def scenario(harbour: Any) -> None:
+    async def scenario(transport_factory: Any) -> None:
         monkeypatch.setattr(dialer, "connect_locally", connect)
-        one, _ = await harbour.member(1)
+        one, _ = await transport_factory.member(1)
         one.update_addresses({2: HERE})
         files = []
         for _ in range(200):

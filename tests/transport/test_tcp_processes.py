@@ -26,8 +26,8 @@ support = importlib.util.module_from_spec(spec)
 spec.loader.exec_module(support)
 
 async def main():
-    harbour = support.Harbour()
-    member, told = await harbour.member(2)
+    transport_factory = support.TransportFactory()
+    member, told = await transport_factory.member(2)
     told.on_received = member.send
     member.update_addresses({1: support.Address(sys.argv[2], int(sys.argv[3]))})
     await asyncio.sleep(60)
@@ -55,12 +55,12 @@ def start_echo() -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 def test_a_killed_peer_is_lost_once_and_at_once(
     play: Play, start_echo: Callable[..., subprocess.Popen[bytes]]
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, told = await harbour.member(1)
+    async def scenario(transport_factory: Any) -> None:
+        one, told = await transport_factory.member(1)
         process = start_echo(*one.address)
         await told.until_named("connected")
         one.update_addresses({2: told.peers[2].address})
-        await harbour.eventually(lambda: one.counters["connections_opened"] == 2)
+        await transport_factory.eventually(lambda: one.counters["connections_opened"] == 2)
         one.send(2, 0, (1, b"there?"))
         await told.until_named("received")
         began = time.monotonic()
@@ -68,7 +68,7 @@ def test_a_killed_peer_is_lost_once_and_at_once(
         await told.until_named("lost")
         # Its connections ended: no timeout noticed the silence.
         assert time.monotonic() - began < TransportSettings().dead_host_s
-        await harbour.eventually(lambda: not one._connections)
+        await transport_factory.eventually(lambda: not one._connections)
         assert told.named("lost") == [(2,)]
 
     play(scenario)
@@ -77,8 +77,8 @@ def test_a_killed_peer_is_lost_once_and_at_once(
 def test_a_paused_peer_is_not_lost(
     play: Play, start_echo: Callable[..., subprocess.Popen[bytes]]
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, told = await harbour.member(1)
+    async def scenario(transport_factory: Any) -> None:
+        one, told = await transport_factory.member(1)
         process = start_echo(*one.address)
         await told.until_named("connected")
         os.kill(process.pid, signal.SIGSTOP)

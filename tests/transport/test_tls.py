@@ -41,11 +41,11 @@ def certify(openssl: str, folder: Path) -> dict[str, str]:
 def test_members_and_clients_talk_inside_tls(play: Play, ray_tls: dict[str, str]) -> None:
     contexts = ray_tls_contexts(ray_tls)
 
-    async def scenario(harbour: Any) -> None:
-        one, told_one, _, told_two = await harbour.pair(**both(contexts))
+    async def scenario(transport_factory: Any) -> None:
+        one, told_one, _, told_two = await transport_factory.pair(**both(contexts))
         one.send(2, 0, (1, b"x" * 1_000_000))
         await told_two.until_named("received")
-        client, told_client = harbour.client(client_context=contexts.client)
+        client, told_client = transport_factory.client(client_context=contexts.client)
         client.update_addresses({1: one.address})
         await told_client.until_named("connected")
         client.send(1, (1, b"asked"))
@@ -59,10 +59,10 @@ def test_a_plain_caller_and_one_without_a_certificate_stay_out(
 ) -> None:
     other = ray_tls_contexts(certify(shutil.which("openssl") or "", tmp_path))
 
-    async def scenario(harbour: Any) -> None:
-        member, told = await harbour.member(1, **both(ray_tls_contexts(ray_tls)))
+    async def scenario(transport_factory: Any) -> None:
+        member, told = await transport_factory.member(1, **both(ray_tls_contexts(ray_tls)))
         for context in (None, other.client):
-            client, told_client = harbour.client(client_context=context)
+            client, told_client = transport_factory.client(client_context=context)
             client.update_addresses({1: member.address})
             await told_client.until_named("lost")
             assert told_client.named("connected") == []

@@ -34,10 +34,10 @@ def heard(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 def test_over_tcp_members_and_clients_speak_what_both_know(play: Play, heard: list[int]) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, told_one = await harbour.member(1, versions=OLD)
-        two, told_two = await harbour.member(2, versions=NEW)
-        client, told_client = harbour.client(versions=NEWEST)
+    async def scenario(transport_factory: Any) -> None:
+        one, told_one = await transport_factory.member(1, versions=OLD)
+        two, told_two = await transport_factory.member(2, versions=NEW)
+        client, told_client = transport_factory.client(versions=NEWEST)
         one.update_addresses({2: two.address})
         two.update_addresses({1: one.address})
         client.update_addresses({2: two.address})
@@ -60,9 +60,9 @@ def test_over_tcp_members_and_clients_speak_what_both_know(play: Play, heard: li
 
 
 def test_over_tcp_ranges_that_do_not_overlap_are_refused(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, told_one = await harbour.member(1, versions=OLD)
-        client, told_client = harbour.client(versions=NEWEST)
+    async def scenario(transport_factory: Any) -> None:
+        one, told_one = await transport_factory.member(1, versions=OLD)
+        client, told_client = transport_factory.client(versions=NEWEST)
         client.update_addresses({1: one.address})
         await told_client.until_named("lost")
         assert client.why_unreachable(1) == (
@@ -76,15 +76,15 @@ def test_over_tcp_ranges_that_do_not_overlap_are_refused(play: Play) -> None:
 
 
 def test_a_frame_of_another_version_than_agreed_is_dropped(play: Play) -> None:
-    async def scenario(harbour: Any) -> None:
-        one, told_one = await harbour.member(1, versions=OLD)
-        two, told_two = await harbour.member(2, versions=NEW)
+    async def scenario(transport_factory: Any) -> None:
+        one, told_one = await transport_factory.member(1, versions=OLD)
+        two, told_two = await transport_factory.member(2, versions=NEW)
         two.update_addresses({1: one.address})
         await told_two.until_named("connected")
         (connection,) = two._connections
         connection.version = 3
         two.send(1, 0, (1, b"in the wrong version"))
-        await harbour.eventually(lambda: one.counters["dropped_version"] == 1)
+        await transport_factory.eventually(lambda: one.counters["dropped_version"] == 1)
         assert told_one.named("received") == []
 
     play(scenario)
@@ -108,41 +108,41 @@ class Handle:
 class Actors:
     """Members and clients that find each other through handles."""
 
-    def __init__(self, harbour: Any, recorder: Callable[[], Any]) -> None:
-        self.harbour, self.recorder = harbour, recorder
+    def __init__(self, transport_factory: Any, recorder: Callable[[], Any]) -> None:
+        self.transport_factory, self.recorder = transport_factory, recorder
         self.handles: dict[int, Handle] = {}
 
     def member(self, id: int, versions: VersionRange) -> tuple[ActorMemberTransport, Any]:
         told = self.recorder()
         transport = ActorMemberTransport(
-            self.harbour.greeting(id, versions=versions),
+            self.transport_factory.greeting(id, versions=versions),
             told,
-            self.harbour.codec,
+            self.transport_factory.codec,
             resolve=self.handles.get,
             random=Random(id),
         )
         self.handles[id] = Handle(transport)
-        self.harbour.add(transport.close)
+        self.transport_factory.add(transport.close)
         return transport, told
 
     def client(self, versions: VersionRange) -> tuple[ActorClientTransport, Any]:
         told = self.recorder()
         transport = ActorClientTransport(
-            self.harbour.greeting(0, 0, versions=versions),
+            self.transport_factory.greeting(0, 0, versions=versions),
             told,
-            self.harbour.codec,
+            self.transport_factory.codec,
             resolve=self.handles.get,
             random=Random(0),
         )
-        self.harbour.add(transport.close)
+        self.transport_factory.add(transport.close)
         return transport, told
 
 
 def test_by_actor_calls_members_and_clients_speak_what_both_know(
     play: Play, heard: list[int], recorder: Callable[[], Any]
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        actors = Actors(harbour, recorder)
+    async def scenario(transport_factory: Any) -> None:
+        actors = Actors(transport_factory, recorder)
         one, told_one = actors.member(1, OLD)
         two, told_two = actors.member(2, NEW)
         client, told_client = actors.client(NEWEST)
@@ -170,8 +170,8 @@ def test_by_actor_calls_members_and_clients_speak_what_both_know(
 def test_by_actor_calls_ranges_that_do_not_overlap_are_refused(
     play: Play, recorder: Callable[[], Any]
 ) -> None:
-    async def scenario(harbour: Any) -> None:
-        actors = Actors(harbour, recorder)
+    async def scenario(transport_factory: Any) -> None:
+        actors = Actors(transport_factory, recorder)
         one, told_one = actors.member(1, OLD)
         two, told_two = actors.member(2, NEWEST)
         client, told_client = actors.client(NEWEST)
@@ -181,7 +181,7 @@ def test_by_actor_calls_ranges_that_do_not_overlap_are_refused(
         reason = client.why_unreachable(1)
         assert reason is not None
         assert "versions 5 to 6, this side protocol versions 3 to 4" in reason
-        await harbour.eventually(lambda: one.counters["rejected_version"] >= 2)
+        await transport_factory.eventually(lambda: one.counters["rejected_version"] >= 2)
         assert told_one.named("connected") == told_two.named("connected") == []
 
     play(scenario)

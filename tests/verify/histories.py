@@ -101,7 +101,7 @@ def answered(one: Operation, state: object) -> tuple[Operation, object]:
     return msgspec.structs.replace(one, op="get", value=None, out=state), state
 
 
-def busy(
+def concurrent_history(
     seed: int, size: int, clients: int, keys: int, *, unknown: float = 0.0, names: str = "pgc"
 ) -> list[Operation]:
     """A long history of clients that are always under way, as a correct store would answer."""

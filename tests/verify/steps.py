@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from raycons.verify.search import LOOK_AT_CLOCK_EVERY
+from raycons.verify.search import CLOCK_CHECK_INTERVAL
 
 STEPS_A_SECOND = 100_000
 
 
-class Steps:
-    """A clock for `check`, which reads it every `LOOK_AT_CLOCK_EVERY` steps."""
+class StepClock:
+    """A clock for `check`, which reads it every `CLOCK_CHECK_INTERVAL` steps."""
 
     def __init__(self) -> None:
         self.count = 0
 
     def __call__(self) -> float:
         """The time, in seconds."""
-        self.count += LOOK_AT_CLOCK_EVERY
+        self.count += CLOCK_CHECK_INTERVAL
         return self.seconds(self.count)
 
     @staticmethod

@@ -23,19 +23,19 @@ from raycons.verify.models import (
 )
 from tests.verify.brute_force import is_legal, is_linearizable, respects_time
 from tests.verify.histories import (
-    busy,
+    concurrent_history,
     intervals,
     linearizable_histories,
     op,
     random_histories,
 )
-from tests.verify.steps import Steps
+from tests.verify.steps import StepClock
 
 YES, NO, UNDECIDED = "linearizable", "not linearizable", "undecided"
 
 
 def answer(ops: Sequence[Operation], model: Model | None = None) -> str:
-    return check(ops, model, timeout=20.0, clock=Steps()).answer
+    return check(ops, model, timeout=20.0, clock=StepClock()).answer
 
 
 # --- against the definition -----------------------------------------------------------------------
@@ -198,7 +198,7 @@ def test_a_planted_error_is_found(name: str) -> None:
 
 @pytest.mark.parametrize("name", [name for name in PLANTED if not name.startswith("true")])
 def test_a_planted_error_is_found_among_much_else(name: str) -> None:
-    noise = busy(3, 2000, 5, 3, unknown=0.02)
+    noise = concurrent_history(3, 2000, 5, 3, unknown=0.02)
     end = max(one.returned or one.call for one in noise) + 1
     strange = [
         msgspec.structs.replace(
@@ -243,17 +243,17 @@ MOST_STEPS = 500_000  # up to 180,000 are usual; a search that blows up needs ma
     ("keys", "unknown", "size"), [(1, 0.0, 10_000), (10, 0.0, 20_000), (10, 0.02, 10_000)]
 )
 def test_a_long_history_is_decided_in_few_steps(keys: int, unknown: float, size: int) -> None:
-    steps = Steps()
-    assert check(busy(1, size, 10, keys, unknown=unknown), clock=steps).answer == YES
+    steps = StepClock()
+    assert check(concurrent_history(1, size, 10, keys, unknown=unknown), clock=steps).answer == YES
     assert steps.count < MOST_STEPS
 
 
 def test_an_error_late_in_a_long_history_is_found_in_few_steps() -> None:
-    ops = busy(1, 10_000, 10, 1)
+    ops = concurrent_history(1, 10_000, 10, 1)
     reads = [place for place, one in enumerate(ops) if one.op == "get" and one.out is not None]
     place = reads[-50]
     ops[place] = msgspec.structs.replace(ops[place], out=ops[reads[-500]].out)
-    steps = Steps()
+    steps = StepClock()
     verdict = check(ops, clock=steps)
     assert verdict.answer == NO
     assert verdict.violation is not None
@@ -263,11 +263,11 @@ def test_an_error_late_in_a_long_history_is_found_in_few_steps() -> None:
 
 @pytest.mark.long
 def test_appends_of_many_clients_to_one_key_do_not_blow_up() -> None:
-    ops = busy(1, 1000, 10, 1, names="pgca")
+    ops = concurrent_history(1, 1000, 10, 1, names="pgca")
     assert answer(ops) == YES
     reads = [place for place, one in enumerate(ops) if one.op == "get" and one.out is not None]
     ops[reads[-20]] = msgspec.structs.replace(ops[reads[-20]], out=ops[reads[-80]].out)
-    shown = check(ops, clock=Steps()).violation
+    shown = check(ops, clock=StepClock()).violation
     assert shown is not None
     assert len(shown.operations) < 30
 
@@ -309,13 +309,15 @@ def test_an_unknown_get_that_may_have_taken_something_is_no_mere_read() -> None:
 
 
 def test_time_runs_out() -> None:
-    assert check(busy(1, 500, 5, 1), timeout=0.0).answer == UNDECIDED
+    assert check(concurrent_history(1, 500, 5, 1), timeout=0.0).answer == UNDECIDED
 
 
 def test_a_violation_elsewhere_outweighs_what_is_undecided() -> None:
     ticks = iter([0.0, *[0.5] * 3, *[2.0] * 10**6])
     short = [msgspec.structs.replace(one, key="a") for one in PLANTED["stale read"]]
-    verdict = check([*busy(1, 2000, 5, 1), *short], timeout=1.0, clock=lambda: next(ticks))
+    verdict = check(
+        [*concurrent_history(1, 2000, 5, 1), *short], timeout=1.0, clock=lambda: next(ticks)
+    )
     assert verdict.answer == NO
 
 

@@ -12,7 +12,7 @@ from raycons.verify.models import KeyValue
 from raycons.verify.models.kv import UNSEEN
 from tests.verify.brute_force import is_linearizable
 from tests.verify.histories import op, random_histories
-from tests.verify.steps import Steps
+from tests.verify.steps import StepClock
 
 YES, NO = "linearizable", "not linearizable"
 
@@ -23,13 +23,13 @@ def cut_everywhere(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def interrupt_at_every_point(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(checker, "PATIENCE", -1)
+    patch.setattr(checker, "MAX_STEPS_WITHOUT_PROGRESS", -1)
     patch.setattr(checker, "SMALL", 0)
     patch.setattr(window, "CUT_SIZES", tuple(range(1, 12)))
 
 
 def answer(ops: Sequence[Operation]) -> str:
-    return check(ops, timeout=20.0, clock=Steps()).answer
+    return check(ops, timeout=20.0, clock=StepClock()).answer
 
 
 @settings(max_examples=400)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from raycons.verify import check, read_history
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 from tests.verify.histories import op
 
 PAGE = (Path(__file__).parents[2] / "docs" / "guides" / "histories.md").read_text()
@@ -61,4 +61,4 @@ def test_the_violation_is_shown_so() -> None:
     ]
     shown = check(ops).violation
     assert shown is not None
-    assert "\n".join(story(shown)) + "\n" in [content for _, content in BLOCKS]
+    assert "\n".join(explain(shown)) + "\n" in [content for _, content in BLOCKS]

@@ -9,7 +9,7 @@ import pytest
 
 from raycons.errors import BadArgument
 from raycons.verify import Operation, Violation, check
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 from raycons.verify.models import Counter
 from raycons.verify.picture import draw, svg
 from tests.verify.histories import op
@@ -38,7 +38,7 @@ def lost_write() -> Violation:
 
 
 def test_the_story(lost_write: Violation) -> None:
-    lines = story(lost_write)
+    lines = explain(lost_write)
     assert lines[0] == "x: nothing explains these 3 of 4 operations"
     rows = [line.split("  ")[1:] for line in lines[3:6]]
     assert ['put "<1>": unknown' in line for line in lines[3:6]] == [True, False, False]
@@ -77,7 +77,7 @@ def test_strange_names_and_long_values_are_shown_in_short() -> None:
         [op(0, "put", 0, 1, "y" * 5000, key="a\x00\n<&"), op(0, "get", 2, 3, key="a\x00\n<&")]
     )
     assert shown.key == "a\\x00\\n<&"
-    assert max(map(len, story(shown))) < 200
+    assert max(map(len, explain(shown))) < 200
     ElementTree.fromstring(svg(shown))
 
 
@@ -102,7 +102,7 @@ def test_several_keys_are_shown_separately() -> None:
     shown = check(ops, Shared()).violation
     assert shown is not None
     assert shown.key == "a, b"
-    assert any("b get: 0" in line for line in story(shown))
+    assert any("b get: 0" in line for line in explain(shown))
 
 
 def test_a_cut_history_says_so() -> None:
@@ -110,4 +110,4 @@ def test_a_cut_history_says_so() -> None:
     shown = found([*ops, op(1, "get", 5000, 5001, out="v7")])
     assert shown.is_cut
     assert len(shown.operations) == 2
-    assert any("or any other state" in line for line in story(shown))
+    assert any("or any other state" in line for line in explain(shown))

@@ -10,7 +10,7 @@ from hypothesis import given
 from raycons.verify import Operation, check
 from raycons.verify.models import Sessions
 from tests.verify.brute_force import is_linearizable
-from tests.verify.histories import busy, op, random_histories
+from tests.verify.histories import concurrent_history, op, random_histories
 
 YES, NO = "linearizable", "not linearizable"
 
@@ -67,7 +67,9 @@ def test_what_is_linearizable_also_satisfies_every_session(ops: list[Operation])
 def lagging(seed: int, size: int) -> list[Operation]:
     """What a correct store answers whose members lag, each client reading from its own."""
     rng = random.Random(seed)
-    ops = sorted(busy(seed, size, clients=6, keys=4, names="pg"), key=lambda one: one.call)
+    ops = sorted(
+        concurrent_history(seed, size, clients=6, keys=4, names="pg"), key=lambda one: one.call
+    )
     writes = sorted((o for o in ops if o.op == "put"), key=lambda one: int(str(one.value)[1:]))
     places = {one.value: place for place, one in enumerate(writes, 1)}
     seen: dict[int, int] = {}

@@ -14,7 +14,7 @@ import ray
 import raycons
 from raycons.aio import AsyncCluster
 from raycons.batches.progress import Progress
-from raycons.bench.placement import here
+from raycons.bench.placement import on_this_node
 from raycons.chaos.proofs import Proof
 
 NAME = "squares"
@@ -22,8 +22,8 @@ UNITS = 200
 UNIT_S = 0.02
 RUNS = "squares/runs"  # counts the calls of the function
 KILLED = "squares/killed"
-LOOK_S = 0.05
-WITHIN_S = 120.0
+POLL_INTERVAL_S = 0.05
+TIMEOUT_S = 120.0
 
 
 class Program:
@@ -38,26 +38,26 @@ class Program:
             kv.add(RUNS, 1)
             time.sleep(UNIT_S)
             while number == UNITS - 1 and kv.get(KILLED) is None:  # however quick the host is
-                time.sleep(LOOK_S)
+                time.sleep(POLL_INTERVAL_S)
             return number * number
 
         cluster.map(NAME, square, range(UNITS), parallel=2)
         return os.getpid()
 
 
-async def job_goes_on(cluster: AsyncCluster) -> Proof:
+async def check_job_resumes(cluster: AsyncCluster) -> Proof:
     """Kill the program of a batch as soon as it has results, and prove that the rest follows."""
-    kind: Any = ray.remote(max_restarts=0, **here())(Program)
+    kind: Any = ray.remote(max_restarts=0, **on_this_node())(Program)
     program = kind.remote()
     process = await program.begin.remote(cluster.name)
     batch = await cluster.batch(NAME, bar=False)
 
     async def until(is_reached: Callable[[Progress], bool]) -> Progress:
         while not is_reached(progress := await batch.progress()):  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         return progress
 
-    async with asyncio.timeout(WITHIN_S):
+    async with asyncio.timeout(TIMEOUT_S):
         await until(lambda progress: progress.done > 0)
         os.kill(process, signal.SIGKILL)
         before = (await batch.progress()).done
@@ -65,16 +65,16 @@ async def job_goes_on(cluster: AsyncCluster) -> Proof:
         await until(lambda progress: progress.finished)
     results = [result async for result in batch]
     await batch.delete()
-    return judge(results, before, runs=await cluster.kv().add(RUNS, 0))
+    return check_results(results, before, runs=await cluster.kv().add(RUNS, 0))
 
 
-def judge(results: Sequence[int], before: int, runs: int) -> Proof:
+def check_results(results: Sequence[int], before: int, runs: int) -> Proof:
     """Check the results, of which `before` existed at the kill, and the calls of the function.
 
     >>> squares = [number * number for number in range(UNITS)]
-    >>> judge(squares, 50, UNITS).holds, judge(squares, 50, UNITS + 50).holds
+    >>> check_results(squares, 50, UNITS).holds, check_results(squares, 50, UNITS + 50).holds
     (True, False)
-    >>> judge(squares[1:], 50, UNITS).holds, judge(squares, UNITS, UNITS).holds
+    >>> check_results(squares[1:], 50, UNITS).holds, check_results(squares, UNITS, UNITS).holds
     (False, False)
     """
     right = sum(result == number * number for number, result in enumerate(results))

@@ -17,22 +17,22 @@ import msgspec
 
 from raycons import aio
 from raycons.aio import AsyncCluster
-from raycons.bench.demo.killed_job import job_goes_on
-from raycons.bench.demo.results import keep
-from raycons.bench.failover import Milliseconds, Recovery, milliseconds
-from raycons.bench.faults import FaultsOnServer
-from raycons.bench.handover import KEY, handovers, never_two_holders
+from raycons.bench.demo.killed_job import check_job_resumes
+from raycons.bench.demo.results import save_results
+from raycons.bench.failover import Milliseconds, RecoveryTimer, milliseconds
+from raycons.bench.faults import LeaderFaultInjector
+from raycons.bench.handover import KEY, check_mutual_exclusion, measure_handovers
 from raycons.bench.phases import Interruption
-from raycons.bench.runs import write_load, writes
+from raycons.bench.runs import write_load, write_operation
 from raycons.bench.scratch import scratch_directory, scratch_root
-from raycons.bench.suite.elections.timeline import acknowledgements
-from raycons.bench.suite.environment import observe
-from raycons.bench.suite.records import Records
+from raycons.bench.suite.elections.timeline import record_acknowledgements
+from raycons.bench.suite.environment import describe_environment
+from raycons.bench.suite.records import ResultStore
 from raycons.bench.workload import LoadReport, summarize
-from raycons.chaos.faults import FaultKind, fault_on_server, until_whole
+from raycons.chaos.faults import FaultKind, fault_on_server, wait_until_healthy
 from raycons.chaos.ledger import Ledger, audit, entries, tallies
-from raycons.chaos.proofs import Proof, equal_replicas
-from raycons.chaos.recorded_clients import WITNESSES, Evidence, Witnesses
+from raycons.chaos.proofs import Proof, check_replicas_equal
+from raycons.chaos.recorded_clients import RECORDED_CLIENTS, HistoryResult, RecordedClients
 from raycons.errors import ClusterError
 from raycons.member.clock import boottime
 
@@ -44,7 +44,7 @@ VALUE_BYTES = 64
 SETTLE_S = 0.5  # how long the load runs before each fault
 HANDOVERS = 3
 PAUSE_S = 0.2
-WATCHED_S = 1.0  # measured before the first kill, after it, and after the member's return
+OBSERVED_S = 1.0  # measured before the first kill, after it, and after the member's return
 
 # The start, the load, the first kill, the others, the partition, the lock, the job, the restart,
 # the proofs.
@@ -77,7 +77,7 @@ class DemoReport(msgspec.Struct, frozen=True, kw_only=True):
     elapsed_s: float
 
 
-async def tell(progress: Progress, records: Records) -> DemoReport:
+async def run_demo(progress: Progress, records: ResultStore) -> DemoReport:
     """Run all steps with a new cluster, in the Ray that this process has joined.
 
     Args:
@@ -87,11 +87,11 @@ async def tell(progress: Progress, records: Records) -> DemoReport:
     Raises ClusterError if the cluster does not serve again. Failed proofs are part of the report.
     """
     began = time.perf_counter()
-    environment = observe()
+    environment = describe_environment()
     name = f"demo-{uuid.uuid4().hex[:8]}"
     with (
         scratch_directory("demo") as root,
-        Witnesses(root / "history.jsonl", keep_in=scratch_root()) as witnesses,
+        RecordedClients(root / "history.jsonl", keep_in=scratch_root()) as recorded_clients,
     ):
         try:
             progress("starting three members on disk")
@@ -101,39 +101,39 @@ async def tell(progress: Progress, records: Records) -> DemoReport:
                 cluster, clients=CLIENTS, seconds=LOAD_S, value_bytes=VALUE_BYTES
             )
             progress("kill -9 of the leader, as clients see it")
-            around = await acknowledgements(
-                writes(cluster, VALUE_BYTES),
-                FaultsOnServer(cluster, "kill", REPLICAS),
-                before_s=WATCHED_S,
-                after_s=WATCHED_S,
+            around = await record_acknowledgements(
+                write_operation(cluster, VALUE_BYTES),
+                LeaderFaultInjector(cluster, "kill", REPLICAS),
+                before_s=OBSERVED_S,
+                after_s=OBSERVED_S,
                 clients=CLIENTS,
             )
             ledger = Ledger(CLIENTS)
-            kills, partition_s = await _faults(cluster, ledger, witnesses, progress)
+            kills, partition_s = await _inject_faults(cluster, ledger, recorded_clients, progress)
             progress(f"kill -9 of the lock's holder, {HANDOVERS} times")
             begun = await cluster.kv().put(KEY, b"0")
-            handovers_s = await handovers(cluster, HANDOVERS)
-            alone = await never_two_holders(cluster, after=begun)
+            handovers_s = await measure_handovers(cluster, HANDOVERS)
+            alone = await check_mutual_exclusion(cluster, after=begun)
             progress("kill -9 of a program in the middle of its parallel map")
-            went_on = await job_goes_on(cluster)
+            went_on = await check_job_resumes(cluster)
             progress("stopping all members, and starting them from their disks")
             await cluster.close()
             await aio.stop(name)
             restarted = time.perf_counter()
             cluster = await _start(name, root)
             restart_s = time.perf_counter() - restarted
-            proofs = [*await _proofs(cluster, ledger, progress), alone, went_on]
-            await witnesses.look(cluster.kv())
+            proofs = [*await _run_checks(cluster, ledger, progress), alone, went_on]
+            await recorded_clients.final_reads(cluster.kv())
             await cluster.close()
         finally:
             with contextlib.suppress(ClusterError):
                 await aio.stop(name, destroy=True, path=root)
         progress("checking the history of the recorded clients")
-        evidence = await witnesses.testify()
+        evidence = await recorded_clients.check_history()
     report = _report(
         ledger, proofs, evidence, summarize(load), kills, partition_s, handovers_s, restart_s, began
     )
-    keep(
+    save_results(
         records,
         environment,
         load=load,
@@ -147,31 +147,34 @@ async def tell(progress: Progress, records: Records) -> DemoReport:
 
 async def _start(name: str, root: Path) -> AsyncCluster:
     cluster = await aio.start(name, replicas=REPLICAS, path=root, fault_injection=True)
-    await until_whole(cluster.status, REPLICAS)
+    await wait_until_healthy(cluster.status, REPLICAS)
     return cluster
 
 
-async def _faults(
-    cluster: AsyncCluster, ledger: Ledger, witnesses: Witnesses, progress: Progress
+async def _inject_faults(
+    cluster: AsyncCluster, ledger: Ledger, recorded_clients: RecordedClients, progress: Progress
 ) -> tuple[list[float], float]:
     """Inject the faults into the leader under load.
 
     Returns how many seconds each kill, and the partition, interrupted the clients.
     """
-    recovery = Recovery()
-    async with _clients(cluster, ledger, witnesses, recovery):
+    recovery = RecoveryTimer()
+    async with _running_clients(cluster, ledger, recorded_clients, recovery):
         kills = []
         for number in range(1, KILLS + 1):
             progress(f"kill -9 of the leader under load, {number} of {KILLS}")
-            kills.append(await _trial(cluster, "kill", recovery))
+            kills.append(await _failover_trial(cluster, "kill", recovery))
         progress("disconnecting the leader under load")
-        partition = await _trial(cluster, "partition", recovery)
+        partition = await _failover_trial(cluster, "partition", recovery)
     return [kill.seconds for kill in kills], partition.seconds
 
 
 @contextlib.asynccontextmanager
-async def _clients(
-    cluster: AsyncCluster, ledger: Ledger, witnesses: Witnesses, recovery: Recovery
+async def _running_clients(
+    cluster: AsyncCluster,
+    ledger: Ledger,
+    recorded_clients: RecordedClients,
+    recovery: RecoveryTimer,
 ) -> AsyncIterator[None]:
     """Run all clients until the context ends; each then completes its current operation."""
     stopping = False
@@ -187,37 +190,39 @@ async def _clients(
     async with asyncio.TaskGroup() as group:
         for client in range(CLIENTS):
             group.create_task(run(client))
-        for client in range(WITNESSES):
-            group.create_task(witnesses.run(cluster.kv, client, lambda: stopping))
+        for client in range(RECORDED_CLIENTS):
+            group.create_task(recorded_clients.run(cluster.kv, client, lambda: stopping))
         try:
             yield
         finally:
             stopping = True
 
 
-async def _trial(cluster: AsyncCluster, kind: FaultKind, recovery: Recovery) -> Interruption:
+async def _failover_trial(
+    cluster: AsyncCluster, kind: FaultKind, recovery: RecoveryTimer
+) -> Interruption:
     await asyncio.sleep(SETTLE_S)
-    fault = fault_on_server(kind, await until_whole(cluster.status, REPLICAS))
+    fault = fault_on_server(kind, await wait_until_healthy(cluster.status, REPLICAS))
     try:
         return await recovery.after(fault)
     finally:
-        await fault.lift()
-        await until_whole(cluster.status, REPLICAS)
+        await fault.heal()
+        await wait_until_healthy(cluster.status, REPLICAS)
 
 
-async def _proofs(cluster: AsyncCluster, ledger: Ledger, progress: Progress) -> list[Proof]:
+async def _run_checks(cluster: AsyncCluster, ledger: Ledger, progress: Progress) -> list[Proof]:
     progress("checking every write")
     found = [entry async for entry in entries(cluster)]
     proofs = audit(ledger.outcomes, found, await tallies(cluster))
     progress("comparing the replicas")
-    proofs.append(await equal_replicas(cluster))
+    proofs.append(await check_replicas_equal(cluster))
     return proofs
 
 
 def _report(
     ledger: Ledger,
     proofs: list[Proof],
-    evidence: Evidence,
+    evidence: HistoryResult,
     load: LoadReport,
     kills: list[float],
     partition_s: float,

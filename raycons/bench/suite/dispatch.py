@@ -6,36 +6,36 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from raycons.bench.suite.elections.cases import ElectionCase, FailoverCase
-from raycons.bench.suite.elections.clusters import Elections
+from raycons.bench.suite.elections.clusters import ElectionRunner
 from raycons.bench.suite.growth import measuring as growth
 from raycons.bench.suite.growth.cases import GrowthCase
 from raycons.bench.suite.loads.cases import LoadCase
-from raycons.bench.suite.loads.clusters import Clusters
+from raycons.bench.suite.loads.clusters import LoadRunner
 from raycons.bench.suite.maps import measuring as maps
 from raycons.bench.suite.maps.cases import MapCase
 from raycons.bench.suite.peers.cases import PeerCase
-from raycons.bench.suite.peers.serving import Peers
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.peers.serving import PeerRunner
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.runner import Measure, Measurement
 from raycons.bench.suite.watches import measuring as watches
 from raycons.bench.suite.watches.cases import WatchCase
 
 
 @contextlib.asynccontextmanager
-async def instruments() -> AsyncIterator[Measure]:
+async def measurement_dispatcher() -> AsyncIterator[Measure]:
     """Yields a function that measures any planned case; clusters and peers end with the context."""
-    async with Clusters() as clusters, Elections() as elections, Peers() as peers:
+    async with LoadRunner() as clusters, ElectionRunner() as elections, PeerRunner() as peers:
 
-        async def measure(planned: Planned, number: int) -> Measurement:
+        async def measure(planned: PlannedCase, number: int) -> Measurement:
             match planned:
                 case LoadCase():
                     return await clusters.measure(planned, number)
                 case GrowthCase():
                     return await growth.measure(planned)
                 case ElectionCase():
-                    return await elections.elect(planned)
+                    return await elections.measure_elections(planned)
                 case FailoverCase():
-                    return await elections.fail_over(planned)
+                    return await elections.measure_failover(planned)
                 case WatchCase():
                     return await watches.measure(await clusters.cluster(planned.shape), planned)
                 case MapCase():

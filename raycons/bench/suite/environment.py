@@ -26,7 +26,7 @@ PACKAGE = Path(raycons.__file__).parent
 REVISION = "RAYCONS_REVISION"  # the environment variable with the commit of a copy, as in a Ray job
 
 
-def observe(machines: int = 1) -> Environment:
+def describe_environment(machines: int = 1) -> Environment:
     """Describe this host, one of `machines`; takes as long as a hundred syncs of its disk."""
     place = scratch_root()
     with scratch_directory("sync") as directory:

@@ -10,15 +10,15 @@ from raycons.bench.suite.records import Case, Family
 from raycons.errors import RayconsError
 
 
-class NotHere(RayconsError):
+class NotMeasurable(RayconsError):
     """A case cannot be measured here. This is no failure: the report says why, and what to do."""
 
 
-class NotInstalled(NotHere):
+class NotInstalled(NotMeasurable):
     """This host lacks a program or library; the message says how to install it."""
 
 
-class Planned(msgspec.Struct, frozen=True, kw_only=True):
+class PlannedCase(msgspec.Struct, frozen=True, kw_only=True):
     """A case and how to measure it; each kind of measurement has a subclass."""
 
     case: Case
@@ -39,7 +39,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The cases that one run of a suite measures."""
 
     profile: str
-    cases: tuple[Planned, ...]
+    cases: tuple[PlannedCase, ...]
     rounds: int
     set_up_s: float = 0.0  # the approximate time to start all measured systems
 
@@ -50,7 +50,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
             self.rounds_of(planned) * planned.round_s for planned in self.cases
         )
 
-    def rounds_of(self, planned: Planned) -> int:
+    def rounds_of(self, planned: PlannedCase) -> int:
         """The number of rounds of a case."""
         return min(self.rounds, planned.most_rounds)
 

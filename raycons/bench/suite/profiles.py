@@ -10,14 +10,14 @@ from raycons.bench.suite.growth import cases as growth
 from raycons.bench.suite.loads import cases as loads
 from raycons.bench.suite.maps import cases as maps
 from raycons.bench.suite.peers import cases as peers
-from raycons.bench.suite.plan import Plan, Planned
+from raycons.bench.suite.plan import Plan, PlannedCase
 from raycons.bench.suite.watches import cases as watches
 from raycons.errors import BadArgument
 
 
 def plan_of(profile: str) -> Plan:
     """The plan of a profile. Raises BadArgument for an unknown name."""
-    kinds: tuple[Iterable[Planned], ...]
+    kinds: tuple[Iterable[PlannedCase], ...]
     match profile:
         case "smoke":
             rounds, kinds = 1, (loads.smoke(),)

@@ -32,7 +32,7 @@ from raycons.errors import BadArgument
 FORMAT = 2
 SUITE = "suite.json"
 NAME = re.compile(r"[a-z0-9][a-z0-9.-]*")  # of a case and its files
-ANOTHER = "name another directory"
+DIRECTORY_ADVICE = "name another directory"
 
 Samples = npt.NDArray[np.float64]
 T = TypeVar("T")
@@ -71,7 +71,7 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     machines: int = 1  # in the Ray cluster, with this one; the members are spread over them
 
 
-class Claim(msgspec.Struct, frozen=True):
+class CheckResult(msgspec.Struct, frozen=True):
     """A property that a run had to prove, and whether it did."""
 
     claim: str
@@ -89,7 +89,7 @@ class Suite(msgspec.Struct, frozen=True, kw_only=True):
     # The planned number of rounds of each case, by family and name, in the order of a report. The
     # cases of a family are compared with each other, so they are planned and measured together.
     cases: Mapping[Family, Mapping[str, int]]
-    claims: tuple[Claim, ...] = ()  # the results of proofs
+    claims: tuple[CheckResult, ...] = ()  # the results of proofs
 
     @property
     def rounds(self) -> dict[str, int]:
@@ -129,7 +129,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
         return [each.figures[figure] for each in self.rounds if figure in each.figures]
 
 
-class OtherFormat(BadArgument):
+class UnsupportedFormat(BadArgument):
     """Another release wrote the file, perhaps with other fields."""
 
 
@@ -137,7 +137,7 @@ class _Format(msgspec.Struct):
     format: int
 
 
-class Records:
+class ResultStore:
     """The directory of one suite.
 
     Raises BadArgument if `path` holds something else; the message names the file and says what to
@@ -153,23 +153,23 @@ class Records:
         """Create the directory, or update the description of a resumed suite."""
         for directory in (self.path, self.path / "results", self.path / "samples"):
             directory.mkdir(parents=True, exist_ok=True)
-        _replace(self.path / SUITE, msgspec.json.format(msgspec.json.encode(suite)))
+        _write_atomically(self.path / SUITE, msgspec.json.format(msgspec.json.encode(suite)))
 
     def suite(self) -> Suite | None:
         """The suite in the directory; None if there is none yet."""
         file = self.path / SUITE
         if not file.exists():
             return None
-        format = _read(file, _Format, ANOTHER).format
+        format = _read(file, _Format, DIRECTORY_ADVICE).format
         if format != FORMAT:
-            raise OtherFormat(
+            raise UnsupportedFormat(
                 f"{file} is of format {format}, and this release reads {FORMAT}: read it with the "
                 "release that wrote it, or measure into another directory"
             )
-        return _read(file, Suite, ANOTHER)
+        return _read(file, Suite, DIRECTORY_ADVICE)
 
     @contextlib.contextmanager
-    def alone(self) -> Iterator[None]:
+    def lock(self) -> Iterator[None]:
         """Lock the directory, because two runs would overwrite each other's rounds.
 
         Raises BadArgument if another run is using it.
@@ -180,7 +180,7 @@ class Records:
         except BlockingIOError as error:
             os.close(descriptor)
             raise BadArgument(
-                f"another run measures into {self.path}: wait for its end, or {ANOTHER}"
+                f"another run measures into {self.path}: wait for its end, or {DIRECTORY_ADVICE}"
             ) from error
         except OSError:
             pass  # some network file systems cannot lock directories
@@ -196,7 +196,7 @@ class Records:
         file = self._result_file(name)
         if not file.exists():
             return None
-        return _read(file, Result, f"remove it to measure that case again, or {ANOTHER}")
+        return _read(file, Result, f"remove it to measure that case again, or {DIRECTORY_ADVICE}")
 
     def results(self) -> Iterator[Result]:
         """All results, in the planned order."""
@@ -206,7 +206,7 @@ class Records:
             if result is not None:
                 yield result
 
-    def keep(self, result: Result, samples: Samples | None = None) -> None:
+    def save(self, result: Result, samples: Samples | None = None) -> None:
         """Write a result, and the raw samples of its newest round."""
         name = result.case.name
         if samples is not None:
@@ -219,7 +219,7 @@ class Records:
             with part.open("wb") as stream:
                 np.savez_compressed(stream, **kept)  # type: ignore[arg-type]  # its stub's `file`
             part.replace(file)
-        _replace(self._result_file(name), msgspec.json.format(msgspec.json.encode(result)))
+        _write_atomically(self._result_file(name), msgspec.json.format(msgspec.json.encode(result)))
 
     def samples(self, name: str) -> dict[str, Samples]:
         """The raw samples of a case, by the number of the round; empty if there are none."""
@@ -234,7 +234,7 @@ class Records:
                 "remove it to go on without these samples, and "
                 f"{self._result_file(name)}, too, to measure that case again"
             )
-            raise _damaged(file, error, remedy) from error
+            raise _corrupt_file_error(file, error, remedy) from error
 
     def _result_file(self, name: str) -> Path:
         if not NAME.fullmatch(name):
@@ -249,14 +249,14 @@ def _read(file: Path, type: type[T], remedy: str) -> T:
     try:
         return msgspec.json.decode(file.read_bytes(), type=type)
     except (OSError, ValueError, msgspec.MsgspecError) as error:
-        raise _damaged(file, error, remedy) from error
+        raise _corrupt_file_error(file, error, remedy) from error
 
 
-def _damaged(file: Path, error: Exception, remedy: str) -> BadArgument:
+def _corrupt_file_error(file: Path, error: Exception, remedy: str) -> BadArgument:
     return BadArgument(f"{file} cannot be read ({error}); {remedy}")
 
 
-def _replace(file: Path, content: bytes) -> None:
+def _write_atomically(file: Path, content: bytes) -> None:
     part = file.with_suffix(".part")
     part.write_bytes(content)
     part.replace(file)

@@ -17,8 +17,8 @@ from typing import Any
 
 import msgspec
 
-from raycons.bench.suite.plan import NotHere, Plan, Planned
-from raycons.bench.suite.records import Environment, Records, Result, Round, Samples, Suite
+from raycons.bench.suite.plan import NotMeasurable, Plan, PlannedCase
+from raycons.bench.suite.records import Environment, Result, ResultStore, Round, Samples, Suite
 from raycons.errors import BadArgument, RayconsError
 
 # These must not change between the rounds of a suite, which would not be comparable.
@@ -36,7 +36,7 @@ class Measurement(msgspec.Struct, frozen=True):
     samples: Samples
 
 
-Measure = Callable[[Planned, int], Awaitable[Measurement]]  # takes a case and a round's number
+Measure = Callable[[PlannedCase, int], Awaitable[Measurement]]  # takes a case and a round's number
 Progress = Callable[[int, str], None]  # called with the number of finished rounds and the next case
 Now = Callable[[], datetime.datetime]
 
@@ -46,7 +46,9 @@ def utc_now() -> datetime.datetime:
     return datetime.datetime.now(datetime.UTC)
 
 
-def begin(records: Records, plan: Plan, environment: Environment, now: Now = utc_now) -> Suite:
+def begin_suite(
+    records: ResultStore, plan: Plan, environment: Environment, now: Now = utc_now
+) -> Suite:
     """Start a suite in the directory, or resume the one of the same plan that it holds.
 
     Raises BadArgument if the directory holds something else or cannot be written.
@@ -79,7 +81,7 @@ def begin(records: Records, plan: Plan, environment: Environment, now: Now = utc
     return suite
 
 
-def missing(plan: Plan, records: Records) -> list[tuple[int, Planned]]:
+def missing_rounds(plan: Plan, records: ResultStore) -> list[tuple[int, PlannedCase]]:
     """The missing rounds in order, each with its number from 0."""
     held = {planned.case.name: records.result(planned.case.name) for planned in plan.cases}
     done = {name: len(result.rounds) if result else 0 for name, result in held.items()}
@@ -91,14 +93,14 @@ def missing(plan: Plan, records: Records) -> list[tuple[int, Planned]]:
     ]
 
 
-def _shuffled(plan: Plan, number: int) -> list[Planned]:
+def _shuffled(plan: Plan, number: int) -> list[PlannedCase]:
     """Shuffle the cases for each round, so that none always follows the same heavy one."""
     return random.Random(number).sample(plan.cases, len(plan.cases))
 
 
-async def take(
-    rounds: list[tuple[int, Planned]],
-    records: Records,
+async def run_rounds(
+    rounds: list[tuple[int, PlannedCase]],
+    records: ResultStore,
     measure: Measure,
     *,
     progress: Progress,
@@ -122,17 +124,19 @@ async def take(
         try:
             measured = await measure(planned, number)
             taken = Round(at_s=round(at_s, 3), figures=measured.figures)
-            records.keep(
+            records.save(
                 msgspec.structs.replace(result, rounds=(*result.rounds, taken)),
                 samples=measured.samples,
             )
         except Exception as error:  # noqa: BLE001  whatever it is, the other cases can be measured
             failed.add(name)
-            absent = isinstance(error, NotHere)
-            records.keep(msgspec.structs.replace(result, problem=reason(error), absent=absent))
+            absent = isinstance(error, NotMeasurable)
+            records.save(
+                msgspec.structs.replace(result, problem=failure_reason(error), absent=absent)
+            )
 
 
-def reason(error: BaseException) -> str:
+def failure_reason(error: BaseException) -> str:
     """The reason why a case has no more rounds, in one line."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
@@ -142,7 +146,7 @@ def reason(error: BaseException) -> str:
     return text if isinstance(error, RayconsError) else f"{name}: {text}"
 
 
-def _check_empty(records: Records) -> None:
+def _check_empty(records: ResultStore) -> None:
     path = records.path
     try:
         strange = next(path.iterdir(), None) if path.exists() else None
@@ -156,7 +160,7 @@ def _check_empty(records: Records) -> None:
         )
 
 
-def _check_same(records: Records, held: Suite, plan: Plan, environment: Environment) -> None:
+def _check_same(records: ResultStore, held: Suite, plan: Plan, environment: Environment) -> None:
     change = next(_changes(records, held, plan, environment), None)
     if change is not None:
         raise BadArgument(
@@ -165,7 +169,9 @@ def _check_same(records: Records, held: Suite, plan: Plan, environment: Environm
         )
 
 
-def _changes(records: Records, held: Suite, plan: Plan, environment: Environment) -> Iterator[str]:
+def _changes(
+    records: ResultStore, held: Suite, plan: Plan, environment: Environment
+) -> Iterator[str]:
     """The differences between this run and the existing rounds."""
     before, after = (
         {name: getattr(one, name) for name in SAME_ENVIRONMENT}

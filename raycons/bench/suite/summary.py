@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import msgspec
 
 from raycons.bench.runs import Spread, spread
-from raycons.bench.suite.records import Records
+from raycons.bench.suite.records import ResultStore
 
 
 class CaseSummary(msgspec.Struct, frozen=True):
@@ -33,7 +33,7 @@ class SuiteSummary(msgspec.Struct, frozen=True):
         return sum(bool(case.problem) and not case.absent for case in self.cases)
 
 
-def sum_up(records: Records) -> SuiteSummary:
+def summarize_suite(records: ResultStore) -> SuiteSummary:
     """The median, minimum and maximum of every figure of a suite."""
     suite = records.suite()
     assert suite is not None

@@ -3,6 +3,6 @@
 run        the rounds of faults, and the report
 children   the processes of a run, each of which can be killed with all that it has started
 keeper     the process that runs Ray and the cluster
-teller     a program that transfers money, and notes what it was told
+client     a program that transfers money, and notes what it was told
 books      the tables, and the proofs about them
 """

@@ -9,9 +9,9 @@ from typing import NamedTuple
 import psycopg
 
 from raycons.chaos.proofs import Proof
-from raycons.chaos.transactions.bank_client import ACCOUNTS, WITH_FACT, Reply
+from raycons.chaos.transactions.bank_client import ACCOUNTS, KV_WRITE_SUFFIX, TransferOutcome
 
-SHOWN = 3  # examples in a proof that fails
+MAX_EXAMPLES = 3  # examples in a proof that fails
 
 LOCKS = """
     SELECT 'prepared ' || gid FROM pg_prepared_xacts
@@ -20,7 +20,7 @@ LOCKS = """
 """
 
 
-class Book(NamedTuple):
+class DatabaseContents(NamedTuple):
     """What one database holds. All accounts begin with 0."""
 
     balances: Mapping[int, int]  # by account
@@ -37,12 +37,12 @@ def create(database: str) -> None:
         )
 
 
-def read(database: str) -> Book:
+def read(database: str) -> DatabaseContents:
     """What is committed in a database."""
     with psycopg.connect(database) as connection:
         balances = connection.execute("SELECT id, n FROM accounts").fetchall()
         rows = connection.execute("SELECT id, account, change FROM transfers").fetchall()
-    return Book(dict(balances), {id: (account, change) for id, account, change in rows})
+    return DatabaseContents(dict(balances), {id: (account, change) for id, account, change in rows})
 
 
 def locks(database: str) -> list[str]:
@@ -52,20 +52,23 @@ def locks(database: str) -> list[str]:
 
 
 def proofs(
-    left: Book, right: Book, facts: Collection[str], replies: Mapping[str, Reply]
+    left: DatabaseContents,
+    right: DatabaseContents,
+    facts: Collection[str],
+    replies: Mapping[str, TransferOutcome],
 ) -> list[Proof]:
     """Compare both databases, the `facts` in the cluster, and what the programs were told."""
     anywhere = {*left.transfers, *right.transfers, *facts}
     everywhere = {
         id
         for id in left.transfers.keys() & right.transfers.keys()
-        if id in facts or not id.endswith(WITH_FACT)
+        if id in facts or not id.endswith(KV_WRITE_SUFFIX)
     }
-    said = {kind: {id for id in replies if replies[id] is kind} for kind in Reply}
+    said = {kind: {id for id in replies if replies[id] is kind} for kind in TransferOutcome}
     return [
         proof(
             "no money appeared or vanished",
-            [f"account {each}" for each in _unbalanced(left, right)],
+            [f"account {each}" for each in _unbalanced_accounts(left, right)],
             f"{len(left.balances)} accounts in each database",
         ),
         proof(
@@ -75,18 +78,18 @@ def proofs(
         ),
         proof(
             "each acknowledged transfer is committed",
-            sorted(said[Reply.COMMITTED] - everywhere),
-            f"{len(said[Reply.COMMITTED]):,} transfers",
+            sorted(said[TransferOutcome.COMMITTED] - everywhere),
+            f"{len(said[TransferOutcome.COMMITTED]):,} transfers",
         ),
         proof(
             "nothing of a failed transfer is committed",
-            sorted(said[Reply.UNDONE] & anywhere),
-            f"{len(said[Reply.UNDONE]):,} transfers",
+            sorted(said[TransferOutcome.UNDONE] & anywhere),
+            f"{len(said[TransferOutcome.UNDONE]):,} transfers",
         ),
         proof(
             "programs got only the documented errors",
-            sorted(said[Reply.UNEXPECTED]),
-            f"{len(said[Reply.UNKNOWN]):,} outcomes were unknown",
+            sorted(said[TransferOutcome.UNEXPECTED]),
+            f"{len(said[TransferOutcome.UNKNOWN]):,} outcomes were unknown",
         ),
     ]
 
@@ -95,10 +98,10 @@ def proof(claim: str, against: Sequence[str], otherwise: str) -> Proof:
     """A claim that holds unless there are examples against it."""
     if not against:
         return Proof(claim, True, otherwise)
-    return Proof(claim, False, f"{len(against):,} against it: {', '.join(against[:SHOWN])}")
+    return Proof(claim, False, f"{len(against):,} against it: {', '.join(against[:MAX_EXAMPLES])}")
 
 
-def _unbalanced(left: Book, right: Book) -> list[int]:
+def _unbalanced_accounts(left: DatabaseContents, right: DatabaseContents) -> list[int]:
     """The accounts whose sum over both databases is not 0, or that differ from their transfers."""
     wrong = {at for at in left.balances if left.balances[at] + right.balances[at]}
     for book in (left, right):

@@ -19,13 +19,13 @@ from typing import Any, NamedTuple
 import psycopg
 
 from raycons import errors
-from raycons.chaos.transactions.children import parent
+from raycons.chaos.transactions.children import parent_connection
 from raycons.databases.interface import transaction
 
 CLUSTER = "chaos"
-FACTS = "transfers/"  # the keys of transfers that also write in the cluster
-WITH_FACT = "+"  # ends their ids
-SHARE_WITH_FACT = 0.25
+KEY_PREFIX = "transfers/"  # the keys of transfers that also write in the cluster
+KV_WRITE_SUFFIX = "+"  # ends their ids
+SHARE_WITH_KV_WRITE = 0.25
 ACCOUNTS = 50  # in each database; few enough that transfers wait for each other's locks
 THREADS = 4
 PAUSE_S = 0.1  # after an error
@@ -33,7 +33,7 @@ PAUSE_S = 0.1  # after an error
 Connection = psycopg.Connection[Any]
 
 
-class Reply(StrEnum):
+class TransferOutcome(StrEnum):
     """What the end of a block said about a transfer."""
 
     COMMITTED = "committed"
@@ -42,30 +42,30 @@ class Reply(StrEnum):
     UNEXPECTED = "unexpected"  # an error that no fault of a run justifies
 
 
-class Order(NamedTuple):
-    """What one teller does."""
+class ClientConfig(NamedTuple):
+    """What one client does."""
 
     databases: tuple[str, ...]  # two connection strings
     journal: Path
     seed: str
 
 
-def read_journal(journal: Path) -> dict[str, Reply]:
-    """What the teller was told, by transfer. One during which it was killed is absent."""
+def read_journal(journal: Path) -> dict[str, TransferOutcome]:
+    """What the client was told, by transfer. One during which it was killed is absent."""
     *lines, _ = journal.read_text().split("\n")  # the last one may be half written
-    return {id: Reply(reply) for id, reply in map(str.split, lines)}
+    return {id: TransferOutcome(reply) for id, reply in map(str.split, lines)}
 
 
-def reply_of(error: Exception) -> Reply:
+def outcome_of(error: Exception) -> TransferOutcome:
     """What an exception of a transaction promises."""
     if isinstance(error, errors.CommitUnfinished):
-        return Reply.COMMITTED
+        return TransferOutcome.COMMITTED
     if isinstance(error, errors.PartlyCommitted):
-        return Reply.UNEXPECTED
+        return TransferOutcome.UNEXPECTED
     if isinstance(error, errors.OutcomeUnknown | errors.ClusterLost):
-        return Reply.UNKNOWN
+        return TransferOutcome.UNKNOWN
     undone = errors.NotApplied | errors.Conflict | errors.ClusterError | psycopg.OperationalError
-    return Reply.UNDONE if isinstance(error, undone) else Reply.UNEXPECTED
+    return TransferOutcome.UNDONE if isinstance(error, undone) else TransferOutcome.UNEXPECTED
 
 
 def _transfer(left: Connection, right: Connection, id: str, account: int, amount: int) -> None:
@@ -73,25 +73,25 @@ def _transfer(left: Connection, right: Connection, id: str, account: int, amount
         for connection, change in ((t.left, -amount), (t.right, +amount)):
             connection.execute("INSERT INTO transfers VALUES (%s, %s, %s)", (id, account, change))
             connection.execute("UPDATE accounts SET n = n + %s WHERE id = %s", (change, account))
-        if id.endswith(WITH_FACT):
-            t.kv.put(FACTS + id, b"")
+        if id.endswith(KV_WRITE_SUFFIX):
+            t.kv.put(KEY_PREFIX + id, b"")
 
 
-def _keep_transferring(order: Order, journal: int, random: Random) -> None:
+def _keep_transferring(order: ClientConfig, journal: int, random: Random) -> None:
     while True:
         with contextlib.suppress(psycopg.OperationalError), contextlib.ExitStack() as opened:
             left, right = (
                 opened.enter_context(contextlib.closing(psycopg.connect(each)))
                 for each in order.databases
             )
-            reply = Reply.COMMITTED
-            while reply is Reply.COMMITTED and not (left.closed or right.closed):
-                id = uuid.uuid4().hex + WITH_FACT * (random.random() < SHARE_WITH_FACT)
+            reply = TransferOutcome.COMMITTED
+            while reply is TransferOutcome.COMMITTED and not (left.closed or right.closed):
+                id = uuid.uuid4().hex + KV_WRITE_SUFFIX * (random.random() < SHARE_WITH_KV_WRITE)
                 try:
                     _transfer(left, right, id, random.randrange(ACCOUNTS), random.randint(1, 100))
                 except Exception as error:  # noqa: BLE001 - the proofs judge it
-                    reply = reply_of(error)
-                    if reply is Reply.UNEXPECTED:
+                    reply = outcome_of(error)
+                    if reply is TransferOutcome.UNEXPECTED:
                         traceback.print_exc()
                 os.write(journal, f"{id} {reply}\n".encode())
         time.sleep(PAUSE_S)
@@ -99,8 +99,8 @@ def _keep_transferring(order: Order, journal: int, random: Random) -> None:
 
 def main() -> None:
     """Transfer until the run ends."""
-    run = parent()
-    order: Order = run.recv()
+    run = parent_connection()
+    order: ClientConfig = run.recv()
     journal = os.open(order.journal, os.O_WRONLY | os.O_APPEND)
     for thread in range(THREADS):
         random = Random(f"{order.seed}/{thread}")

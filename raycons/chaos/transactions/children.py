@@ -17,20 +17,20 @@ from typing import Any
 from raycons.errors import ClusterError
 from raycons.system.processes import session
 
-ANSWER_S = 180.0  # enough for a new Ray and a cluster on a busy host
+ANSWER_TIMEOUT_S = 180.0  # enough for a new Ray and a cluster on a busy host
 POLL_S = 0.05
 
 # A program cannot leave a Ray that has ended if its parent is process 1, as a run may be.
 SHELL = "sh", "-c", '"$@"; exit $?', "sh"
 
 
-class Child:
+class ChildProcess:
     """A module that runs as a program in a session of its own, and can be started again."""
 
     def __init__(
         self, module: str, order: object, log: Path, environment: Mapping[str, str]
     ) -> None:
-        """The program receives `order` as the first message from `parent()`."""
+        """The program receives `order` as the first message from `parent_connection()`."""
         self._module = module
         self._order = order
         self._log = log
@@ -56,11 +56,11 @@ class Child:
         """The program's answer; raises ClusterError if there is none."""
         with contextlib.suppress(EOFError, OSError):
             self._line.send(question)
-            if self._line.poll(ANSWER_S):
+            if self._line.poll(ANSWER_TIMEOUT_S):
                 return self._line.recv()
-        raise ClusterError(f"{self._module} does not answer: {self.last_words()}")
+        raise ClusterError(f"{self._module} does not answer: {self.output_tail()}")
 
-    def last_words(self) -> str:
+    def output_tail(self) -> str:
         """The end of the program's output."""
         return " / ".join(self._log.read_text(errors="replace").splitlines()[-3:])
 
@@ -83,7 +83,7 @@ class Child:
             self._line.close()
 
 
-def parent() -> Connection:
+def parent_connection() -> Connection:
     """In a child: the connection to the run, which ends with the run."""
     descriptor = int(sys.argv[1])
     os.set_inheritable(descriptor, False)

@@ -9,15 +9,15 @@ from typing import Any
 
 from raycons.api.blocking import Cluster, start
 from raycons.autostart import NAMESPACE, ray_name
-from raycons.chaos.transactions.bank_client import CLUSTER, FACTS
-from raycons.chaos.transactions.children import parent
+from raycons.chaos.transactions.bank_client import CLUSTER, KEY_PREFIX
+from raycons.chaos.transactions.children import parent_connection
 from raycons.cluster.runtime.connecting import start_local_ray
 from raycons.databases.listing import transactions
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import RayconsError
 
-START_S = 120.0
-CALL_S = 5.0
+START_TIMEOUT_S = 120.0
+CALL_TIMEOUT_S = 5.0
 
 
 def leader(cluster: Cluster) -> int | None:
@@ -32,7 +32,7 @@ def resolver(cluster: Cluster) -> int | None:
 
     with contextlib.suppress(ray.exceptions.RayError, ValueError):
         actor: Any = ray.get_actor(ray_name(cluster.name, PROGRAM, 0), namespace=NAMESPACE)
-        pid: Any = ray.get(actor.pid.remote(), timeout=CALL_S)
+        pid: Any = ray.get(actor.pid.remote(), timeout=CALL_TIMEOUT_S)
         return int(pid)
     return None
 
@@ -44,23 +44,26 @@ def unfinished(cluster: Cluster) -> list[str]:
 
 def facts(cluster: Cluster) -> set[str]:
     """The transfers that the cluster's store holds."""
-    return {entry.name.removeprefix(FACTS) for entry in cluster.kv().scan(prefix=FACTS)}
+    return {entry.name.removeprefix(KEY_PREFIX) for entry in cluster.kv().scan(prefix=KEY_PREFIX)}
 
 
-QUESTIONS: dict[str, Callable[[Cluster], Any]] = {
+QUERIES: dict[str, Callable[[Cluster], Any]] = {
     each.__name__: each for each in (leader, resolver, unfinished, facts)
 }
 
 
 def main() -> None:
     """Answer questions until the run ends; None means that the cluster cannot say now."""
-    run = parent()
+    run = parent_connection()
     settings = run.recv()
     warnings.simplefilter("ignore", UserWarning)  # its advice is for permanent clusters
     start_local_ray()
-    with start(CLUSTER, timeout=START_S, **settings) as cluster, contextlib.suppress(EOFError):
+    with (
+        start(CLUSTER, timeout=START_TIMEOUT_S, **settings) as cluster,
+        contextlib.suppress(EOFError),
+    ):
         while True:
-            question = QUESTIONS[run.recv()]
+            question = QUERIES[run.recv()]
             try:
                 run.send(question(cluster))
             except RayconsError:

@@ -14,20 +14,20 @@ from typing import Any, Protocol
 import msgspec
 
 from raycons.chaos.proofs import Proof
-from raycons.chaos.run import Plan, Progress
-from raycons.chaos.schedule import Planned, Round, rounds
+from raycons.chaos.run import ChaosPlan, Progress
+from raycons.chaos.schedule import PlannedFault, Round, rounds
 from raycons.chaos.transactions import accounts, bank_client, cluster_process
-from raycons.chaos.transactions.bank_client import Order, Reply, read_journal
-from raycons.chaos.transactions.children import Child
+from raycons.chaos.transactions.bank_client import ClientConfig, TransferOutcome, read_journal
+from raycons.chaos.transactions.children import ChildProcess
 from raycons.errors import BadArgument, ClusterError
 
 KINDS = ("program", "pause", "database", "leader", "resolver", "ray")
-ALONE = frozenset({"ray"})
-TELLERS = 3
+EXCLUSIVE_KINDS = frozenset({"ray"})
+CLIENTS = 3
 PAUSE_S = 3.0  # longer than other faults, so that the cluster takes the program for dead
-RECOVER_S = 120.0  # until each program commits again
-CLEAN_S = 60.0  # until the resolver has finished what the last programs have left
-LOOK_S = 0.25
+RECOVERY_TIMEOUT_S = 120.0  # until each program commits again
+CLEANUP_TIMEOUT_S = 60.0  # until the resolver has finished what the last programs have left
+POLL_INTERVAL_S = 0.25
 
 
 class Database(Protocol):
@@ -66,10 +66,10 @@ def check_kinds(kinds: Sequence[str]) -> None:
             raise BadArgument(f"transactions have no fault {kind!r}, only {', '.join(KINDS)}")
 
 
-def unleash(
+def run_chaos(
     databases: Sequence[Database],
     settings: Mapping[str, Any],
-    plan: Plan,
+    plan: ChaosPlan,
     *,
     scratch: Path,
     progress: Progress,
@@ -89,17 +89,17 @@ def unleash(
         ClusterError: Ray or the cluster does not start, or no transfer commits without faults.
     """
     faults: Counter[str] = Counter()
-    with contextlib.closing(_Bank(databases, settings, plan.seed, scratch)) as bank:
+    with contextlib.closing(_BankWorkload(databases, settings, plan.seed, scratch)) as bank:
         bank.open()
         if stuck := bank.wait_for_commits():
             raise ClusterError(f"no transfer commits, even without faults: {stuck[0]}")
         begin, done = time.monotonic(), 0
-        for planned in rounds(plan.seed, plan.kinds or KINDS, ALONE):
+        for planned in rounds(plan.seed, plan.kinds or KINDS, EXCLUSIVE_KINDS):
             past = time.monotonic() - begin
             if past >= plan.seconds or stuck:
                 break
             progress(past, " and ".join(each.kind for each in planned.faults))
-            faults.update(bank.carry_out(planned))
+            faults.update(bank.run_round(planned))
             stuck, done = bank.wait_for_commits(), done + 1
         seconds = time.monotonic() - begin
         progress(plan.seconds, "killing all programs, and comparing the databases")
@@ -112,15 +112,15 @@ def unleash(
         seed=plan.seed,
         rounds=done,
         faults=dict(sorted(faults.items())),
-        clients=TELLERS * bank_client.THREADS,
-        acknowledged=counts[Reply.COMMITTED],
-        unknown=counts[Reply.UNKNOWN],
-        refused=counts[Reply.UNDONE],
+        clients=CLIENTS * bank_client.THREADS,
+        acknowledged=counts[TransferOutcome.COMMITTED],
+        unknown=counts[TransferOutcome.UNKNOWN],
+        refused=counts[TransferOutcome.UNDONE],
         seconds=round(seconds, 1),
     )
 
 
-class _Bank:
+class _BankWorkload:
     """The databases, the programs, and the Ray of a run."""
 
     def __init__(
@@ -133,12 +133,14 @@ class _Bank:
         environment |= {"RAY_TMPDIR": str(scratch), "RAYCONS_HOME": str(scratch / "data")}
         logs = scratch / "logs"
         logs.mkdir()
-        self._keeper = Child(cluster_process.__name__, settings, logs / "keeper.log", environment)
-        self._journals = [logs / f"program-{number}.journal" for number in range(TELLERS)]
-        self._tellers = [
-            Child(
+        self._keeper = ChildProcess(
+            cluster_process.__name__, settings, logs / "keeper.log", environment
+        )
+        self._journals = [logs / f"program-{number}.journal" for number in range(CLIENTS)]
+        self._clients = [
+            ChildProcess(
                 bank_client.__name__,
-                Order(self._dsns, journal, f"{seed}/{journal.stem}"),
+                ClientConfig(self._dsns, journal, f"{seed}/{journal.stem}"),
                 journal.with_suffix(".log"),
                 environment,
             )
@@ -150,20 +152,20 @@ class _Bank:
         for dsn in self._dsns:
             accounts.create(dsn)
         self._start_ray()
-        for journal, each in zip(self._journals, self._tellers, strict=True):
+        for journal, each in zip(self._journals, self._clients, strict=True):
             journal.touch()
             each.start()
 
     def close(self) -> None:
         """Kill all that the run has started."""
-        for each in (*self._tellers, self._keeper):
+        for each in (*self._clients, self._keeper):
             each.kill()
 
     def _start_ray(self) -> None:
         self._keeper.start()
         self._keeper.ask("leader")
 
-    def carry_out(self, planned: Round) -> list[str]:
+    def run_round(self, planned: Round) -> list[str]:
         """Inject the faults of a round, and lift them; returns the kinds that found a victim."""
         time.sleep(planned.rest_s)
         with contextlib.ExitStack() as faults:
@@ -172,8 +174,8 @@ class _Bank:
         return hit
 
     @contextlib.contextmanager
-    def _fault(self, planned: Planned) -> Iterator[bool]:
-        program = self._tellers[int(planned.draw * len(self._tellers))]
+    def _fault(self, planned: PlannedFault) -> Iterator[bool]:
+        program = self._clients[int(planned.draw * len(self._clients))]
         database = self._databases[int(planned.draw * len(self._databases))]
         match planned.kind:
             case "program":
@@ -197,27 +199,27 @@ class _Bank:
 
     def wait_for_commits(self) -> list[str]:
         """Wait until each program has committed another transfer; returns those that do not."""
-        before = [*map(_commits, self._journals)]
+        before = [*map(_count_commits, self._journals)]
 
         def stuck() -> list[str]:
             return [
-                f"{journal.stem} ({each.last_words()})"
-                for journal, each, old in zip(self._journals, self._tellers, before, strict=True)
-                if _commits(journal) == old
+                f"{journal.stem} ({each.output_tail()})"
+                for journal, each, old in zip(self._journals, self._clients, before, strict=True)
+                if _count_commits(journal) == old
             ]
 
-        return _until_none(stuck, RECOVER_S)
+        return _wait_until_empty(stuck, RECOVERY_TIMEOUT_S)
 
-    def replies(self) -> dict[str, Reply]:
+    def replies(self) -> dict[str, TransferOutcome]:
         """What all programs were told, by transfer."""
         return {id: reply for each in self._journals for id, reply in read_journal(each).items()}
 
     def audit(self) -> list[Proof]:
         """Kill all programs in the middle of their work, and check what remains."""
-        for each in self._tellers:
+        for each in self._clients:
             each.kill()
         began = time.monotonic()
-        left_behind = _until_none(self._left_behind, CLEAN_S)
+        left_behind = _wait_until_empty(self._leftover_locks, CLEANUP_TIMEOUT_S)
         after = f"{time.monotonic() - began:.1f} s after the last program was killed"
         left, right = map(accounts.read, self._dsns)
         return [
@@ -225,7 +227,7 @@ class _Bank:
             *accounts.proofs(left, right, self._keeper.ask("facts") or (), self.replies()),
         ]
 
-    def _left_behind(self) -> list[str]:
+    def _leftover_locks(self) -> list[str]:
         locks = [each for dsn in self._dsns for each in accounts.locks(dsn)]
         if locks:
             return locks
@@ -233,13 +235,13 @@ class _Bank:
         return ["the cluster does not answer"] if unfinished is None else unfinished
 
 
-def _commits(journal: Path) -> int:
-    return journal.read_bytes().count(Reply.COMMITTED.encode())
+def _count_commits(journal: Path) -> int:
+    return journal.read_bytes().count(TransferOutcome.COMMITTED.encode())
 
 
-def _until_none(look: Callable[[], list[str]], timeout_s: float) -> list[str]:
+def _wait_until_empty(look: Callable[[], list[str]], timeout_s: float) -> list[str]:
     """Wait until `look` finds nothing; returns what it finds at the deadline."""
     deadline = time.monotonic() + timeout_s
     while (found := look()) and time.monotonic() < deadline:
-        time.sleep(LOOK_S)
+        time.sleep(POLL_INTERVAL_S)
     return found

@@ -17,7 +17,7 @@ from raycons.cli.bench.partition import cap
 from raycons.cli.bench.programs import actor, parallel_map, queue
 from raycons.cli.bench.suite import suite
 from raycons.cli.bench.transactions import transactions
-from raycons.cli.session import prepare
+from raycons.cli.session import configure_ray
 
 
 @click.group()
@@ -30,7 +30,7 @@ def bench(context: click.Context) -> None:
     neither Ray nor a cluster.
     """
     context.obj = "RAY_ADDRESS" in os.environ  # whether the user chose a Ray
-    prepare()
+    configure_ray()
 
 
 for command in (

@@ -11,8 +11,8 @@ from rich.console import RenderableType
 from rich.table import Table
 
 from raycons.bench.options import PEERS
-from raycons.cli.bench.options import Place, cluster_options, listed, time_and_size
-from raycons.cli.bench.running import on_cluster, progress, take_missing
+from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated, time_and_size
+from raycons.cli.bench.running import on_cluster, progress, run_missing_rounds
 from raycons.cli.output import Format, emit, format_option
 from raycons.errors import BadArgument
 
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 @click.command()
 @click.option(
     "--peers",
-    callback=listed(click.Choice(PEERS)),
+    callback=comma_separated(click.Choice(PEERS)),
     metavar="NAME,...",
     help=f"Compare with these instead of the bound alone: {', '.join(PEERS)}.",
 )
 @click.option(
     "--clients",
-    callback=listed(click.IntRange(min=1)),
+    callback=comma_separated(click.IntRange(min=1)),
     default="64",
     show_default=True,
     metavar="N,...",
@@ -63,7 +63,7 @@ def compare(
     operation: Any,
     rounds: int,
     out: Path | None,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> int:
     """Compare writes or reads with the physical bound of writes, in turns.
@@ -72,7 +72,7 @@ def compare(
     three replicas each. If one is not installed, the output says what to install. With etcd,
     raycons is also measured through its gateway, by the client that measures etcd.
     """
-    from raycons.bench.placement import refuse_several_machines
+    from raycons.bench.placement import require_single_host
     from raycons.bench.runs import compare_report
 
     if operation == "watch" and not (peers and {*peers} <= {"gateway", "etcd"}):
@@ -81,13 +81,13 @@ def compare(
             "measures raycons's own watches"
         )
     if peers is not None:
-        from raycons.bench.suite.peers.cases import beside, set_up_s
+        from raycons.bench.suite.peers.cases import comparison_cases, setup_time_s
         from raycons.bench.suite.plan import Plan
 
         if place.name is not None:
             raise BadArgument("--peers measures a cluster of its own: leave out --name")
         cases = tuple(
-            beside(
+            comparison_cases(
                 ("gateway", *peers) if "etcd" in peers else peers,
                 operations=(operation,),
                 clients=clients,
@@ -97,7 +97,7 @@ def compare(
                 rounds=rounds,
             )
         )
-        plan = Plan(profile="peers", cases=cases, rounds=rounds, set_up_s=set_up_s(cases))
+        plan = Plan(profile="peers", cases=cases, rounds=rounds, set_up_s=setup_time_s(cases))
         return _compare_with_peers(plan, out, form)
     if operation == "lock":
         raise BadArgument(
@@ -107,7 +107,7 @@ def compare(
         raise BadArgument("several --clients, and --out, need --peers; try --peers bound")
 
     async def measure(cluster: AsyncCluster) -> CompareReport:
-        await refuse_several_machines()
+        await require_single_host()
         with progress(f"bound and {operation}s, in turns", rounds) as done:
             return await compare_report(
                 cluster,
@@ -120,36 +120,36 @@ def compare(
             )
 
     report = on_cluster(place, measure)
-    emit(report, form, lambda: _compared(report))
+    emit(report, form, lambda: _render_report(report))
     return 0
 
 
 def _compare_with_peers(plan: Plan, out: Path | None, form: Format) -> int:
     """Measure as a suite does, and show the results so far even after an interruption."""
     from raycons.bench.scratch import scratch_directory
-    from raycons.bench.suite.records import Records
-    from raycons.cli.bench.peers import BesideReport, beside, rows
+    from raycons.bench.suite.records import ResultStore
+    from raycons.cli.bench.peers import PeerReport, render_comparison, rows
 
     place: contextlib.AbstractContextManager[Path]
     place = scratch_directory("compare") if out is None else contextlib.nullcontext(out)
     with place as directory:
-        records = Records(directory)
+        records = ResultStore(directory)
 
         def show() -> bool:
             results = [result for result in records.results() if result.case.family == "peer"]
-            report = BesideReport(directory=None if out is None else str(out), rows=rows(results))
-            emit(report, form, lambda: beside(report))
+            report = PeerReport(directory=None if out is None else str(out), rows=rows(results))
+            emit(report, form, lambda: render_comparison(report))
             return any(result.problem and not result.absent for result in results)
 
         try:
-            take_missing(plan, records)
+            run_missing_rounds(plan, records)
         except KeyboardInterrupt:
             show()
             raise
         return 1 if show() else 0
 
 
-def _compared(report: CompareReport) -> RenderableType:
+def _render_report(report: CompareReport) -> RenderableType:
     table = Table(title=f"{report.clients} clients, median of {report.rounds} rounds (least, most)")
     for column in ("", "bound", f"raycons {report.operation}s", "ratio"):
         table.add_column(column, justify="left" if not column else "right")

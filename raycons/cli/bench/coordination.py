@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from raycons.bench.options import PROCESSES
-from raycons.cli.bench.options import Place, clients_option, cluster_options, time_and_size
+from raycons.cli.bench.options import BenchTarget, clients_option, cluster_options, time_and_size
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.interference import BystanderReport
+    from raycons.bench.interference import InterferenceReport
     from raycons.bench.locks import LockReport
     from raycons.bench.watchers import WatchReport
 
@@ -37,7 +37,7 @@ def lock(
     value_bytes: int,
     rounds: int,
     kills: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Acquire and release locks without contention, in turns with puts; then hand one over.
@@ -81,7 +81,7 @@ def watch(
     processes: int,
     rounds: int,
     changes: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Measure how long a change takes to reach many watchers of a key.
@@ -127,18 +127,18 @@ def crowd(
     seconds: float,
     value_bytes: int,
     rounds: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Measure puts while other clients wait for one lock, hold leases, or watch keys.
 
     Rounds with and without these clients alternate.
     """
-    from raycons.bench.interference import bystander_report
+    from raycons.bench.interference import interference_report
 
-    async def measure(cluster: AsyncCluster) -> BystanderReport:
+    async def measure(cluster: AsyncCluster) -> InterferenceReport:
         with progress(f"puts with and without {kind}, in turns", rounds) as done:
-            return await bystander_report(
+            return await interference_report(
                 cluster,
                 kind,
                 members=members,

@@ -10,7 +10,7 @@ from rich.console import RenderableType
 from rich.table import Table
 
 from raycons.bench.options import FAULTS
-from raycons.cli.bench.options import Place, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 from raycons.errors import BadArgument
@@ -42,7 +42,7 @@ def failover(
     fault: Any,
     trials: int,
     election_timeout_ms: int | None,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Measure the time from a fault on the leader to the next acknowledged write.
@@ -99,15 +99,15 @@ def elections(trials: int, out: str | None, form: Format) -> None:
     paper.
     """
     from raycons.bench.elections import elections_report, planned_trials
-    from raycons.bench.suite.records import Records
+    from raycons.bench.suite.records import ResultStore
 
-    records = None if out is None else Records(out)
+    records = None if out is None else ResultStore(out)
     with progress("crashes of a leader", planned_trials(trials)) as done:
         report = elections_report(trials, records, done)
-    emit(report, form, lambda: _elections(report))
+    emit(report, form, lambda: _render_elections(report))
 
 
-def _elections(report: ElectionsReport) -> RenderableType:
+def _render_elections(report: ElectionsReport) -> RenderableType:
     table = Table(
         title="From the crash of a leader to the election of the next, ms",
         caption=f"{report.given_up_after_ms:,.0f}: no leader by then",

@@ -41,27 +41,27 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
     The cluster's hosts need only Ray, and this host only the address of their dashboard. Ctrl-C
     leaves the job running. Exit code 1 if the job, or one of its cases, failed.
     """
-    from raycons.bench.jobs import begin, bring_home, follow, reach
-    from raycons.cli.bench.suite_output import followed
+    from raycons.bench.jobs import connect_dashboard, download_results, submit_suite, wait_for_job
+    from raycons.cli.bench.suite_output import job_progress
 
     logging.disable(logging.INFO)  # Ray's client logs each package that it uploads
     if job is None:
         _check_new(out)
-    dashboard = reach(address)
+    dashboard = connect_dashboard(address)
     if job is None:
-        job = begin(dashboard, profile)
+        job = submit_suite(dashboard, profile)
         note(f"{job} begins; Ray first installs raycons on hosts that do not have it yet")
     try:
-        with followed() as told:
-            details = follow(dashboard, job, told)
+        with job_progress() as told:
+            details = wait_for_job(dashboard, job, told)
     except KeyboardInterrupt:
         note(
             f"{job} goes on: `raycons bench submit --address {address} --out {out} --job {job}` "
             f"follows it, `ray job stop --address {address} {job}` ends it"
         )
         raise
-    if not bring_home(dashboard, details, out):
-        _tell_end(details)
+    if not download_results(dashboard, details, out):
+        _print_job_outcome(details)
         raise ClusterError(
             f"{job} {details.status.lower()} before it measured anything; "
             f"`ray job logs --address {address} {job}` shows its log"
@@ -70,7 +70,7 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
     if details.status == "SUCCEEDED":
         return 0
     if not failed:  # otherwise the cases have reported the reason
-        _tell_end(details)
+        _print_job_outcome(details)
     raise ClusterError(
         f"{job} {details.status.lower()}; {out} has what it measured until then, and "
         f"`ray job logs --address {address} {job}` shows its log"
@@ -79,19 +79,19 @@ def submit(address: str, profile: str, out: Path, job: str | None, form: Format)
 
 def _report(directory: Path, form: Format) -> bool:
     """Show and report the results; returns whether a case failed."""
-    from raycons.bench.suite.records import Records
-    from raycons.bench.suite.summary import sum_up
-    from raycons.cli.bench.suite_output import summed_up
+    from raycons.bench.suite.records import ResultStore
+    from raycons.bench.suite.summary import summarize_suite
+    from raycons.cli.bench.suite_output import render_summary
     from raycons.report import write
 
-    summary = sum_up(Records(directory))
+    summary = summarize_suite(ResultStore(directory))
     if any(case.rounds for case in summary.cases):
         note(f"report: {write(directory, None, directory / 'report.html').page}")
-    emit(summary, form, lambda: summed_up(summary))
+    emit(summary, form, lambda: render_summary(summary))
     return summary.failed > 0
 
 
-def _tell_end(details: JobDetails) -> None:
+def _print_job_outcome(details: JobDetails) -> None:
     """Why a job ended, according to Ray, with the end of its log."""
     for line in (details.message or "").splitlines()[-LAST_LINES:]:
         note(line)

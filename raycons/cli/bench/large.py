@@ -9,13 +9,13 @@ import click
 import msgspec
 from rich.table import Table
 
-from raycons.cli.bench.options import Place, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, format_option, text
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
-    from raycons.bench.large import Beside
+    from raycons.bench.large import ConcurrentWrites
 
 
 @click.command()
@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 )
 @cluster_options
 @format_option
-def large(keys: int, puts: int, place: Place, form: Format) -> None:
+def large(keys: int, puts: int, place: BenchTarget, form: Format) -> None:
     """Write with one client while another one pages, counts, commits and deletes many keys."""
     from raycons.bench.large import REQUESTS, large_report
 
-    async def measure(cluster: AsyncCluster) -> list[Beside]:
+    async def measure(cluster: AsyncCluster) -> list[ConcurrentWrites]:
         with progress(f"storing {keys:,} keys, then large requests", REQUESTS) as done:
             return await large_report(cluster, keys=keys, puts=puts, progress=done)
 
@@ -41,7 +41,7 @@ def large(keys: int, puts: int, place: Place, form: Format) -> None:
     emit(report, form, lambda: _table(report))
 
 
-def _table(report: Sequence[Beside]) -> Table:
+def _table(report: Sequence[ConcurrentWrites]) -> Table:
     table = Table("writes beside")
     for column in ("it takes, s", "p50 ms", "p99 ms", "max ms", "elections", "member MiB"):
         table.add_column(column, justify="right")

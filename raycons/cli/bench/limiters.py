@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raycons.cli.bench.options import Place, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @cluster_options
 @format_option
 def limiter(
-    limit: int, processes: int, seconds: int, rounds: int, place: Place, form: Format
+    limit: int, processes: int, seconds: int, rounds: int, place: BenchTarget, form: Format
 ) -> None:
     """Take permits of a limiter in many processes at once, and then in one alone.
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from raycons.cli.bench.options import Place, cluster_options, load_options
+from raycons.cli.bench.options import BenchTarget, cluster_options, load_options
 from raycons.cli.bench.running import on_cluster, run
 from raycons.cli.output import Format, emit, fields, format_option
 
@@ -22,7 +22,7 @@ def write(
     clients: int,
     seconds: float,
     value_bytes: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Measure durable puts by --clients concurrent clients in one process."""
@@ -62,7 +62,7 @@ def read(
     level: Any,
     max_lag: float | None,
     processes: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Measure gets by --clients concurrent clients."""

@@ -21,7 +21,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 _SHAPE = ("replicas", "storage", "protocol", "roles", "transport")
 
 
-class Place(NamedTuple):
+class BenchTarget(NamedTuple):
     """The cluster to measure: the running one of this name, or a temporary one of this shape."""
 
     name: str | None
@@ -55,7 +55,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
         from raycons.bench.arena import Shape
 
         shape = Shape(**{field: options.pop(field) for field in _SHAPE})
-        return command(place=Place(name, shape), **options)
+        return command(place=BenchTarget(name, shape), **options)
 
     return _cluster_options(with_place)
 
@@ -76,7 +76,7 @@ time_and_size = _options(
 load_options = _options(clients_option, time_and_size)
 
 
-def listed(one: Any) -> Callable[[click.Context, click.Parameter, str | None], Any]:
+def comma_separated(one: Any) -> Callable[[click.Context, click.Parameter, str | None], Any]:
     """Accepts several values of the type `one`, separated by commas."""
 
     def split(context: click.Context, option: click.Parameter, value: str | None) -> Any:

@@ -8,7 +8,7 @@ import click
 from msgspec.structs import replace
 from rich.table import Table
 
-from raycons.cli.bench.options import Place, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster
 from raycons.cli.output import Format, emit, format_option, note
 
@@ -58,7 +58,7 @@ def cap(
     max_lag: float,
     keep_leader: bool,
     out: str | None,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Cut a cluster in two, with clients on both sides, and report what each level is worth.
@@ -67,7 +67,7 @@ def cap(
     were. A running cluster (--name) needs fault injection.
     """
     from raycons.bench.partition import cap_report
-    from raycons.bench.partition_records import begin_records, keep
+    from raycons.bench.partition_records import begin_records, save_results
 
     records = (
         None if out is None else begin_records(out, seconds=seconds, rate=rate, max_lag_s=max_lag)
@@ -81,12 +81,12 @@ def cap(
     shape = replace(place.shape, fault_injection=True)
     report, cut = on_cluster(place._replace(shape=shape), measure)
     if records is not None:
-        keep(records, report, cut)
+        save_results(records, report, cut)
         note(f"kept; `raycons report {out}` draws them over time")
-    emit(report, form, lambda: _shown(report))
+    emit(report, form, lambda: _render_report(report))
 
 
-def _shown(report: CapReport) -> RenderableType:
+def _render_report(report: CapReport) -> RenderableType:
     who = "the leader" if report.cut_off_led else "a follower"
     table = Table(
         title=f"{report.seconds:g} s without member {report.cut_off}, {who}",

@@ -11,7 +11,7 @@ from rich.table import Table
 from raycons.bench.runs import Spread, spread
 from raycons.bench.suite.records import Result
 from raycons.cli.output import text
-from raycons.report.peers import Ratio, out_of_turn, ratios, ratios_with_one_client
+from raycons.report.peers import Ratio, not_interleaved, ratios, ratios_with_one_client
 
 THROUGHPUT, LATENCY = "operations_per_second", "p50_ms"
 
@@ -37,7 +37,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     problem: str  # why there is no ratio, or no more rounds, and what to do about it
 
 
-class BesideReport(msgspec.Struct, frozen=True, kw_only=True):
+class PeerReport(msgspec.Struct, frozen=True, kw_only=True):
     """raycons and its peers, measured in turns on the same host."""
 
     directory: str | None  # contains the figures and their samples
@@ -53,7 +53,7 @@ def rows(results: Sequence[Result]) -> tuple[Row, ...]:
         for figure in (THROUGHPUT, LATENCY)
     }
     rivals = {ratio.ours.case.name: ratio.other.case.subject for ratio in further[THROUGHPUT]}
-    late = {result.case.name: result.problem for result in out_of_turn(results)}
+    late = {result.case.name: result.problem for result in not_interleaved(results)}
 
     def figure(result: Result, name: str) -> Spread | None:
         values = result.values(name)
@@ -84,7 +84,7 @@ def _rounded(ratio: Ratio) -> Spread:
     return Spread(*(round(one, 3) for one in ratio.spread))
 
 
-def beside(report: BesideReport) -> RenderableType:
+def render_comparison(report: PeerReport) -> RenderableType:
     """A table of figures, one of guarantees, and what could not be measured."""
     figures = Table(title="median of the rounds (least to most)", title_justify="left")
     for column in ("", "clients", "operations/s", "p50 ms", "raycons does", "raycons is"):
@@ -97,11 +97,11 @@ def beside(report: BesideReport) -> RenderableType:
         figures.add_row(
             f"{row.subject}, {row.operation}",
             text(row.clients),
-            *(_shown(one) for one in (row.operations_per_second, row.p50_ms)),
-            _times(
+            *(_format_figure(one) for one in (row.operations_per_second, row.p50_ms)),
+            _format_ratio(
                 row.throughput_ratio, f"as much as {row.ratios_to}" if row.ratios_to else "as much"
             ),
-            _times(row.p50_ratio, "as quick"),
+            _format_ratio(row.p50_ratio, "as quick"),
         )
     promises = Table(title="what they promise with an answer", title_justify="left")
     for column in ("", "version", "on disks", "asked with"):
@@ -113,9 +113,9 @@ def beside(report: BesideReport) -> RenderableType:
     return Group(figures, promises, *problems)
 
 
-def _shown(figure: Spread | None) -> str:
+def _format_figure(figure: Spread | None) -> str:
     return "-" if figure is None else text(msgspec.to_builtins(figure))
 
 
-def _times(ratio: Spread | None, what: str) -> str:
+def _format_ratio(ratio: Spread | None, what: str) -> str:
     return "" if ratio is None else f"{ratio.median:.3g} times {what}"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raycons.cli.bench.options import Place, cluster_options
+from raycons.cli.bench.options import BenchTarget, cluster_options
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, fields, format_option
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 @click.option("--rounds", type=click.IntRange(min=1), default=5, show_default=True)
 @cluster_options
 @format_option
-def parallel_map(units: int, unit_ms: float, rounds: int, place: Place, form: Format) -> None:
+def parallel_map(units: int, unit_ms: float, rounds: int, place: BenchTarget, form: Format) -> None:
     """Run `cluster.map` and plain Ray tasks of the same function, in turns.
 
     A new program then reads the results back. Of the plain tasks, at most 10,000 run in a round.
@@ -55,7 +55,7 @@ def parallel_map(units: int, unit_ms: float, rounds: int, place: Place, form: Fo
 def actor(
     calls: int,
     rounds: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Call a durable actor and a plain one of the same class, in turns, and kill both.
@@ -94,7 +94,7 @@ def queue(
     items: int,
     value_bytes: int,
     rounds: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Put items into a queue while processes take them and report them as done."""

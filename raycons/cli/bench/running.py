@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from raycons.cli.bench.options import Place
+from raycons.cli.bench.options import BenchTarget
 from raycons.cli.output import note, stderr
 
 if TYPE_CHECKING:
     from raycons.aio import AsyncCluster
     from raycons.bench.suite.plan import Plan
-    from raycons.bench.suite.records import Records
+    from raycons.bench.suite.records import ResultStore
 
 T = TypeVar("T")
 
 
-def on_cluster(place: Place, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
+def on_cluster(place: BenchTarget, measure: Callable[[AsyncCluster], Awaitable[T]]) -> T:
     """Measure the selected cluster."""
     from raycons.bench.arena import running_cluster, throwaway_cluster
 
@@ -44,38 +44,38 @@ def run(main: Callable[[], Coroutine[Any, Any, T]], name: str | None) -> T:
     """
     import uvloop
 
-    from raycons.bench.arena import join_whole_ray, private_ray
+    from raycons.bench.arena import join_ray_and_await_nodes, private_ray
 
     if name is None and not click.get_current_context().obj:
         with private_ray():
             return uvloop.run(main())
     if name is None:
-        join_whole_ray()
+        join_ray_and_await_nodes()
     return uvloop.run(main())
 
 
-def take_missing(plan: Plan, records: Records) -> None:
+def run_missing_rounds(plan: Plan, records: ResultStore) -> None:
     """Measure the rounds of a plan that the directory does not contain yet."""
-    from raycons.bench.placement import machines
-    from raycons.bench.suite.dispatch import instruments
-    from raycons.bench.suite.environment import observe
-    from raycons.bench.suite.runner import begin, missing, take
-    from raycons.cli.bench.suite_output import time_left
+    from raycons.bench.placement import host_count
+    from raycons.bench.suite.dispatch import measurement_dispatcher
+    from raycons.bench.suite.environment import describe_environment
+    from raycons.bench.suite.runner import begin_suite, missing_rounds, run_rounds
+    from raycons.cli.bench.suite_output import suite_progress
     from raycons.cluster.runtime.connecting import join_or_start_ray
 
     count = 1
     if click.get_current_context().obj:
         join_or_start_ray()
-        count = machines()
-    begin(records, plan, observe(count))
+        count = host_count()
+    begin_suite(records, plan, describe_environment(count))
 
     async def main() -> None:
-        async with instruments() as measure:
-            with time_left(len(rounds)) as progress:
-                await take(rounds, records, measure, progress=progress)
+        async with measurement_dispatcher() as measure:
+            with suite_progress(len(rounds)) as progress:
+                await run_rounds(rounds, records, measure, progress=progress)
 
-    with records.alone():
-        rounds = missing(plan, records)
+    with records.lock():
+        rounds = missing_rounds(plan, records)
         if rounds:
             minutes = (plan.set_up_s + sum(planned.round_s for _, planned in rounds)) / 60
             note(f"{len(rounds)} rounds of {len(plan.cases)} cases: about {minutes:.0f} minutes")

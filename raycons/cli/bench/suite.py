@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from raycons.bench.options import FAMILIES, PROFILES
-from raycons.cli.bench.running import take_missing
+from raycons.cli.bench.running import run_missing_rounds
 from raycons.cli.output import Format, emit, format_option, note
 
 
@@ -38,21 +38,21 @@ def suite(profile: str, out: Path | None, only: tuple[Any, ...], form: Format) -
     """
     from raycons.bench.jobs import results_directory
     from raycons.bench.suite.profiles import plan_of
-    from raycons.bench.suite.records import Records
-    from raycons.bench.suite.summary import sum_up
-    from raycons.cli.bench.suite_output import summed_up
+    from raycons.bench.suite.records import ResultStore
+    from raycons.bench.suite.summary import summarize_suite
+    from raycons.cli.bench.suite_output import render_summary
 
     if out is None:
         out = results_directory()
         note(f"measures into {out}; `raycons bench submit --job` fetches the results")
-    plan, records = plan_of(profile), Records(out)
+    plan, records = plan_of(profile), ResultStore(out)
     if only:
         plan = plan.only(only)
     try:
-        take_missing(plan, records)
+        run_missing_rounds(plan, records)
     except KeyboardInterrupt:
         note(f"{out} keeps the rounds so far; repeat the command with --out {out} to continue")
         raise
-    summary = sum_up(records)
-    emit(summary, form, lambda: summed_up(summary))
+    summary = summarize_suite(records)
+    emit(summary, form, lambda: render_summary(summary))
     return 1 if summary.failed else 0

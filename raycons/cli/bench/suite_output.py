@@ -14,11 +14,13 @@ from rich.table import Table
 from raycons.bench.suite.summary import SuiteSummary
 from raycons.cli.output import stderr, text
 
-STEP = re.compile(r"^(\d+) of (\d+): (\S+)$", re.MULTILINE)  # as `time_left` writes it to a log
+STEP = re.compile(
+    r"^(\d+) of (\d+): (\S+)$", re.MULTILINE
+)  # as `suite_progress` writes it to a log
 
 
 @contextlib.contextmanager
-def time_left(total: int) -> Iterator[Callable[[int, str], None]]:
+def suite_progress(total: int) -> Iterator[Callable[[int, str], None]]:
     """Show progress and the remaining time on stderr; without a terminal, a line for each step."""
     columns = (BarColumn(), MofNCompleteColumn(), TimeRemainingColumn(), TextColumn("left"))
     with Progress(
@@ -39,21 +41,23 @@ def time_left(total: int) -> Iterator[Callable[[int, str], None]]:
 
 
 @contextlib.contextmanager
-def followed() -> Iterator[Callable[[str], None]]:
-    """As `time_left`, for a suite in a Ray job; yields the function to call with new log lines."""
+def job_progress() -> Iterator[Callable[[str], None]]:
+    """As `suite_progress`, for a suite in a Ray job; yields the function to call with new log
+    lines.
+    """
     with contextlib.ExitStack() as stack:
         progress: Callable[[int, str], None] | None = None
 
         def show(log: str) -> None:
             nonlocal progress
             for step, total, name in STEP.findall(log):
-                progress = progress or stack.enter_context(time_left(int(total)))
+                progress = progress or stack.enter_context(suite_progress(int(total)))
                 progress(int(step) - 1, name)
 
         yield show
 
 
-def summed_up(summary: SuiteSummary) -> RenderableType:
+def render_summary(summary: SuiteSummary) -> RenderableType:
     """Every case with its spread, and the reasons of failures."""
     shown = {"operations_per_second": "operations/s", "p50_ms": "p50 ms", "p99_ms": "p99 ms"}
     table = Table(title="median of the rounds (least to most)", title_justify="left")

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 from rich.table import Table
 
-from raycons.cli.bench.options import Place, cluster_options, listed
+from raycons.cli.bench.options import BenchTarget, cluster_options, comma_separated
 from raycons.cli.bench.running import on_cluster, progress
 from raycons.cli.output import Format, emit, format_option, text
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 @click.command()
 @click.option(
     "--clients",
-    callback=listed(click.IntRange(min=1)),
+    callback=comma_separated(click.IntRange(min=1)),
     default="1,16",
     show_default=True,
     help="One or several numbers, separated by commas.",
@@ -38,7 +38,7 @@ def transactions(
     clients: tuple[int, ...],
     seconds: float,
     rounds: int,
-    place: Place,
+    place: BenchTarget,
     form: Format,
 ) -> None:
     """Move money between two PostgreSQL servers, in turns with plain two-phase commit.

@@ -15,7 +15,7 @@ from rich.table import Table
 
 from raycons.bench.options import STORAGES, TRANSPORTS
 from raycons.cli.output import Format, Text, check_directory, emit, format_option, stderr
-from raycons.cli.session import prepare, roles_option
+from raycons.cli.session import configure_ray, roles_option
 from raycons.cli.tools.proofs import proof_table
 from raycons.config import PROTOCOLS, WITH_A_LOG
 from raycons.errors import BadArgument
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from raycons.chaos.hosts import LocalHosts
     from raycons.chaos.nodes import LocalNodes
     from raycons.chaos.report import ChaosReport
-    from raycons.chaos.run import Plan
+    from raycons.chaos.run import ChaosPlan
 
 SVG = ".svg"
 
@@ -138,16 +138,16 @@ def chaos(
     _check_hosts(hosts, chosen_ray=chosen_ray, with_nodes=nodes is not None)
     if etcd:
         _check_etcd(protocol)
-    prepare()
+    configure_ray()
     import uvloop
 
     from raycons.bench.arena import Shape
     from raycons.chaos.kinds import check_names
-    from raycons.chaos.rpc_failures import failing_calls
+    from raycons.chaos.rpc_failures import rpc_failure_environment
 
     plan = _plan(minutes, kinds, seed, failing, etcd=etcd)
     check_names(plan.kinds)
-    os.environ.update(failing_calls(failing))
+    os.environ.update(rpc_failure_environment(failing))
     shape = Shape(replicas, storage, protocol, transport, fault_injection=True, roles=roles)
     with _ray(chosen_ray, nodes, hosts) as ground, _progress(plan) as progress:
         report = uvloop.run(_run(name, shape, plan, ground, progress))
@@ -161,10 +161,10 @@ def chaos(
 
 def _plan(
     minutes: float, kinds: str | None, seed: int, failing: int, *, etcd: bool = False
-) -> Plan:
-    from raycons.chaos.run import Plan
+) -> ChaosPlan:
+    from raycons.chaos.run import ChaosPlan
 
-    return Plan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
+    return ChaosPlan(minutes * 60, tuple(kinds.split(",")) if kinds else (), seed, failing, etcd)
 
 
 def _check_etcd(protocol: str) -> None:
@@ -177,18 +177,18 @@ def _check_etcd(protocol: str) -> None:
 
 
 def _check_hosts(hosts: int | None, *, chosen_ray: bool, with_nodes: bool) -> None:
-    from raycons.chaos.namespaces import missing
+    from raycons.chaos.namespaces import missing_requirement
 
     if hosts is None:
         return
     if chosen_ray or with_nodes:
         raise BadArgument("--hosts: their Ray is started for the run; not with --name or --nodes")
-    reason = missing()
+    reason = missing_requirement()
     if reason:
         raise BadArgument(f"--hosts: {reason}")
 
 
-class _Ground(NamedTuple):
+class _FaultTargets(NamedTuple):
     """The Ray nodes that the run may kill, or the hosts that it may cut off."""
 
     nodes: LocalNodes | None = None
@@ -196,7 +196,7 @@ class _Ground(NamedTuple):
 
 
 @contextlib.contextmanager
-def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_Ground]:
+def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_FaultTargets]:
     """The Ray of the run; yields the parts of it that may fail."""
     from raycons.bench.arena import private_ray
     from raycons.bench.scratch import scratch_directory
@@ -205,20 +205,20 @@ def _ray(chosen: bool, nodes: int | None, hosts: int | None) -> Iterator[_Ground
 
     if hosts is not None:
         with scratch_directory("hosts") as root, LocalHosts(root, hosts) as cut_off:
-            yield _Ground(hosts=cut_off)
+            yield _FaultTargets(hosts=cut_off)
     elif nodes is not None:
         with scratch_directory("nodes") as root, LocalNodes(root, nodes) as killed:
-            yield _Ground(nodes=killed)
+            yield _FaultTargets(nodes=killed)
     else:
         with contextlib.nullcontext() if chosen else private_ray():
-            yield _Ground()
+            yield _FaultTargets()
 
 
 async def _run(
     name: str | None,
     shape: Shape,
-    plan: Plan,
-    ground: _Ground,
+    plan: ChaosPlan,
+    ground: _FaultTargets,
     progress: Callable[[float, str], None],
 ) -> ChaosReport:
     import msgspec
@@ -227,10 +227,10 @@ async def _run(
     from raycons.bench.scratch import scratch_directory, scratch_root
     from raycons.chaos.gateways import open_gateways
     from raycons.chaos.nodes import spread_cluster
-    from raycons.chaos.run import unleash
+    from raycons.chaos.run import run_chaos
 
     def arena() -> contextlib.AbstractAsyncContextManager[AsyncCluster]:
-        if ground != _Ground():
+        if ground != _FaultTargets():
             return spread_cluster(**msgspec.structs.asdict(shape))
         return throwaway_cluster(shape, "chaos") if name is None else running_cluster(name)
 
@@ -238,7 +238,7 @@ async def _run(
         async with arena() as cluster:
             if plan.etcd and name is None:
                 await open_gateways(cluster.name, on_own_hosts=ground.hosts is not None)
-            return await unleash(
+            return await run_chaos(
                 cluster,
                 plan,
                 scratch=scratch,
@@ -250,7 +250,7 @@ async def _run(
 
 
 @contextlib.contextmanager
-def _progress(plan: Plan) -> Iterator[Callable[[float, str], None]]:
+def _progress(plan: ChaosPlan) -> Iterator[Callable[[float, str], None]]:
     columns = (BarColumn(), TimeElapsedColumn(), TextColumn("{task.description}"))
     with Progress(*columns, console=stderr, transient=True) as bar:
         task = bar.add_task("starting", total=plan.seconds)
@@ -285,10 +285,10 @@ def _table(report: ChaosReport) -> RenderableType:
         if report.verdict
         else Text("Verdict: a proof fails", "bold red")
     )
-    return Group(measured, _faults(report), proof_table(report.proofs), verdict)
+    return Group(measured, _faults_table(report), proof_table(report.proofs), verdict)
 
 
-def _faults(report: ChaosReport) -> Table:
+def _faults_table(report: ChaosReport) -> Table:
     table = Table(title="Faults", title_justify="left")
     for column in ("kind", "times", "failovers", "p50 ms", "max ms", "longest silence ms"):
         table.add_column(column, justify="left" if column == "kind" else "right")

@@ -11,13 +11,13 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 
 from raycons.cli.output import Text, note
-from raycons.cli.session import prepare
+from raycons.cli.session import configure_ray
 from raycons.cli.tools.proofs import proof_table
 from raycons.config import WITH_A_LOG
 from raycons.errors import BadArgument
 
 if TYPE_CHECKING:
-    from raycons.chaos.run import Plan, Progress
+    from raycons.chaos.run import ChaosPlan, Progress
     from raycons.chaos.transactions.run import TransactionsReport
 
 
@@ -32,19 +32,19 @@ def check_options(storage: str, protocol: str, others: Mapping[str, object]) -> 
         raise BadArgument(f"--transactions needs a protocol with a log, which {protocol} is not")
 
 
-def run(plan: Plan, settings: Mapping[str, Any], progress: Progress) -> TransactionsReport:
+def run(plan: ChaosPlan, settings: Mapping[str, Any], progress: Progress) -> TransactionsReport:
     """Carry out a run with two temporary servers; `settings` are those of `raycons.start`."""
     from raycons.databases.interface import check_psycopg
 
     check_psycopg()
     from raycons.bench.postgres import PostgresServer
     from raycons.bench.scratch import scratch_directory, scratch_root
-    from raycons.chaos.transactions.run import check_kinds, unleash
+    from raycons.chaos.transactions.run import check_kinds, run_chaos
 
     check_kinds(plan.kinds)
-    prepare()
+    configure_ray()
     with PostgresServer() as left, PostgresServer() as right, scratch_directory("tx") as scratch:
-        report = unleash((left, right), settings, plan, scratch=scratch, progress=progress)
+        report = run_chaos((left, right), settings, plan, scratch=scratch, progress=progress)
         if not report.verdict:
             kept = tempfile.mkdtemp(prefix="raycons-transactions-", dir=scratch_root())
             shutil.copytree(scratch / "logs", kept, dirs_exist_ok=True)

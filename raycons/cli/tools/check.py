@@ -25,11 +25,11 @@ from raycons.cli.output import (
 from raycons.errors import BadArgument, BadHistory
 from raycons.legible import printable
 from raycons.verify import Model, Verdict, check, read_history
-from raycons.verify.explanation import story
+from raycons.verify.explanation import explain
 from raycons.verify.models import BUILT_IN
 from raycons.verify.picture import check_name, draw
 
-CODES = {"linearizable": 0, "not linearizable": 1, "undecided": 2}
+EXIT_CODES = {"linearizable": 0, "not linearizable": 1, "undecided": 2}
 BAD_INPUT = 3
 STDIN = Path("/dev/stdin")
 
@@ -101,7 +101,7 @@ def command(
         click.echo(printable(f"raycons: {history}: {error}"), err=True)
         context.exit(BAD_INPUT)
     except Exception as error:
-        if not is_of_model(error, model):
+        if not is_model_error(error, model):
             raise
         reason = f"the model {model_name} cannot take this history: {error!r}"
         click.echo(printable(f"raycons: {reason}"), err=True)
@@ -110,7 +110,7 @@ def command(
     if picture is not None and verdict.violation is not None:
         draw(verdict.violation, picture)
         note(f"drawn into {picture}")
-    context.exit(CODES[verdict.answer])
+    context.exit(EXIT_CODES[verdict.answer])
 
 
 def model_named(name: str) -> Model:
@@ -124,7 +124,7 @@ def model_named(name: str) -> Model:
             " and FILE.py:Class for one of your own"
         )
     try:
-        made = getattr(_module(module_name), attribute)()
+        made = getattr(_load_module(module_name), attribute)()
     except Exception as error:
         raise BadArgument(f"the model {name} cannot be loaded: {error}") from error
     if not isinstance(made, Model):
@@ -132,7 +132,7 @@ def model_named(name: str) -> Model:
     return made
 
 
-def is_of_model(error: Exception, model: Model) -> bool:
+def is_model_error(error: Exception, model: Model) -> bool:
     """Whether the model's code raised it, or has a state that the search cannot store.
 
     Any other exception is an error of the checker.
@@ -143,7 +143,7 @@ def is_of_model(error: Exception, model: Model) -> bool:
     return isinstance(error, BadArgument) or not files.isdisjoint(raised_in)
 
 
-def _module(name: str) -> Any:
+def _load_module(name: str) -> Any:
     if not name.endswith(".py"):
         return importlib.import_module(name)
     spec = importlib.util.spec_from_file_location(Path(name).stem, name)
@@ -170,7 +170,7 @@ def _show(verdict: Verdict, seconds: float, form: Format) -> None:
     stdout.print(fields(report))
     if verdict.violation is not None:
         stdout.print()
-        for line in story(verdict.violation):
+        for line in explain(verdict.violation):
             stdout.print(line, style="bold red" if line.endswith("<- impossible") else None)
 
 
@@ -186,5 +186,5 @@ def _violation(verdict: Verdict) -> dict[str, Any] | None:
         "begins_later": shown.is_cut,
         "explained": [{"operation": one.op, "state": one.state} for one in shown.explained],
         "dead_ends": [{"operation": one.op, "reason": one.reason} for one in shown.dead_ends],
-        "story": story(shown),
+        "story": explain(shown),
     }

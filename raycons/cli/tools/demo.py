@@ -12,7 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from raycons.cli.output import Format, emit, format_option, note, stderr
-from raycons.cli.session import prepare
+from raycons.cli.session import configure_ray
 from raycons.cli.tools.proofs import proof_table
 
 if TYPE_CHECKING:
@@ -41,11 +41,11 @@ def demo(page: Path, form: Format) -> int:
     """
     import uvloop
 
-    prepare()
+    configure_ray()
     from raycons.bench.arena import private_ray
-    from raycons.bench.demo.run import STEPS, tell
+    from raycons.bench.demo.run import STEPS, run_demo
     from raycons.bench.scratch import scratch_directory
-    from raycons.bench.suite.records import Records
+    from raycons.bench.suite.records import ResultStore
     from raycons.report import write
 
     columns = (BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
@@ -59,7 +59,7 @@ def demo(page: Path, form: Format) -> int:
 
         with scratch_directory("demo-results") as results:
             with private_ray():
-                report = uvloop.run(tell(step, Records(results)))
+                report = uvloop.run(run_demo(step, ResultStore(results)))
             bar.update(task, description="done", completed=STEPS + 1)
             bar.stop()
             emit(report, form, lambda: _table(report))

@@ -23,17 +23,17 @@ from raycons.cli.output import (
 )
 from raycons.errors import BadArgument
 from raycons.simulation.atomic_commit.costs import Costs
-from raycons.simulation.atomic_commit.protocols import PROTOCOLS, Study, study
+from raycons.simulation.atomic_commit.protocols import PROTOCOLS, ProtocolAnalysis, analyze_protocol
 from raycons.simulation.atomic_commit.verdict import Verdict
 from raycons.simulation.model_checking.explorer import explore
-from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod import SynodStateSpace
 from raycons.simulation.model_checking.synod_chart import chart_of
-from raycons.simulation.mutants.synod import all_mistakes, mistake_named
+from raycons.simulation.mutants.synod import all_synod_mutants, find_synod_mutant
 
 MAX_STATES = 5_000_000
 
 
-class Explored(msgspec.Struct, frozen=True):
+class ExplorationReport(msgspec.Struct, frozen=True):
     """The result of an exploration."""
 
     states: int
@@ -44,7 +44,7 @@ class Explored(msgspec.Struct, frozen=True):
     story: list[str]
 
 
-class Studied(msgspec.Struct, frozen=True):
+class CommitReport(msgspec.Struct, frozen=True):
     """What was found about an atomic commit protocol."""
 
     protocol: str
@@ -53,7 +53,7 @@ class Studied(msgspec.Struct, frozen=True):
     verdicts: list[Verdict]
 
 
-_most_states = click.option(
+_max_states_option = click.option(
     "--states",
     "most",
     type=click.IntRange(min=1),
@@ -85,7 +85,7 @@ def command() -> None:
 )
 @click.option(
     "--mistake",
-    type=click.Choice([each.name for each in all_mistakes()]),
+    type=click.Choice([each.name for each in all_synod_mutants()]),
     default=None,
     help="Plant a mistake, in a scope that shows it unless you name another.",
 )
@@ -95,7 +95,7 @@ def command() -> None:
     default=None,
     help="Write a chart of the way to a broken state to this file, .svg or .txt.",
 )
-@_most_states
+@_max_states_option
 @format_option
 @click.pass_context
 def synod(
@@ -120,22 +120,26 @@ def synod(
         raise BadArgument(f"{chart.name}: the name of a chart ends in .svg or .txt")
     if chart is not None:
         check_directory(chart)
-    planted = None if mistake is None else mistake_named(mistake)
+    planted = None if mistake is None else find_synod_mutant(mistake)
     own = any(each is not None for each in (proposers, acceptors, rounds)) or without_refusals
 
-    def scope() -> SynodScope:
+    def scope() -> SynodStateSpace:
         if planted is not None and not own:
-            return planted.scope()
+            return planted.state_space()
         numbers = _rounds(rounds or "1")
-        return SynodScope(proposers or 2, acceptors or 3, numbers, refusals=not without_refusals)
+        return SynodStateSpace(
+            proposers or 2, acceptors or 3, numbers, refusals=not without_refusals
+        )
 
-    with nullcontext() if planted is None else planted.planted():
+    with nullcontext() if planted is None else planted.applied():
         begin, explored = time.monotonic(), scope()
         found = explore(explored, most)
         seconds = round(time.monotonic() - begin, 3)
         drawn = chart_of(found, explored) if chart is not None and found.broken else None
     _show(
-        Explored(found.states, found.transitions, found.depth, seconds, found.broken, found.story),
+        ExplorationReport(
+            found.states, found.transitions, found.depth, seconds, found.broken, found.story
+        ),
         form,
     )
     if chart is not None and drawn is None:
@@ -159,7 +163,7 @@ def synod(
     default=None,
     help="Write the charts to this file, .html, .svg or .txt.",
 )
-@_most_states
+@_max_states_option
 @format_option
 @click.pass_context
 def commit(
@@ -175,12 +179,16 @@ def commit(
     Exit code 1 if the protocol blocks or breaks.
     """
     if chart is not None:
-        combined.check_ending(chart)
+        combined.check_extension(chart)
         check_directory(chart)
     begin = time.monotonic()
-    found, charts = study(protocol, most)
+    found, charts = analyze_protocol(protocol, most)
     seconds = round(time.monotonic() - begin, 3)
-    emit(Studied(found.protocol, seconds, found.costs, found.verdicts), form, lambda: _table(found))
+    emit(
+        CommitReport(found.protocol, seconds, found.costs, found.verdicts),
+        form,
+        lambda: _table(found),
+    )
     if form == "table":
         stdout.print("\n" + combined.text(charts), end="")
     if chart is not None:
@@ -189,7 +197,7 @@ def commit(
     context.exit(1 if any(each.blocked or each.broken for each in found.verdicts) else 0)
 
 
-def _table(found: Study) -> Table:
+def _table(found: ProtocolAnalysis) -> Table:
     """A column for each kind of failure."""
     costs, protocol = found.costs, PROTOCOLS[found.protocol]
     caption = (
@@ -227,7 +235,7 @@ def _rounds(text: str) -> int | list[int]:
     return numbers[0] if len(numbers) == 1 else numbers
 
 
-def _show(report: Explored, form: Format) -> None:
+def _show(report: ExplorationReport, form: Format) -> None:
     plain = {name: getattr(report, name) for name in ("states", "transitions", "depth", "seconds")}
     emit(report, form, lambda: fields(plain, "single-decree Paxos, every order of events"))
     if form == "json":

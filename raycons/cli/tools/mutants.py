@@ -14,13 +14,18 @@ from rich.table import Table
 from raycons.cli.output import Format, Text, emit, format_option, stderr, stdout
 from raycons.simulation.campaign import DEFAULT_SECONDS
 from raycons.simulation.mutants import Mutant, choose, page
-from raycons.simulation.mutants.detection import Found, Hunt, hunt, live
-from raycons.simulation.mutants.registry import DUTIES
+from raycons.simulation.mutants.detection import (
+    MutantResult,
+    MutationReport,
+    run_campaigns,
+    run_unmutated,
+)
+from raycons.simulation.mutants.registry import GROUPS
 
-STORY_LINES = 40
+EVENT_LOG_LINES = 40
 
 
-@click.command(name="mutants", epilog=f"Groups: {', '.join(DUTIES)}.")
+@click.command(name="mutants", epilog=f"Groups: {', '.join(GROUPS)}.")
 @click.argument("names", nargs=-1, metavar="[NAME...]")
 @click.option("--campaigns", type=click.IntRange(min=1), default=5, show_default=True)
 @click.option(
@@ -84,13 +89,13 @@ def command(
 
 def replay(mutant: Mutant, seed: int, seconds: float) -> int:
     """Run one seed with the bug planted, and print how it ended; returns the exit code."""
-    with mutant.planted():
-        outcome = live(mutant, seed, seconds)
+    with mutant.applied():
+        outcome = run_unmutated(mutant, seed, seconds)
     broken = outcome.violation
     if broken is None:
         stdout.print(f"{mutant.name}: seed {seed} does not find it in {outcome.events} events")
         return 0
-    for line in outcome.story[-STORY_LINES:]:
+    for line in outcome.story[-EVENT_LOG_LINES:]:
         stdout.print(line)
     stdout.print(
         f"{mutant.name}: seed {seed}, step {broken.step}, virtual second {broken.time_s}: "
@@ -102,17 +107,17 @@ def replay(mutant: Mutant, seed: int, seconds: float) -> int:
 
 def _with_progress(
     mutants: Sequence[Mutant], campaigns: int, seeds: int, seconds: float, jobs: int
-) -> Hunt:
+) -> MutationReport:
     with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
         task = progress.add_task(f"{len(mutants)} mutants", total=len(mutants))
 
-        def advance(found: Found) -> None:
+        def advance(found: MutantResult) -> None:
             progress.advance(task)
 
-        return hunt(mutants, campaigns, seeds, seconds, jobs, advance)
+        return run_campaigns(mutants, campaigns, seeds, seconds, jobs, advance)
 
 
-def _table(report: Hunt) -> Group:
+def _table(report: MutationReport) -> Group:
     table = Table(title=f"{report.campaigns} campaigns of at most {report.seeds} seeds")
     table.add_column("mutant")
     for heading in ("found", "median", "min", "max"):
@@ -122,7 +127,7 @@ def _table(report: Hunt) -> Group:
         table.add_row(
             found.name,
             f"{found.found}/{found.campaigns}",
-            *page.numbers(found, report.seeds),
+            *page.format_seed_counts(found, report.seeds),
             ", ".join(found.invariants),
         )
     replays = (Text(f"replay: {found.replay}") for found in report.mutants if found.replay)

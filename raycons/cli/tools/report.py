@@ -10,7 +10,7 @@ import msgspec
 from raycons.cli.output import Format, emit, format_option, note
 
 
-class Written(msgspec.Struct, frozen=True):
+class ReportFiles(msgspec.Struct, frozen=True):
     """The files of a report."""
 
     page: str
@@ -43,5 +43,5 @@ def command(directory: Path, against: Path | None, out: Path | None, form: Forma
     written = write(directory, against, out or directory / "report.html")
     for problem in written.problems:
         note(problem)
-    report = Written(str(written.page), str(written.summary))
+    report = ReportFiles(str(written.page), str(written.summary))
     emit(report, form, lambda: f"page: {report.page}\nsummary: {report.summary}")

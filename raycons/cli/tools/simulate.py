@@ -11,14 +11,20 @@ from rich.table import Table
 
 from raycons.cli.output import check_directory, note, stderr, stdout
 from raycons.errors import BadArgument
-from raycons.simulation.campaign import DEFAULT_SECONDS, PROTOCOLS, Campaign, Finding, simulate
+from raycons.simulation.campaign import (
+    DEFAULT_SECONDS,
+    PROTOCOLS,
+    CampaignResult,
+    SeedFailure,
+    simulate,
+)
 from raycons.simulation.determinism import check_determinism
-from raycons.simulation.phases import Outcome
-from raycons.simulation.protocols import GROUPS
+from raycons.simulation.phases import SeedResult
+from raycons.simulation.protocols import GROUP_PROTOCOLS
 from raycons.simulation.scenario import Scenario
-from raycons.simulation.shrink import Shrunk, shrink
+from raycons.simulation.shrink import MinimalFailure, shrink
 
-STORY_LINES = 40
+EVENT_LOG_LINES = 40
 
 
 @click.command(name="simulate")
@@ -92,9 +98,9 @@ def command(
     campaign = run(protocol, seeds, first_seed, seed, seconds, jobs)
     if output == "table":
         _print_table(campaign)
-    shrunk: list[Shrunk] = []
+    shrunk: list[MinimalFailure] = []
     for finding in campaign.violations if shrinks else ():
-        shrunk.append(_shrunk(finding, seconds, protocol))
+        shrunk.append(_shrink_failure(finding, seconds, protocol))
         if output == "table":
             print_shrunk(shrunk[-1])
     if output == "json":
@@ -113,7 +119,7 @@ def run(
     seed: int | None,
     seconds: float,
     jobs: int,
-) -> Campaign:
+) -> CampaignResult:
     """Run the campaign; raises click.UsageError for invalid arguments."""
     if seed is not None:
         first_seed, seeds = seed, 1
@@ -129,22 +135,22 @@ def check_picture(picture: Path, seed: int | None, protocol: str) -> None:
 
     if seed is None:
         raise click.UsageError("--trace draws one seed: name it, as in --seed 17")
-    if protocol not in GROUPS:
+    if protocol not in GROUP_PROTOCOLS:
         raise click.UsageError(f"--trace draws groups, and {protocol} has none: read the story")
     check_name(picture)
     check_directory(picture)
 
 
-def draw(picture: Path, campaign: Campaign, scenario: Scenario | None) -> None:
+def draw(picture: Path, campaign: CampaignResult, scenario: Scenario | None) -> None:
     """Run the campaign's one seed again, in its own scenario or another, and draw its end."""
-    from raycons.trace.replay import last_moments
+    from raycons.trace.replay import trace_end_of_seed
 
     seed, seconds = campaign.first_seed, campaign.virtual_seconds
-    last_moments(campaign.protocol, seed, seconds, scenario).save(picture)
+    trace_end_of_seed(campaign.protocol, seed, seconds, scenario).save(picture)
     note(f"drawn into {picture}")
 
 
-def print_json(campaign: Campaign, shrunk: list[Shrunk] | None) -> None:
+def print_json(campaign: CampaignResult, shrunk: list[MinimalFailure] | None) -> None:
     """Print the campaign as JSON, with the reduced scenarios of its violations if requested."""
     told = msgspec.to_builtins(campaign)
     if shrunk is not None:
@@ -152,7 +158,7 @@ def print_json(campaign: Campaign, shrunk: list[Shrunk] | None) -> None:
     click.echo(msgspec.json.encode(told).decode())
 
 
-def _shrunk(finding: Finding, seconds: float, protocol: str) -> Shrunk:
+def _shrink_failure(finding: SeedFailure, seconds: float, protocol: str) -> MinimalFailure:
     """Remove what the failure of a seed does not need."""
     seed = finding.seed
     with Progress(console=stderr, transient=True) as progress:
@@ -165,12 +171,12 @@ def _shrunk(finding: Finding, seconds: float, protocol: str) -> Shrunk:
     return shrunk
 
 
-def print_shrunk(shrunk: Shrunk) -> None:
+def print_shrunk(shrunk: MinimalFailure) -> None:
     """Print the story of a failing seed's reduced scenario."""
     broken = shrunk.outcome.violation
     assert broken is not None
     lines = [
-        *shrunk.outcome.story[-STORY_LINES:],
+        *shrunk.outcome.story[-EVENT_LOG_LINES:],
         f"seed {shrunk.outcome.seed}, after {shrunk.runs} runs: "
         f"{broken.invariant}: {broken.message}",
         f"needs: {', '.join([*shrunk.faults, *shrunk.bends]) or 'no fault'}",
@@ -196,17 +202,17 @@ def compare(seeds: range, seconds: float, output: str, protocol: str = "raft") -
 
 def _with_progress(
     protocol: str, seeds: int, first_seed: int, seconds: float, jobs: int
-) -> Campaign:
+) -> CampaignResult:
     with Progress(console=stderr, transient=True, disable=not stderr.is_terminal) as progress:
         task = progress.add_task(f"{seeds} seeds of {seconds:g} virtual seconds", total=seeds)
 
-        def advance(outcome: Outcome) -> None:
+        def advance(outcome: SeedResult) -> None:
             progress.advance(task)
 
         return simulate(protocol, seeds, first_seed, seconds, jobs, advance)
 
 
-def _print_table(campaign: Campaign) -> None:
+def _print_table(campaign: CampaignResult) -> None:
     last_seed = campaign.first_seed + campaign.seeds - 1
     table = Table(title=f"{campaign.protocol}, seeds {campaign.first_seed} to {last_seed}")
     table.add_column("measure")
@@ -222,11 +228,11 @@ def _print_table(campaign: Campaign) -> None:
     if campaign.never_reached:
         stdout.print(f"never reached: {', '.join(campaign.never_reached)}")
     for finding in campaign.violations:
-        _print_finding(finding, campaign.protocol)
+        _print_failure(finding, campaign.protocol)
 
 
-def _print_finding(finding: Finding, protocol: str) -> None:
-    for line in finding.story[-STORY_LINES:]:
+def _print_failure(finding: SeedFailure, protocol: str) -> None:
+    for line in finding.story[-EVENT_LOG_LINES:]:
         stdout.print(line)
     stdout.print(
         f"seed {finding.seed}, step {finding.step}, virtual second {finding.time_s}: "
@@ -234,5 +240,5 @@ def _print_finding(finding: Finding, protocol: str) -> None:
         style="bold red",
     )
     stdout.print(f"replay: {finding.replay}")
-    if protocol in GROUPS:
+    if protocol in GROUP_PROTOCOLS:
         stdout.print(f"as a picture: {finding.replay} --trace seed-{finding.seed}.html")

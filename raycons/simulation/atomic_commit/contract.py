@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 import msgspec
 
-Name = str  # of an actor
-COORDINATOR: Name = "c"
+ActorName = str  # of an actor
+COORDINATOR: ActorName = "c"
 
 
-class Stage(enum.StrEnum):
+class TransactionState(enum.StrEnum):
     """How far an actor is with the transaction."""
 
     WORKING = "working"  # it may still abort on its own
@@ -28,19 +28,21 @@ class Stage(enum.StrEnum):
     @property
     def is_final(self) -> bool:
         """Whether the actor has decided."""
-        return self in (Stage.COMMITTED, Stage.ABORTED)
+        return self in (TransactionState.COMMITTED, TransactionState.ABORTED)
 
 
 class Message(msgspec.Struct, frozen=True):
     """A message of a protocol."""
 
     @property
-    def words(self) -> str:
+    def describe(self) -> str:
         """The message in a chart: its name and its fields."""
-        return " ".join([type(self).__name__.lower(), *map(_shown, msgspec.structs.astuple(self))])
+        return " ".join(
+            [type(self).__name__.lower(), *map(_format_field, msgspec.structs.astuple(self))]
+        )
 
 
-def _shown(value: object) -> str:
+def _format_field(value: object) -> str:
     if isinstance(value, frozenset):
         return ", ".join(sorted(map(str, value))) or "nothing"
     return {True: "yes", False: "no"}[value] if isinstance(value, bool) else str(value)
@@ -50,28 +52,28 @@ class Step(NamedTuple):
     """What an actor does at once."""
 
     role: Role  # its next state
-    sends: tuple[tuple[Name, Message], ...] = ()  # the receivers, and what each of them gets
+    sends: tuple[tuple[ActorName, Message], ...] = ()  # the receivers, and what each of them gets
     forced: bool = False  # whether it waits for its disk before it sends
 
 
 class Role(msgspec.Struct, frozen=True):
     """The state of an actor."""
 
-    name: Name
-    stage: Stage = Stage.WORKING
+    name: ActorName
+    stage: TransactionState = TransactionState.WORKING
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """A message has arrived."""
         raise NotImplementedError
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """The actor has waited long enough.
 
         `unreachable` are the actors that have crashed or are cut off from this one.
         """
         return None
 
-    def take_over(self, term: int, unreachable: frozenset[Name]) -> Step | None:
+    def take_over(self, term: int, unreachable: frozenset[ActorName]) -> Step | None:
         """Something failed, and this actor offers to finish the transaction.
 
         Args:
@@ -81,7 +83,7 @@ class Role(msgspec.Struct, frozen=True):
         return None
 
 
-class Starter(Role, frozen=True):
+class CoordinatorRole(Role, frozen=True):
     """The coordinator, which starts the protocol."""
 
     def start(self) -> Step:
@@ -89,10 +91,10 @@ class Starter(Role, frozen=True):
         raise NotImplementedError
 
 
-def others(participants: tuple[Name, ...], name: Name) -> tuple[Name, ...]:
+def all_except(participants: tuple[ActorName, ...], name: ActorName) -> tuple[ActorName, ...]:
     """All but one.
 
-    >>> others(("p1", "p2", "p3"), "p2")
+    >>> all_except(("p1", "p2", "p3"), "p2")
     ('p1', 'p3')
     """
     return tuple(other for other in participants if other != name)

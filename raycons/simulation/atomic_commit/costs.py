@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import msgspec
 
 from raycons.consensus.commitment import coordinator as shipped
-from raycons.simulation.atomic_commit.contract import Name, Role, Starter, Step
+from raycons.simulation.atomic_commit.contract import ActorName, CoordinatorRole, Role, Step
 
 
 class Costs(msgspec.Struct, frozen=True):
@@ -33,9 +33,9 @@ def costs_of(roles: Sequence[Role]) -> Costs:
     """Run one transaction of a protocol."""
     actors = {role.name: role for role in roles}
     first = roles[0]
-    assert isinstance(first, Starter)
+    assert isinstance(first, CoordinatorRole)
     costs = Costs()
-    round: list[tuple[Name, Step]] = [(first.name, first.start())]
+    round: list[tuple[ActorName, Step]] = [(first.name, first.start())]
     while sends := [(name, *send) for name, step in round for send in step.sends]:
         costs += Costs(1, len(sends))
         round = []
@@ -53,7 +53,7 @@ def write(members: int) -> Costs:
     return Costs(4, 2 + 2 * (members - 1), members)
 
 
-def costs_of_raycons(participants: Sequence[Name], members: int) -> Costs:
+def costs_of_raycons(participants: Sequence[ActorName], members: int) -> Costs:
     """Run one transaction of the shipped coordinator."""
     core = shipped.Coordinator(participants)
     costs = Costs()

@@ -26,20 +26,20 @@ from msgspec.structs import replace
 
 from raycons.simulation.atomic_commit.contract import (
     COORDINATOR,
+    ActorName,
+    CoordinatorRole,
     Message,
-    Name,
     Role,
-    Stage,
-    Starter,
     Step,
-    others,
+    TransactionState,
+    all_except,
 )
 
 
 class Vote(NamedTuple):
     """What an acceptor has accepted for one participant."""
 
-    participant: Name
+    participant: ActorName
     ballot: int  # in which it was proposed: 0 by the participant itself
     yes: bool
 
@@ -84,7 +84,7 @@ class Promise(Message, frozen=True):
 class Ended(Message, frozen=True):
     """To a participant: how the transaction has ended."""
 
-    outcome: Stage
+    outcome: TransactionState
 
 
 class Acceptor(Role, frozen=True):
@@ -94,7 +94,7 @@ class Acceptor(Role, frozen=True):
     promised: int = 0  # it accepts nothing below this ballot
     votes: Votes = frozenset()  # for each participant the newest that it has accepted
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Promise or accept, unless a higher ballot was promised."""
         match message:
             case Ask(ballot) if ballot > self.promised:
@@ -112,18 +112,18 @@ class Acceptor(Role, frozen=True):
         return None
 
 
-class Coordinator(Starter, frozen=True):
+class Coordinator(CoordinatorRole, frozen=True):
     """The leader of ballot 0, in which each participant proposes its own vote."""
 
-    participants: tuple[Name, ...] = ()
-    acceptors: tuple[Name, ...] = ()
-    accepted: frozenset[Name] = frozenset()  # the acceptors that have accepted all votes
+    participants: tuple[ActorName, ...] = ()
+    acceptors: tuple[ActorName, ...] = ()
+    accepted: frozenset[ActorName] = frozenset()  # the acceptors that have accepted all votes
 
     def start(self) -> Step:
         """Ask all participants to prepare."""
         return Step(self, tuple((name, Prepare()) for name in self.participants))
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Decide when a majority of acceptors has accepted all votes."""
         if self.stage.is_final or not isinstance(message, Accepted):
             return None
@@ -139,43 +139,47 @@ class Coordinator(Starter, frozen=True):
 class Participant(Role, frozen=True):
     """Holds a part of the data, and its locks. May lead a higher ballot."""
 
-    others: tuple[Name, ...] = ()  # the other participants
-    acceptors: tuple[Name, ...] = ()
+    others: tuple[ActorName, ...] = ()  # the other participants
+    acceptors: tuple[ActorName, ...] = ()
     ballot: int = 0  # that it leads; 0 for none
-    promises: frozenset[tuple[Name, Votes]] = frozenset()  # the answers in its ballot, and by whom
-    accepted: frozenset[Name] = frozenset()  # the acceptors of what it proposed in its ballot
+    promises: frozenset[tuple[ActorName, Votes]] = (
+        frozenset()
+    )  # the answers in its ballot, and by whom
+    accepted: frozenset[ActorName] = frozenset()  # the acceptors of what it proposed in its ballot
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Vote and end the transaction; in a ballot of its own, lead it."""
         match message:
-            case Prepare() if self.stage is Stage.WORKING:
-                return self._vote(Stage.PREPARED)
+            case Prepare() if self.stage is TransactionState.WORKING:
+                return self._vote(TransactionState.PREPARED)
             case Ended(outcome) if not self.stage.is_final:
-                return Step(self._ended(outcome), forced=True)
+                return Step(self._with_outcome(outcome), forced=True)
             case Promise(ballot, votes) if ballot == self.ballot and not self.stage.is_final:
-                return self._promised(source, votes)
+                return self._on_promise(source, votes)
             case Accepted(ballot, votes) if ballot == self.ballot and not self.stage.is_final:
-                return self._accepted(source, votes)
+                return self._on_accepted(source, votes)
         return None
 
-    def _vote(self, stage: Stage) -> Step:
-        vote = Vote(self.name, 0, stage is Stage.PREPARED)
+    def _vote(self, stage: TransactionState) -> Step:
+        vote = Vote(self.name, 0, stage is TransactionState.PREPARED)
         accept = Accept(0, frozenset({vote}))
         sends = tuple((name, accept) for name in self.acceptors)
         return Step(replace(self, stage=stage), sends, forced=True)
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """Before its vote, a participant may abort."""
-        return self._vote(Stage.ABORTED) if self.stage is Stage.WORKING else None
+        return (
+            self._vote(TransactionState.ABORTED) if self.stage is TransactionState.WORKING else None
+        )
 
-    def take_over(self, term: int, unreachable: frozenset[Name]) -> Step | None:
+    def take_over(self, term: int, unreachable: frozenset[ActorName]) -> Step | None:
         """Begin a ballot, whether or not the coordinator is alive."""
-        if self.stage is not Stage.PREPARED:
+        if self.stage is not TransactionState.PREPARED:
             return None
         leading = replace(self, ballot=term, promises=frozenset(), accepted=frozenset())
         return Step(leading, tuple((name, Ask(term)) for name in self.acceptors))
 
-    def _promised(self, source: Name, votes: Votes) -> Step | None:
+    def _on_promise(self, source: ActorName, votes: Votes) -> Step | None:
         if is_majority(dict(self.promises), self.acceptors):
             return None  # it has proposed already
         heard = replace(self, promises=self.promises | {(source, votes)})
@@ -183,49 +187,54 @@ class Participant(Role, frozen=True):
             return Step(heard)
         reported = [vote for _, each in heard.promises for vote in each]
         proposed = frozenset(
-            Vote(name, self.ballot, newest(reported, name)) for name in (self.name, *self.others)
+            Vote(name, self.ballot, newest_vote_is_yes(reported, name))
+            for name in (self.name, *self.others)
         )
         accept = Accept(self.ballot, proposed)
         return Step(heard, tuple((name, accept) for name in self.acceptors))
 
-    def _accepted(self, source: Name, votes: Votes) -> Step:
+    def _on_accepted(self, source: ActorName, votes: Votes) -> Step:
         heard = replace(self, accepted=self.accepted | {source})
         if not is_majority(heard.accepted, self.acceptors):
             return Step(heard)
         outcome = outcome_of(votes)
         told = tuple((name, Ended(outcome)) for name in self.others)
-        return Step(self._ended(outcome), told, forced=True)
+        return Step(self._with_outcome(outcome), told, forced=True)
 
-    def _ended(self, stage: Stage) -> Participant:
+    def _with_outcome(self, stage: TransactionState) -> Participant:
         return replace(self, stage=stage, promises=frozenset(), accepted=frozenset())
 
 
-def newest(reported: list[Vote], participant: Name) -> bool:
+def newest_vote_is_yes(reported: list[Vote], participant: ActorName) -> bool:
     """Whether the vote with the highest ballot, which may be chosen, is a yes; False without votes.
 
-    >>> newest([Vote("p1", 0, True), Vote("p1", 1, False), Vote("p2", 0, True)], "p1")
+    >>> newest_vote_is_yes([Vote("p1", 0, True), Vote("p1", 1, False), Vote("p2", 0, True)], "p1")
     False
     """
     votes = [vote for vote in reported if vote.participant == participant]
     return bool(votes) and max(votes, key=lambda vote: vote.ballot).yes
 
 
-def outcome_of(votes: Votes) -> Stage:
+def outcome_of(votes: Votes) -> TransactionState:
     """Commit if every vote is a yes."""
-    return Stage.COMMITTED if all(vote.yes for vote in votes) else Stage.ABORTED
+    return (
+        TransactionState.COMMITTED if all(vote.yes for vote in votes) else TransactionState.ABORTED
+    )
 
 
-def is_majority(some: Sized, acceptors: tuple[Name, ...]) -> bool:
+def is_majority(some: Sized, acceptors: tuple[ActorName, ...]) -> bool:
     """Whether these are more than half of the acceptors."""
     return len(some) * 2 > len(acceptors)
 
 
-def actors(participants: tuple[Name, ...], acceptors: tuple[Name, ...]) -> tuple[Role, ...]:
+def actors(
+    participants: tuple[ActorName, ...], acceptors: tuple[ActorName, ...]
+) -> tuple[Role, ...]:
     """A coordinator, its participants, and the acceptors."""
     return (
         Coordinator(COORDINATOR, participants=participants, acceptors=acceptors),
         *(
-            Participant(name, others=others(participants, name), acceptors=acceptors)
+            Participant(name, others=all_except(participants, name), acceptors=acceptors)
             for name in participants
         ),
         *(Acceptor(name, participants=len(participants)) for name in acceptors),

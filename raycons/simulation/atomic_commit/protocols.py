@@ -11,8 +11,8 @@ from raycons.errors import BadArgument
 from raycons.simulation.atomic_commit import paxos_commit, three_phase, two_phase
 from raycons.simulation.atomic_commit.contract import Role
 from raycons.simulation.atomic_commit.costs import Costs, costs_of
-from raycons.simulation.atomic_commit.state_space import CommitScope, Faults
-from raycons.simulation.atomic_commit.verdict import MAX_STATES, Verdict, chart_of, judge
+from raycons.simulation.atomic_commit.state_space import CommitStateSpace, FailureModel
+from raycons.simulation.atomic_commit.verdict import MAX_STATES, Verdict, chart_of, check_all_states
 
 PARTICIPANTS = ("p1", "p2")
 ACCEPTORS = ("a1", "a2", "a3")
@@ -37,14 +37,14 @@ PROTOCOLS = {
 }
 BOTH = "both"
 FAILURES = {
-    "a crash": Faults(crashes=1),
-    "a partition": Faults(crashes=0, cut_off=frozenset({"p2"})),
+    "a crash": FailureModel(crashes=1),
+    "a partition": FailureModel(crashes=0, cut_off=frozenset({"p2"})),
     # The only acceptor of `fewer` stands for a majority that is up.
-    BOTH: Faults(crashes=1, cut_off=frozenset({"p2"}), lasting=frozenset(ACCEPTORS)),
+    BOTH: FailureModel(crashes=1, cut_off=frozenset({"p2"}), lasting=frozenset(ACCEPTORS)),
 }
 
 
-class Study(msgspec.Struct, frozen=True):
+class ProtocolAnalysis(msgspec.Struct, frozen=True):
     """What was found about a protocol."""
 
     protocol: str
@@ -52,7 +52,7 @@ class Study(msgspec.Struct, frozen=True):
     verdicts: list[Verdict]  # for each kind of failure
 
 
-def study(name: str, most: int = MAX_STATES) -> tuple[Study, list[Chart]]:
+def analyze_protocol(name: str, most: int = MAX_STATES) -> tuple[ProtocolAnalysis, list[Chart]]:
     """Search all executions of a protocol; returns also a chart for each verdict.
 
     Raises BadArgument if there is no such protocol, or if there are more than `most` states.
@@ -63,9 +63,9 @@ def study(name: str, most: int = MAX_STATES) -> tuple[Study, list[Chart]]:
     verdicts, charts = [], []
     for failure, faults in FAILURES.items():
         fewer = protocol.fewer if failure == BOTH else ()
-        scope = CommitScope(fewer or protocol.actors, faults)
-        verdict = judge(failure, scope, most)
+        scope = CommitStateSpace(fewer or protocol.actors, faults)
+        verdict = check_all_states(failure, scope, most)
         verdicts.append(verdict)
         title = f"{protocol.title}, {failure}: {verdict.summary}"
         charts.append(chart_of(verdict, scope, title))
-    return Study(name, costs_of(protocol.actors), verdicts), charts
+    return ProtocolAnalysis(name, costs_of(protocol.actors), verdicts), charts

@@ -8,24 +8,24 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.simulation.atomic_commit.contract import Message, Name, Role
-from raycons.simulation.model_checking.interning import Numbers
+from raycons.simulation.atomic_commit.contract import ActorName, Message, Role
+from raycons.simulation.model_checking.interning import Interner
 
 
-class Sent(NamedTuple):
+class SentMessage(NamedTuple):
     """A sent message."""
 
-    source: Name
-    target: Name
+    source: ActorName
+    target: ActorName
     message: Message
 
     @property
-    def words(self) -> str:
+    def describe(self) -> str:
         """The message, as steps and charts show it."""
-        return f"{self.source} -> {self.target}: {self.message.words}"
+        return f"{self.source} -> {self.target}: {self.message.describe}"
 
 
-class Alike:
+class SymmetryReduction:
     """Finds one representative for all states that are alike.
 
     Two participants, or two acceptors, can exchange their names if they are on the same side of the
@@ -34,12 +34,12 @@ class Alike:
 
     def __init__(
         self,
-        actors: list[Name],
-        cut_off: frozenset[Name],
-        states: Numbers[Role],
-        messages: Numbers[Sent],
+        actors: list[ActorName],
+        cut_off: frozenset[ActorName],
+        states: Interner[Role],
+        messages: Interner[SentMessage],
     ) -> None:
-        groups: dict[tuple[str, bool], list[Name]] = {}
+        groups: dict[tuple[str, bool], list[ActorName]] = {}
         for name in actors:
             groups.setdefault((name[0], name in cut_off), []).append(name)
         exchanges = product(*(permutations(group) for group in groups.values()))
@@ -59,60 +59,62 @@ class Alike:
         """The representative of a state; numbers below 0 in `roles` stand for crashed actors."""
         if roles not in self._least:
             after = [
-                tuple(self._role(number, roles[place]) for place in sources)
+                tuple(self._permute_role(number, roles[place]) for place in sources)
                 for number, sources in enumerate(self._sources)
             ]
             least = min(after)
             self._least[roles] = least, [n for n, each in enumerate(after) if each == least]
         least, numbers = self._least[roles]
-        return least, min(self._mapped(number, sent) for number in numbers)
+        return least, min(self._permute_messages(number, sent) for number in numbers)
 
-    def _role(self, exchange: int, role: int) -> int:
+    def _permute_role(self, exchange: int, role: int) -> int:
         if role < 0:
-            return role if role == -1 else -1 - self._role(exchange, -1 - role)
+            return role if role == -1 else -1 - self._permute_role(exchange, -1 - role)
         known = self._roles[exchange]
         if role not in known:
-            known[role] = self._states.of(
-                renamed(self._states.values[role], self._exchanges[exchange])
+            known[role] = self._states.intern(
+                rename_actors(self._states.values[role], self._exchanges[exchange])
             )
         return known[role]
 
-    def _mapped(self, exchange: int, sent: int) -> int:
+    def _permute_messages(self, exchange: int, sent: int) -> int:
         known = self._bits[exchange]
         after = 0
-        for number in bits(sent):
+        for number in set_bits(sent):
             if number not in known:
-                message = renamed(self._messages.values[number], self._exchanges[exchange])
-                known[number] = 1 << self._messages.of(message)
+                message = rename_actors(self._messages.values[number], self._exchanges[exchange])
+                known[number] = 1 << self._messages.intern(message)
             after |= known[number]
         return after
 
 
-def renamed(value: Any, names: dict[Name, Name]) -> Any:
+def rename_actors(value: Any, names: dict[ActorName, ActorName]) -> Any:
     """A state or message in which actors have other names.
 
-    >>> renamed((frozenset({"p1"}), 7), {"p1": "p2", "p2": "p1"})
+    >>> rename_actors((frozenset({"p1"}), 7), {"p1": "p2", "p2": "p1"})
     (frozenset({'p2'}), 7)
     """
     match value:
         case msgspec.Struct():
-            return type(value)(*(renamed(each, names) for each in msgspec.structs.astuple(value)))
+            return type(value)(
+                *(rename_actors(each, names) for each in msgspec.structs.astuple(value))
+            )
         case frozenset():
-            return frozenset(renamed(each, names) for each in value)
+            return frozenset(rename_actors(each, names) for each in value)
         case tuple() if hasattr(value, "_fields"):
-            return type(value)(*(renamed(each, names) for each in value))
+            return type(value)(*(rename_actors(each, names) for each in value))
         case tuple():
-            after = [renamed(each, names) for each in value]
+            after = [rename_actors(each, names) for each in value]
             return tuple(sorted(after) if all(each in names for each in value) else after)
         case str():
             return names.get(value, value)
     return value
 
 
-def bits(mask: int) -> Iterator[int]:
+def set_bits(mask: int) -> Iterator[int]:
     """The numbers of the bits that are set, from the lowest.
 
-    >>> list(bits(0b1101))
+    >>> list(set_bits(0b1101))
     [0, 2, 3]
     """
     while mask:

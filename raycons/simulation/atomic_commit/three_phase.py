@@ -24,13 +24,13 @@ from msgspec.structs import replace
 
 from raycons.simulation.atomic_commit.contract import (
     COORDINATOR,
+    ActorName,
+    CoordinatorRole,
     Message,
-    Name,
     Role,
-    Stage,
-    Starter,
     Step,
-    others,
+    TransactionState,
+    all_except,
 )
 
 
@@ -47,7 +47,7 @@ class Vote(Message, frozen=True):
 class Move(Message, frozen=True):
     """From the coordinator, or the participant in its place: get to the stage that I am in."""
 
-    stage: Stage
+    stage: TransactionState
     term: int  # 0 for the coordinator; a participant ignores lower terms than it has seen
 
 
@@ -60,49 +60,55 @@ class Moved(Message, frozen=True):
 class Ended(Message, frozen=True):
     """To a participant: how the transaction has ended."""
 
-    outcome: Stage
+    outcome: TransactionState
 
 
-class Coordinator(Starter, frozen=True):
+class Coordinator(CoordinatorRole, frozen=True):
     """Collects the votes, announces that all are yes, and then commits."""
 
-    participants: tuple[Name, ...] = ()
-    answers: frozenset[Name] = frozenset()  # those that voted yes, or, in the next phase, moved
+    participants: tuple[ActorName, ...] = ()
+    answers: frozenset[ActorName] = (
+        frozenset()
+    )  # those that voted yes, or, in the next phase, moved
 
     def start(self) -> Step:
         """Ask all participants to prepare."""
         return Step(self, tuple((name, Prepare()) for name in self.participants))
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Count the votes, then those that have moved."""
         match message:
-            case Vote(yes) if self.stage is Stage.WORKING:
+            case Vote(yes) if self.stage is TransactionState.WORKING:
                 if not yes:
-                    return self._decide(Stage.ABORTED)
+                    return self._decide(TransactionState.ABORTED)
                 heard = replace(self, answers=self.answers | {source})
-                return heard._pre_commit() if heard._complete() else Step(heard)
-            case Moved() if self.stage is Stage.PRECOMMITTED:
+                return heard._pre_commit() if heard._has_all_answers() else Step(heard)
+            case Moved() if self.stage is TransactionState.PRECOMMITTED:
                 heard = replace(self, answers=self.answers | {source})
-                return heard._decide(Stage.COMMITTED) if heard._complete() else Step(heard)
+                return (
+                    heard._decide(TransactionState.COMMITTED)
+                    if heard._has_all_answers()
+                    else Step(heard)
+                )
         return None
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """A missing vote counts as a no; an unreachable participant is taken for dead."""
-        if self.stage is Stage.WORKING:
-            return self._decide(Stage.ABORTED)
-        if self.stage is Stage.PRECOMMITTED and self._complete(unreachable):
-            return self._decide(Stage.COMMITTED)
+        if self.stage is TransactionState.WORKING:
+            return self._decide(TransactionState.ABORTED)
+        if self.stage is TransactionState.PRECOMMITTED and self._has_all_answers(unreachable):
+            return self._decide(TransactionState.COMMITTED)
         return None
 
-    def _complete(self, unreachable: frozenset[Name] = frozenset()) -> bool:
+    def _has_all_answers(self, unreachable: frozenset[ActorName] = frozenset()) -> bool:
         return self.answers | unreachable >= set(self.participants)
 
     def _pre_commit(self) -> Step:
-        move = Move(Stage.PRECOMMITTED, 0)
-        moved = replace(self, stage=Stage.PRECOMMITTED, answers=frozenset())
+        move = Move(TransactionState.PRECOMMITTED, 0)
+        moved = replace(self, stage=TransactionState.PRECOMMITTED, answers=frozenset())
         return Step(moved, tuple((name, move) for name in self.participants), forced=True)
 
-    def _decide(self, outcome: Stage) -> Step:
+    def _decide(self, outcome: TransactionState) -> Step:
         told = tuple((name, Ended(outcome)) for name in self.participants)
         return Step(replace(self, stage=outcome, answers=frozenset()), told, forced=True)
 
@@ -110,64 +116,66 @@ class Coordinator(Starter, frozen=True):
 class Participant(Role, frozen=True):
     """Holds a part of the data, and its locks. May take the coordinator's place."""
 
-    others: tuple[Name, ...] = ()  # the other participants
-    coordinator: Name = COORDINATOR  # the newest that it knows, perhaps itself
+    others: tuple[ActorName, ...] = ()  # the other participants
+    coordinator: ActorName = COORDINATOR  # the newest that it knows, perhaps itself
     term: int = 0  # of that coordinator
-    moved: frozenset[Name] = frozenset()  # in the coordinator's place: those in the same stage
+    moved: frozenset[ActorName] = frozenset()  # in the coordinator's place: those in the same stage
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Vote, follow the coordinator, or count in its place those that have moved."""
         match message:
-            case Prepare() if self.stage is Stage.WORKING:
-                prepared = replace(self, stage=Stage.PREPARED)
+            case Prepare() if self.stage is TransactionState.WORKING:
+                prepared = replace(self, stage=TransactionState.PREPARED)
                 return Step(prepared, ((source, Vote(yes=True)),), forced=True)
-            case Move() if self.stage is Stage.WORKING or self.stage.is_final:
+            case Move() if self.stage is TransactionState.WORKING or self.stage.is_final:
                 # Without the vote of this participant nobody can have committed.
-                outcome = self.stage if self.stage.is_final else Stage.ABORTED
-                return Step(self._ended(outcome), ((source, Ended(outcome)),))
+                outcome = self.stage if self.stage.is_final else TransactionState.ABORTED
+                return Step(self._with_outcome(outcome), ((source, Ended(outcome)),))
             case Move(stage, term) if term >= self.term:
                 followed = replace(self, stage=stage, coordinator=source, term=term)
                 return Step(followed, ((source, Moved(term)),), forced=True)
             case Moved(term) if self.coordinator == self.name and term == self.term:
                 heard = replace(self, moved=self.moved | {source})
-                return heard.stop_waiting(frozenset()) or Step(heard)
+                return heard.on_timeout(frozenset()) or Step(heard)
             case Ended(outcome) if not self.stage.is_final:
                 return self._decide(outcome)
         return None
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """Before its vote, a participant may abort. In the coordinator's place it decides."""
-        if self.stage is Stage.WORKING:
-            return Step(self._ended(Stage.ABORTED), ((COORDINATOR, Vote(yes=False)),))
+        if self.stage is TransactionState.WORKING:
+            return Step(
+                self._with_outcome(TransactionState.ABORTED), ((COORDINATOR, Vote(yes=False)),)
+            )
         if self.stage.is_final or self.coordinator != self.name:
             return None
         if not self.moved | unreachable >= set(self.others):
             return None
-        committed = self.stage is Stage.PRECOMMITTED
-        return self._decide(Stage.COMMITTED if committed else Stage.ABORTED)
+        committed = self.stage is TransactionState.PRECOMMITTED
+        return self._decide(TransactionState.COMMITTED if committed else TransactionState.ABORTED)
 
-    def take_over(self, term: int, unreachable: frozenset[Name]) -> Step | None:
+    def take_over(self, term: int, unreachable: frozenset[ActorName]) -> Step | None:
         """Take the place of a coordinator that is unreachable."""
-        if self.stage not in (Stage.PREPARED, Stage.PRECOMMITTED):
+        if self.stage not in (TransactionState.PREPARED, TransactionState.PRECOMMITTED):
             return None
         if self.coordinator not in unreachable:
             return None
         leading = replace(self, coordinator=self.name, term=term, moved=frozenset())
         return Step(leading, tuple((name, Move(self.stage, term)) for name in self.others))
 
-    def _decide(self, outcome: Stage) -> Step:
+    def _decide(self, outcome: TransactionState) -> Step:
         # The others wait for the coordinator, so a participant in its place has to tell them.
         listeners = self.others if self.coordinator == self.name else ()
         told = tuple((name, Ended(outcome)) for name in listeners)
-        return Step(self._ended(outcome), told, forced=True)
+        return Step(self._with_outcome(outcome), told, forced=True)
 
-    def _ended(self, outcome: Stage) -> Participant:
+    def _with_outcome(self, outcome: TransactionState) -> Participant:
         return replace(self, stage=outcome, moved=frozenset())
 
 
-def actors(participants: tuple[Name, ...]) -> tuple[Role, ...]:
+def actors(participants: tuple[ActorName, ...]) -> tuple[Role, ...]:
     """A coordinator and its participants."""
     return (
         Coordinator(COORDINATOR, participants=participants),
-        *(Participant(name, others=others(participants, name)) for name in participants),
+        *(Participant(name, others=all_except(participants, name)) for name in participants),
     )

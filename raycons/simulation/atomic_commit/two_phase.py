@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from raycons.simulation.atomic_commit.contract import (
     COORDINATOR,
+    ActorName,
+    CoordinatorRole,
     Message,
-    Name,
     Role,
-    Stage,
-    Starter,
     Step,
-    others,
+    TransactionState,
+    all_except,
 )
 
 
@@ -42,39 +42,39 @@ class Vote(Message, frozen=True):
 class Ended(Message, frozen=True):
     """To a participant: how the transaction has ended."""
 
-    outcome: Stage
+    outcome: TransactionState
 
 
 class Ask(Message, frozen=True):
     """Participant to participant: the coordinator is silent; how did the transaction end?"""
 
 
-class Coordinator(Starter, frozen=True):
+class Coordinator(CoordinatorRole, frozen=True):
     """Collects the votes, and decides."""
 
-    participants: tuple[Name, ...] = ()
-    yes: frozenset[Name] = frozenset()  # those that can commit
+    participants: tuple[ActorName, ...] = ()
+    yes: frozenset[ActorName] = frozenset()  # those that can commit
 
     def start(self) -> Step:
         """Ask all participants to prepare."""
         return Step(self, tuple((name, Prepare()) for name in self.participants))
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Count the votes."""
         if self.stage.is_final or not isinstance(message, Vote):
             return None
         if not message.yes:
-            return self._decide(Stage.ABORTED)
+            return self._decide(TransactionState.ABORTED)
         counted = replace(self, yes=self.yes | {source})
         if counted.yes == set(self.participants):
-            return counted._decide(Stage.COMMITTED)
+            return counted._decide(TransactionState.COMMITTED)
         return Step(counted)
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """A missing vote counts as a no."""
-        return None if self.stage.is_final else self._decide(Stage.ABORTED)
+        return None if self.stage.is_final else self._decide(TransactionState.ABORTED)
 
-    def _decide(self, outcome: Stage) -> Step:
+    def _decide(self, outcome: TransactionState) -> Step:
         # Once a participant has heard the decision, it must survive a crash of the coordinator.
         told = tuple((name, Ended(outcome)) for name in self.participants)
         return Step(replace(self, stage=outcome, yes=frozenset()), told, forced=True)
@@ -83,39 +83,41 @@ class Coordinator(Starter, frozen=True):
 class Participant(Role, frozen=True):
     """Holds a part of the data, and its locks."""
 
-    others: tuple[Name, ...] = ()  # the other participants
+    others: tuple[ActorName, ...] = ()  # the other participants
 
-    def receive(self, source: Name, message: Message) -> Step | None:
+    def receive(self, source: ActorName, message: Message) -> Step | None:
         """Vote, end the transaction, and answer the other participants."""
         match message:
-            case Prepare() if self.stage is Stage.WORKING:
-                prepared = replace(self, stage=Stage.PREPARED)
+            case Prepare() if self.stage is TransactionState.WORKING:
+                prepared = replace(self, stage=TransactionState.PREPARED)
                 return Step(prepared, ((source, Vote(yes=True)),), forced=True)
-            case Ended(outcome) if self.stage is Stage.PREPARED:
+            case Ended(outcome) if self.stage is TransactionState.PREPARED:
                 return Step(replace(self, stage=outcome), forced=True)
-            case Ask() if self.stage is not Stage.PREPARED:
+            case Ask() if self.stage is not TransactionState.PREPARED:
                 # Without the vote of this participant the coordinator cannot commit.
-                outcome = self.stage if self.stage.is_final else Stage.ABORTED
+                outcome = self.stage if self.stage.is_final else TransactionState.ABORTED
                 told = tuple((name, Ended(outcome)) for name in self.others)
                 return Step(replace(self, stage=outcome), told)
         return None
 
-    def stop_waiting(self, unreachable: frozenset[Name]) -> Step | None:
+    def on_timeout(self, unreachable: frozenset[ActorName]) -> Step | None:
         """Before its vote, a participant may abort."""
-        if self.stage is Stage.WORKING:
-            return Step(replace(self, stage=Stage.ABORTED), ((COORDINATOR, Vote(yes=False)),))
+        if self.stage is TransactionState.WORKING:
+            return Step(
+                replace(self, stage=TransactionState.ABORTED), ((COORDINATOR, Vote(yes=False)),)
+            )
         return None
 
-    def take_over(self, term: int, unreachable: frozenset[Name]) -> Step | None:
+    def take_over(self, term: int, unreachable: frozenset[ActorName]) -> Step | None:
         """Ask the others; it may not decide."""
-        if self.stage is Stage.PREPARED:
+        if self.stage is TransactionState.PREPARED:
             return Step(self, tuple((name, Ask()) for name in self.others))
         return None
 
 
-def actors(participants: tuple[Name, ...]) -> tuple[Role, ...]:
+def actors(participants: tuple[ActorName, ...]) -> tuple[Role, ...]:
     """A coordinator and its participants."""
     return (
         Coordinator(COORDINATOR, participants=participants),
-        *(Participant(name, others=others(participants, name)) for name in participants),
+        *(Participant(name, others=all_except(participants, name)) for name in participants),
     )

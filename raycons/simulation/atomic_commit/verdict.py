@@ -8,10 +8,14 @@ import msgspec
 
 from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
-from raycons.simulation.atomic_commit.contract import COORDINATOR, Name, Stage
-from raycons.simulation.atomic_commit.state_space import CommitScope, CommitState, Network
+from raycons.simulation.atomic_commit.contract import COORDINATOR, ActorName, TransactionState
+from raycons.simulation.atomic_commit.state_space import (
+    CommitState,
+    CommitStateSpace,
+    PartitionState,
+)
 from raycons.simulation.model_checking.charts import events_of
-from raycons.simulation.model_checking.state_graph import Way, survey, way
+from raycons.simulation.model_checking.state_graph import StepPath, build_state_graph, find_path
 
 MAX_STATES = 5_000_000
 
@@ -23,7 +27,7 @@ class Verdict(msgspec.Struct, frozen=True):
     states: int  # that differ in more than the names of actors
     transitions: int
     depth: int  # the most steps from the first state to another
-    blocked: list[Name]  # the participants that can never decide, in the nearest such state
+    blocked: list[ActorName]  # the participants that can never decide, in the nearest such state
     broken: str | None  # who has decided differently, in the nearest such state
     story: list[str]  # the steps to the broken or blocked state; if there is none, how all decide
 
@@ -35,7 +39,7 @@ class Verdict(msgspec.Struct, frozen=True):
         return f"{' and '.join(self.blocked)} can never decide" if self.blocked else "all decide"
 
 
-def judge(failure: str, scope: CommitScope, most: int = MAX_STATES) -> Verdict:
+def check_all_states(failure: str, scope: CommitStateSpace, most: int = MAX_STATES) -> Verdict:
     """Visit all states of a scope.
 
     A participant is blocked if it has not crashed and can never decide, even if from now on every
@@ -43,24 +47,24 @@ def judge(failure: str, scope: CommitScope, most: int = MAX_STATES) -> Verdict:
 
     Raises BadArgument if there are more than `most` states.
     """
-    seen = survey(scope, lambda state: not undecided(scope, state), most)
+    seen = build_state_graph(scope, lambda state: not undecided_participants(scope, state), most)
     broken, blocked, end = None, [], None
     if seen.broken:
         end = path_to(scope, seen.broken[0])
-        broken = scope.broken(end.end)
+        broken = scope.violation(end.end)
     for state in seen.dead_ends:
-        blocked = stuck(scope, state)
+        blocked = blocked_participants(scope, state)
         if blocked:
             nearest = path_to(scope, state)
-            blocked = stuck(scope, nearest.end)
+            blocked = blocked_participants(scope, nearest.end)
             end = end or nearest
             break
-    story = (end or example(scope)).story
+    story = (end or example_execution(scope)).story
     found = seen.found
     return Verdict(failure, found.states, found.transitions, found.depth, blocked, broken, story)
 
 
-def undecided(scope: CommitScope, state: CommitState) -> list[Name]:
+def undecided_participants(scope: CommitStateSpace, state: CommitState) -> list[ActorName]:
     """The participants that have neither crashed nor decided."""
     return [
         name
@@ -69,24 +73,28 @@ def undecided(scope: CommitScope, state: CommitState) -> list[Name]:
     ]
 
 
-def stuck(scope: CommitScope, state: CommitState) -> list[Name]:
+def blocked_participants(scope: CommitStateSpace, state: CommitState) -> list[ActorName]:
     """The participants that can never decide."""
 
-    def decides(name: Name) -> Callable[[CommitState], bool]:
+    def decides(name: ActorName) -> Callable[[CommitState], bool]:
         return lambda later: scope.stage(later, name).is_final
 
-    return [name for name in undecided(scope, state) if way(scope, state, decides(name)) is None]
+    return [
+        name
+        for name in undecided_participants(scope, state)
+        if find_path(scope, state, decides(name)) is None
+    ]
 
 
-def path_to(scope: CommitScope, state: CommitState) -> Way[CommitState]:
+def path_to(scope: CommitStateSpace, state: CommitState) -> StepPath[CommitState]:
     """The shortest way to a state, or to one that differs only in names."""
     key = scope.key(state)
-    found = way(scope, scope.initial(), lambda each: scope.key(each) == key)
+    found = find_path(scope, scope.initial(), lambda each: scope.key(each) == key)
     assert found is not None
     return found
 
 
-def example(scope: CommitScope) -> Way[CommitState]:
+def example_execution(scope: CommitStateSpace) -> StepPath[CommitState]:
     """How all decide after the failure that is worst for two-phase commit; they commit if they can.
 
     With a crash: the coordinator crashes when all participants are prepared, and if there is a
@@ -96,27 +104,34 @@ def example(scope: CommitScope) -> Way[CommitState]:
 
     def failed(state: CommitState) -> bool:
         stages = {scope.stage(state, name) for name in scope.participants}
-        if scope.faults.cut_off and state.network is not Network.CUT:
+        if scope.faults.cut_off and state.network is not PartitionState.CUT:
             return False
         if scope.faults.crashes:
-            return COORDINATOR in state.crashed and stages == {Stage.PREPARED}
-        return state.takeovers > 0 and stages == {Stage.PREPARED, Stage.COMMITTED}
+            return COORDINATOR in state.crashed and stages == {TransactionState.PREPARED}
+        return state.takeovers > 0 and stages == {
+            TransactionState.PREPARED,
+            TransactionState.COMMITTED,
+        }
 
     def all_committed(state: CommitState) -> bool:
-        return all(scope.stage(state, name) is Stage.COMMITTED for name in scope.participants)
+        return all(
+            scope.stage(state, name) is TransactionState.COMMITTED for name in scope.participants
+        )
 
     def all_decided(state: CommitState) -> bool:
-        return not undecided(scope, state)
+        return not undecided_participants(scope, state)
 
     start = scope.initial()
-    found = way(scope, start, failed, all_committed) or way(scope, start, failed, all_decided)
+    found = find_path(scope, start, failed, all_committed) or find_path(
+        scope, start, failed, all_decided
+    )
     assert found is not None, "nobody is blocked, so all can decide"
     return found
 
 
-def chart_of(verdict: Verdict, scope: CommitScope, title: str) -> Chart:
+def chart_of(verdict: Verdict, scope: CommitStateSpace, title: str) -> Chart:
     """The story of a verdict."""
-    events = events_of(verdict.story, scope, scope.decided_in)
+    events = events_of(verdict.story, scope, scope.decisions_between)
     if verdict.broken is None:
         last_s = events[-1].at_s
         events += (Event(last_s, name, Kind.CHOSEN, "blocked") for name in verdict.blocked)

@@ -30,7 +30,7 @@ from raycons.machines.kv.settings import too_large_failure
 from raycons.machines.register import RegisterRecord, Request
 from raycons.simulation.world import Violation
 
-Identity = tuple[int, int, int]  # session, number, place
+RequestId = tuple[int, int, int]  # session, number, place
 
 _decode = msgspec.msgpack.Decoder(RegisterRecord).decode
 
@@ -46,14 +46,14 @@ class Proposal(NamedTuple):
     erased: int  # without a base: the highest stamp of an erasure that the acceptors knew
 
 
-class State(NamedTuple):
+class RegisterState(NamedTuple):
     """A key's value and revision at one place of its chain."""
 
     value: bytes | None
     revision: int
 
 
-class Chain:
+class RegisterChain:
     """All changes of one key."""
 
     def __init__(self, key: bytes, max_value_bytes: int) -> None:
@@ -65,12 +65,14 @@ class Chain:
         self._highest: dict[int, Ballot] = {}  # the highest proposal of each epoch
         self._epoch = 0  # the head is above all proposals of earlier epochs
         self.released: dict[Ballot, int] = {}  # tombstones that may be erased, with their stamps
-        self.states: list[State] = [State(None, 0)]  # before the first request, after it, ...
-        self._effects: dict[Identity, Any] = {}  # the answer to each executed request
+        self.states: list[RegisterState] = [
+            RegisterState(None, 0)
+        ]  # before the first request, after it, ...
+        self._effects: dict[RequestId, Any] = {}  # the answer to each executed request
         self.places: dict[bytes, tuple[int, Any]] = {}  # by written value: its place and answer
 
     @property
-    def place(self) -> int:
+    def position(self) -> int:
         """How many requests were executed."""
         return len(self.states) - 1
 
@@ -84,7 +86,7 @@ class Chain:
         self.proposals[ballot] = proposal
         epoch = proposal.epoch
         self._highest[epoch] = max(ballot, self._highest.get(epoch, NO_BALLOT))
-        self.rise_above(self._epoch)
+        self.raise_min_ballot(self._epoch)
         if proposal.base == NO_BALLOT:
             self._check_erasures(ballot, proposal)
 
@@ -103,7 +105,7 @@ class Chain:
                 f"only up to {proposal.erased}, not {unknown}",
             )
 
-    def rise_above(self, epoch: int) -> None:
+    def raise_min_ballot(self, epoch: int) -> None:
         """From now on the head must be above all proposals of epochs before this one.
 
         An acceptor that has not heard of the newer epoch could still accept a higher proposal, and
@@ -125,7 +127,7 @@ class Chain:
 
     # --- growing ----------------------------------------------------------------------------------
 
-    def chosen(self, ballot: Ballot) -> list[bytes]:
+    def on_chosen(self, ballot: Ballot) -> list[bytes]:
         """A quorum accepted the value of this ballot; returns the writes that now take effect.
 
         Raises Violation if the value does not continue the chain.
@@ -154,16 +156,16 @@ class Chain:
         written: list[bytes] = []
         for link in reversed(path):
             self.members.add(link)
-            written += self._carry_out(link, self.proposals[link])
+            written += self._execute(link, self.proposals[link])
         self.head = ballot
-        self.rise_above(self.proposals[ballot].epoch)
+        self.raise_min_ballot(self.proposals[ballot].epoch)
         return written
 
-    def _carry_out(self, ballot: Ballot, proposal: Proposal) -> list[bytes]:
+    def _execute(self, ballot: Ballot, proposal: Proposal) -> list[bytes]:
         written: list[bytes] = []
         for request, outcome in zip(proposal.requests, proposal.outcomes, strict=True):
             if isinstance(request, Request):
-                written += self._one(request, outcome)
+                written += self._execute_request(request, outcome)
         record = _decode(proposal.value)
         value, revision = self.states[-1]
         if record.value != value or (value is not None and record.revision != revision):
@@ -174,7 +176,7 @@ class Chain:
             )
         return written
 
-    def _one(self, request: Request, outcome: Any) -> list[bytes]:
+    def _execute_request(self, request: Request, outcome: Any) -> list[bytes]:
         operation = request.operation
         if outcome == FORGOTTEN and request.session:
             return []
@@ -187,7 +189,7 @@ class Chain:
                     f"{outcome}",
                 )
             return []
-        expected, state = self._model(operation, outcome)
+        expected, state = self._expected_result(operation, outcome)
         if expected != outcome:
             raise Violation(
                 "machine-answers", f"{self.key!r}: {operation} gave {outcome}, not {expected}"
@@ -200,10 +202,10 @@ class Chain:
             return []
         if operation.value in self.places:
             raise Violation("exactly-once", f"{self.key!r}: {operation.value!r} took effect twice")
-        self.places[operation.value] = self.place, outcome
+        self.places[operation.value] = self.position, outcome
         return [operation.value]
 
-    def _model(self, operation: Any, outcome: Any) -> tuple[Any, State]:
+    def _expected_result(self, operation: Any, outcome: Any) -> tuple[Any, RegisterState]:
         """The expected answer and state; a change may have any revision above the last one."""
         value, revision = before = self.states[-1]
         if isinstance(operation, Append):
@@ -214,17 +216,17 @@ class Chain:
         risen = max(getattr(outcome, "revision", 0), revision + 1)
         match operation:
             case Put(_, new):
-                return PutDone(risen), State(new, risen)
+                return PutDone(risen), RegisterState(new, risen)
             case CompareAndSwap(_, expect, new):
                 if value == expect:
-                    return SwapDone(risen, True), State(new, risen)
+                    return SwapDone(risen, True), RegisterState(new, risen)
                 return SwapDone(self._unchanged_revision(outcome), False), before
             case Delete():
                 if value is None:
                     return DeleteDone(self._unchanged_revision(outcome), 0), before
-                return DeleteDone(risen, 1), State(None, risen)
+                return DeleteDone(risen, 1), RegisterState(None, risen)
             case Range():
-                found = self._find(before, outcome)
+                found = self._expected_read(before, outcome)
                 return found, before
             case _:
                 raise Violation("machine-answers", f"registers have no {operation}")
@@ -234,7 +236,7 @@ class Chain:
         value, revision = self.states[-1]
         return 0 if value is None and outcome.revision == 0 else revision
 
-    def _find(self, state: State, outcome: Any) -> Any:
+    def _expected_read(self, state: RegisterState, outcome: Any) -> Any:
         """The expected answer to a read; it copies the numbers that the model does not track."""
         value, revision = state
         if value is None:
@@ -247,7 +249,7 @@ class Chain:
 
     # --- answers ----------------------------------------------------------------------------------
 
-    def place_of_state(self, value: bytes | None, revision: int, floor: int) -> int | None:
+    def position_of_state(self, value: bytes | None, revision: int, floor: int) -> int | None:
         """The first place from `floor` on with this value and revision; None: there is none."""
         if value is None and revision == 0:
             return next(
@@ -255,6 +257,6 @@ class Chain:
             )
         first = bisect_left(self.states, revision, key=lambda state: state.revision)
         place = max(first, floor)
-        if place < len(self.states) and self.states[place] == State(value, revision):
+        if place < len(self.states) and self.states[place] == RegisterState(value, revision):
             return place
         return None

@@ -22,17 +22,17 @@ from raycons.machines.kv.commands import (
     Range,
     RangeDone,
 )
-from raycons.simulation.caspaxos.chains import Chain
-from raycons.simulation.caspaxos.invariants import Invariants
+from raycons.simulation.caspaxos.chains import RegisterChain
+from raycons.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.simulation.world import Violation
 
 Write = Put | Append | CompareAndSwap  # each with a value that no other operation has
 
 
-class History:
+class RegisterHistoryChecker:
     """All clients' operations of one run."""
 
-    def __init__(self, invariants: Invariants) -> None:
+    def __init__(self, invariants: RegisterInvariants) -> None:
         self.outcomes: Counter[str] = Counter()
         self._invariants = invariants
         self._floors: dict[bytes, int] = {}
@@ -55,7 +55,7 @@ class History:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def failed(self, operation: Operation, error: Exception) -> None:
+    def on_failure(self, operation: Operation, error: Exception) -> None:
         """A client was told that `operation` ended with `error`."""
         self.outcomes[type(error).__name__] += 1
         if isinstance(operation, Write):
@@ -69,7 +69,7 @@ class History:
                         f"{operation.value!r} took effect, and its client is told that it did not",
                     )
 
-    def succeeded(self, operation: Operation, result: object, floor: int) -> None:
+    def on_success(self, operation: Operation, result: object, floor: int) -> None:
         """A client was told `result`; `floor` is the earliest place that the operation may have."""
         if isinstance(result, StaleResult):
             result = result.result
@@ -77,9 +77,9 @@ class History:
         assert isinstance(operation, Write | Delete | Range)
         chain = self._invariants.chain(operation.key)
         if isinstance(operation, Write):
-            place = self._written(chain, operation, result)
+            place = self._check_write(chain, operation, result)
         else:
-            place = self._found(chain, operation, result, floor)
+            place = self._check_read(chain, operation, result, floor)
         if place < floor:
             raise Violation(
                 "linearizability",
@@ -88,11 +88,11 @@ class History:
             )
         self._floors[operation.key] = max(self.floor(operation), place)
 
-    def erased(self, erasure: int, result: object) -> None:
+    def on_erased(self, erasure: int, result: object) -> None:
         """See Judge: registers have no ranges."""
         raise Violation("client-answers", f"there is no erasure {erasure}, and this is {result}")
 
-    def _written(self, chain: Chain, operation: Write, result: object) -> int:
+    def _check_write(self, chain: RegisterChain, operation: Write, result: object) -> int:
         if operation.value not in chain.places:
             raise Violation(
                 "durability", f"{operation.value!r} was acknowledged, but is not chosen"
@@ -102,13 +102,15 @@ class History:
             raise Violation("client-answers", f"a client was told {result}, but it was {answer}")
         return place
 
-    def _found(self, chain: Chain, operation: Delete | Range, result: object, floor: int) -> int:
+    def _check_read(
+        self, chain: RegisterChain, operation: Delete | Range, result: object, floor: int
+    ) -> int:
         value: bytes | None = None
         revision: int = getattr(result, "revision", -1)
         if isinstance(result, RangeDone) and result.pairs:
             value, revision = result.pairs[0].value, result.pairs[0].mod_revision
         deleted = isinstance(result, DeleteDone) and result.deleted  # this has only one place
-        place = chain.place_of_state(value, revision, 0 if deleted else floor)
+        place = chain.position_of_state(value, revision, 0 if deleted else floor)
         if place is None:
             raise Violation(
                 "linearizability",

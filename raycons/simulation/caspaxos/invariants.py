@@ -32,19 +32,23 @@ from raycons.consensus.paxos.caspaxos.messages import (
 from raycons.consensus.paxos.messages import NO_BALLOT, Ballot
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.caspaxos.reconfiguring import CONFIGURATION_KEY
-from raycons.simulation.caspaxos.chains import Chain, Proposal
-from raycons.simulation.checks.quorums import check_that_quorums_meet, chooses, decides
+from raycons.simulation.caspaxos.chains import Proposal, RegisterChain
+from raycons.simulation.checks.quorums import (
+    check_quorum_intersection,
+    is_phase2_quorum,
+    is_quorum_of_both_phases,
+)
 from raycons.simulation.world import Violation
 
-UNKNOWN = Register()
+EMPTY_REGISTER = Register()
 
 
-class Invariants:
+class RegisterInvariants:
     """Checks all members of one run."""
 
     def __init__(self, max_value_bytes: int) -> None:
         self._max_value_bytes = max_value_bytes
-        self.chains: dict[Key, Chain] = {}
+        self.chains: dict[Key, RegisterChain] = {}
         self.configurations: dict[int, Configuration] = {}
         self.epoch = 0  # the newest that any member knows
         self.chosen = 0  # the number of chosen changes
@@ -57,25 +61,25 @@ class Invariants:
         self._epochs: dict[ReplicaId, int] = {}  # the newest that each member has reported
         self._ages: dict[ReplicaId, int] = {}  # the highest that each proposer has sent
         self._gone: dict[tuple[ReplicaId, Key], Ballot] = {}  # the ballot of the erased tombstone
-        self.took_effect: Callable[[bytes], None] = _ignored
+        self.took_effect: Callable[[bytes], None] = _ignore
 
-    def chain(self, key: Key) -> Chain:
+    def chain(self, key: Key) -> RegisterChain:
         """The chain of a key."""
         chain = self.chains.get(key)
         if chain is None:
-            chain = self.chains[key] = Chain(key, self._max_value_bytes)
+            chain = self.chains[key] = RegisterChain(key, self._max_value_bytes)
         return chain
 
     # --- configurations ---------------------------------------------------------------------------
 
-    def adopted(self, epoch: int, configuration: Configuration) -> None:
+    def on_configuration_adopted(self, epoch: int, configuration: Configuration) -> None:
         """A member uses this configuration in the epoch."""
         if epoch not in self.configurations:
-            check_that_quorums_meet(configuration)
+            check_quorum_intersection(configuration)
             before = self.configurations.get(epoch - 1)
             if before is not None and before.joint:
                 for chain in self.chains.values():  # all were proposed again in that epoch
-                    chain.rise_above(epoch - 1)
+                    chain.raise_min_ballot(epoch - 1)
         known = self.configurations.setdefault(epoch, configuration)
         if known != configuration:
             raise Violation(
@@ -90,7 +94,7 @@ class Invariants:
 
     # --- proposers --------------------------------------------------------------------------------
 
-    def proposed(self, key: Key, ballot: Ballot, proposal: Proposal) -> None:
+    def on_proposed(self, key: Key, ballot: Ballot, proposal: Proposal) -> None:
         """A proposer proposes a change of the value that it found under `proposal.base`."""
         name = (key, ballot)
         if name in self._values:
@@ -100,17 +104,19 @@ class Invariants:
             return
         self.chain(key).propose(ballot, proposal)
 
-    def answered(self, key: Key, ballot: Ballot, epoch: int) -> None:
+    def on_answer(self, key: Key, ballot: Ballot, epoch: int) -> None:
         """A proposer of `epoch` answers a read from the value of `ballot`.
 
         The acceptors may have accepted it in an earlier epoch, in which they were no quorum. It is
         chosen from now on if they are quorums of both phases of this epoch.
         """
         holders = self._accepted.get((key, ballot), set())
-        if ballot != NO_BALLOT and decides(self.configurations[epoch], holders):
+        if ballot != NO_BALLOT and is_quorum_of_both_phases(self.configurations[epoch], holders):
             self._choose(key, ballot)
 
-    def outgrown(self, id: ReplicaId, key: Key, round: int, highest: int, under_way: bool) -> None:
+    def on_ballot_raised(
+        self, id: ReplicaId, key: Key, round: int, highest: int, under_way: bool
+    ) -> None:
         """A proposer announces that it has outgrown a key: it uses only ballots above `round`."""
         if under_way or highest < round:
             raise Violation(
@@ -121,9 +127,11 @@ class Invariants:
 
     # --- acceptors --------------------------------------------------------------------------------
 
-    def kept(self, id: ReplicaId, key: Key, before: Register | None, now: Register) -> None:
+    def on_register_written(
+        self, id: ReplicaId, key: Key, before: Register | None, now: Register
+    ) -> None:
         """An acceptor changes what it holds for a key."""
-        old = before or UNKNOWN
+        old = before or EMPTY_REGISTER
         if now.promised <= self._gone.get((id, key), NO_BALLOT):
             raise Violation(
                 "erased-stays-erased",
@@ -145,17 +153,17 @@ class Invariants:
         if now.value != self._values.get((key, now.accepted)):
             raise Violation("ballot-once", f"{key!r}: {now.accepted} has two values")
 
-    def sent(self, id: ReplicaId, message: Message) -> None:
+    def on_sent(self, id: ReplicaId, message: Message) -> None:
         """A member sends a message: what it reports must survive a crash of the member."""
         if isinstance(message, Promise | Told):
             # The acceptor may not have reported this acceptance before, because of a crash.
             promised = message.ballot if isinstance(message, Promise) else message.accepted
-            self._tell(id, message.key, promised, message.accepted)
+            self._check_reported_state(id, message.key, promised, message.accepted)
             if message.accepted != NO_BALLOT:
-                self._count(id, message.key, message.accepted)
+                self._count_acceptance(id, message.key, message.accepted)
         elif isinstance(message, Accepted):
-            self._tell(id, message.key, message.ballot, message.ballot)
-            self._count(id, message.key, message.ballot)
+            self._check_reported_state(id, message.key, message.ballot, message.ballot)
+            self._count_acceptance(id, message.key, message.ballot)
         elif isinstance(message, Prepare | Accept | Outgrown):
             self._ages[id] = max(message.age, self._ages.get(id, 0))
         elif isinstance(message, Inform):
@@ -170,14 +178,16 @@ class Invariants:
                     )
                 chain.release(ballot)
 
-    def _tell(self, id: ReplicaId, key: Key, promised: Ballot, accepted: Ballot) -> None:
+    def _check_reported_state(
+        self, id: ReplicaId, key: Key, promised: Ballot, accepted: Ballot
+    ) -> None:
         if max(promised, accepted) <= self._gone.get((id, key), NO_BALLOT):
             return  # the register was erased while this message waited for the disk
         reported = self._reported.setdefault(id, {})
         before = reported.get(key, (NO_BALLOT, NO_BALLOT))
         reported[key] = max(before[0], promised), max(before[1], accepted)
 
-    def _count(self, id: ReplicaId, key: Key, ballot: Ballot) -> None:
+    def _count_acceptance(self, id: ReplicaId, key: Key, ballot: Ballot) -> None:
         if key == CONFIGURATION_KEY:
             return
         holders = self._accepted.setdefault((key, ballot), set())
@@ -187,18 +197,18 @@ class Invariants:
         proposal = self.chain(key).proposals.get(ballot)
         if proposal is None:
             raise Violation("ballot-once", f"{key!r}: nobody proposed {ballot}")
-        if chooses(self.configurations[proposal.epoch], holders):
+        if is_phase2_quorum(self.configurations[proposal.epoch], holders):
             self._choose(key, ballot)
 
     def _choose(self, key: Key, ballot: Ballot) -> None:
         chain = self.chain(key)
         known = len(chain.members)
-        written = chain.chosen(ballot)
+        written = chain.on_chosen(ballot)
         self.chosen += len(chain.members) - known
         for value in written:
             self.took_effect(value)
 
-    def erasing(self, id: ReplicaId, key: Key, register: Register | None) -> None:
+    def before_erase(self, id: ReplicaId, key: Key, register: Register | None) -> None:
         """An acceptor is about to erase a register."""
         chain = self.chain(key)
         if register is None or not register.deleted or register.accepted not in chain.released:
@@ -213,7 +223,7 @@ class Invariants:
         self._gone[id, key] = register.accepted
         self.erased += 1
 
-    def opened(
+    def on_store_opened(
         self, id: ReplicaId, get: Callable[[Key], Register | None], age: int, epoch: int
     ) -> None:
         """A member has opened its store, which must hold everything that it has reported before."""
@@ -227,7 +237,7 @@ class Invariants:
                 "age-is-durable", f"member {id} had age {self._ages[id]}, but restarts with {age}"
             )
         for key, (promised, accepted) in self._reported.get(id, {}).items():
-            register = get(key) or UNKNOWN
+            register = get(key) or EMPTY_REGISTER
             if register.promised < promised or register.accepted < accepted:
                 raise Violation(
                     "acknowledged-is-durable",
@@ -236,5 +246,5 @@ class Invariants:
                 )
 
 
-def _ignored(value: bytes) -> None:
+def _ignore(value: bytes) -> None:
     pass

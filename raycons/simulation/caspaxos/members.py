@@ -17,15 +17,15 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.member.caspaxos.engine import RegisterEngine, bootstrap
 from raycons.member.caspaxos.ledger import KnownConfiguration
 from raycons.simulation.caspaxos.chains import Proposal
-from raycons.simulation.caspaxos.invariants import Invariants
+from raycons.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.simulation.environment.network import EndpointId, Network
-from raycons.simulation.processes.member_process import GROUP, Counted, Process
+from raycons.simulation.processes.member_process import GROUP, EventCounter, MemberProcess
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.store.contract import Batch
 
 
-class RegisterProcess(Process):
+class RegisterProcess(MemberProcess):
     """One member's process and disk."""
 
     engine: RegisterEngine | None  # type: ignore[assignment]  # the other protocol's
@@ -36,10 +36,10 @@ class RegisterProcess(Process):
         world: World,
         network: Network,
         scenario: Scenario,
-        counted: Counted,
+        counted: EventCounter,
         address: EndpointId | None = None,
     ) -> None:
-        super().__init__(id, world, network, scenario, _no_machine, counted, address)
+        super().__init__(id, world, network, scenario, _unused_machine_factory, counted, address)
 
     def bootstrap(self, configuration: Configuration) -> None:
         """Make the store of a fresh replica."""
@@ -66,9 +66,9 @@ class RegisterMember(RegisterProcess):
         id: ReplicaId,
         world: World,
         network: Network,
-        invariants: Invariants,
+        invariants: RegisterInvariants,
         scenario: Scenario,
-        counted: Counted,
+        counted: EventCounter,
     ) -> None:
         super().__init__(id, world, network, scenario, counted)
         self._invariants = invariants
@@ -89,15 +89,15 @@ class RegisterMember(RegisterProcess):
         engine = super()._open_engine(random)
         ledger = engine.acceptor.registers
         age, epoch = engine.proposer.state.age, engine.electorate.epoch
-        self._invariants.opened(self.id, ledger.get, age, epoch)
+        self._invariants.on_store_opened(self.id, ledger.get, age, epoch)
         for owner, name, watcher in (
-            (ledger, "put", self._put),
-            (ledger, "erase", self._erase),
-            (engine.proposer, "_change", self._change),
-            (engine.proposer, "_look", self._look),
-            (engine.proposer, "outgrow", self._outgrow),
-            (engine, "_send", self._sends),
-            (engine.electorate, "_adopted", self._adopts),
+            (ledger, "put", self._on_put),
+            (ledger, "erase", self._on_erase),
+            (engine.proposer, "_change", self._on_change),
+            (engine.proposer, "_look", self._on_read),
+            (engine.proposer, "outgrow", self._on_ballot_raised),
+            (engine, "_send", self._on_send),
+            (engine.electorate, "_adopted", self._on_adopt),
         ):
             original = getattr(owner, name)
             setattr(owner, name, partial(watcher, original))
@@ -108,12 +108,12 @@ class RegisterMember(RegisterProcess):
         """Crash the process; its disk loses what it had not synced."""
         if not self.running:
             return
-        self.count()
+        self.add_counters()
         super().crash()
         if "impostor" in self._scenario.rates:
-            self.earlier.append((self.greeting.incarnation, self.disk.image()))
+            self.earlier.append((self.greeting.incarnation, self.disk.as_batch()))
 
-    def count(self) -> None:
+    def add_counters(self) -> None:
         """Add this incarnation's counters to the total."""
         if self.engine is not None:
             proposer, collector = self.engine.proposer, self.engine.collector
@@ -124,7 +124,7 @@ class RegisterMember(RegisterProcess):
             self.rare["collections given up"] += collector.given_up
 
     @property
-    def known(self) -> KnownConfiguration:
+    def known_configuration(self) -> KnownConfiguration:
         """The newest configuration that it has used; after a crash it may use an older one."""
         return self._known
 
@@ -134,28 +134,30 @@ class RegisterMember(RegisterProcess):
         return self._known.configuration
 
     @property
-    def sound(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the member is in service and its disk undamaged."""
-        return not (self.destroyed or self.disk.rotten)
+        return not (self.destroyed or self.disk.is_corrupt)
 
     @property
-    def leading(self) -> bool:
+    def is_leader(self) -> bool:
         """False: registers have no leader."""
         return False
 
     # --- what it does -----------------------------------------------------------------------------
 
-    def _put(self, original: Any, key: Key, register: Register) -> None:
+    def _on_put(self, original: Any, key: Key, register: Register) -> None:
         assert self.engine is not None
-        self._invariants.kept(self.id, key, self.engine.acceptor.registers.get(key), register)
+        self._invariants.on_register_written(
+            self.id, key, self.engine.acceptor.registers.get(key), register
+        )
         original(key, register)
 
-    def _erase(self, original: Any, key: Key) -> None:
+    def _on_erase(self, original: Any, key: Key) -> None:
         assert self.engine is not None
-        self._invariants.erasing(self.id, key, self.engine.acceptor.registers.get(key))
+        self._invariants.before_erase(self.id, key, self.engine.acceptor.registers.get(key))
         original(key)
 
-    def _change(self, original: Any, key: Key, round: Any, requests: Sequence[Any]) -> Change:
+    def _on_change(self, original: Any, key: Key, round: Any, requests: Sequence[Any]) -> Change:
         change: Change = original(key, round, requests)
         assert self.engine is not None
         proposal = Proposal(
@@ -166,39 +168,41 @@ class RegisterMember(RegisterProcess):
             self.engine.proposer.epoch,
             round.erased,
         )
-        self._invariants.proposed(key, round.ballot, proposal)
+        self._invariants.on_proposed(key, round.ballot, proposal)
         return change
 
-    def _look(self, original: Any, message: Told, requests: Sequence[Any]) -> Sequence[Any]:
+    def _on_read(self, original: Any, message: Told, requests: Sequence[Any]) -> Sequence[Any]:
         assert self.engine is not None
-        self._invariants.answered(message.key, message.accepted, self.engine.proposer.epoch)
+        self._invariants.on_answer(message.key, message.accepted, self.engine.proposer.epoch)
         outcomes: Sequence[Any] = original(message, requests)
         return outcomes
 
-    def _outgrow(self, original: Any, keys: Sequence[Key], state: ProposerState) -> None:
+    def _on_ballot_raised(self, original: Any, keys: Sequence[Key], state: ProposerState) -> None:
         original(keys, state)
         assert self.engine is not None
         proposer = self.engine.proposer
         for key in keys:
             slot = proposer._slots.get(key)
             under_way = slot is not None and (slot.round or slot.lead) is not None
-            self._invariants.outgrown(self.id, key, state.round, proposer._highest, under_way)
+            self._invariants.on_ballot_raised(
+                self.id, key, state.round, proposer._highest, under_way
+            )
 
-    def _sends(self, original: Any, to: ReplicaId, message: Message) -> None:
-        self._invariants.sent(self.id, message)
+    def _on_send(self, original: Any, to: ReplicaId, message: Message) -> None:
+        self._invariants.on_sent(self.id, message)
         self.sent_by_name[type(message).__name__] += 1
         original(to, message)
 
-    def _adopts(self, original: Any, known: KnownConfiguration) -> None:
+    def _on_adopt(self, original: Any, known: KnownConfiguration) -> None:
         self._adopt(known.epoch, known.configuration)
         original(known)
 
     def _adopt(self, epoch: int, configuration: Configuration) -> None:
         if epoch:
-            self._invariants.adopted(epoch, configuration)
+            self._invariants.on_configuration_adopted(epoch, configuration)
             if epoch > self._known.epoch:
                 self._known = KnownConfiguration(epoch, configuration)
 
 
-def _no_machine(state: Any) -> Any:
+def _unused_machine_factory(state: Any) -> Any:
     raise AssertionError("a group of registers has no replicated state machine")

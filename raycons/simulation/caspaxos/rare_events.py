@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from raycons.simulation.caspaxos.scenario import LEFT_OUT
+from raycons.simulation.caspaxos.scenario import EXCLUDED_FAULTS
 from raycons.simulation.nemesis.partitions import SHAPES
 from raycons.simulation.scenario import FAULTS
 
-LISTED: tuple[str, ...] = (
-    *(f"fault {kind}" for kind in FAULTS if kind not in LEFT_OUT),
+EXPECTED_EVENTS: tuple[str, ...] = (
+    *(f"fault {kind}" for kind in FAULTS if kind not in EXCLUDED_FAULTS),
     *(f"fault partition {shape}" for shape in SHAPES),
     "short rounds",
     "quick reads",

@@ -1,4 +1,4 @@
-"""The caretaker of a group of registers, which has no leader to hand over."""
+"""The reconfigurer of a group of registers, which has no leader to hand over."""
 
 from __future__ import annotations
 
@@ -10,15 +10,17 @@ from raycons.consensus.quorum import ReplicaId
 from raycons.member.protocol import Action, MembershipChanged, ReserveId
 from raycons.simulation.caspaxos.members import RegisterMember
 from raycons.simulation.environment.network import Network
-from raycons.simulation.nemesis.reconfiguration import ENDPOINT, Caretaker
+from raycons.simulation.nemesis.reconfiguration import ENDPOINT, Reconfigurer
 from raycons.simulation.processes.clients import ClientProcess
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import Violation, World
 
-DOUBLED = 0.3  # the share of reservations that two caretakers make at the same time
+CONCURRENT_RESERVATION_SHARE = (
+    0.3  # the share of reservations that two reconfigurers make at the same time
+)
 
 
-class Operator(Caretaker[RegisterMember]):
+class RegisterReconfigurer(Reconfigurer[RegisterMember]):
     """Its orders refer to a configuration by its epoch."""
 
     order_timeout_s = 4.0  # a change copies every register to the new voters
@@ -32,45 +34,52 @@ class Operator(Caretaker[RegisterMember]):
         build: Callable[[ReplicaId], RegisterMember],
     ) -> None:
         super().__init__(world, network, scenario, members, build)
-        # In production, a disconnected caretaker may be replaced while it still runs.
+        # In production, a disconnected reconfigurer may be replaced while it still runs.
         self._double = ClientProcess(ENDPOINT - 1, world, network, scenario, members)
-        self._ids: set[ReplicaId] = set()  # that either caretaker has reserved
+        self._ids: set[ReplicaId] = set()  # that either reconfigurer has reserved
 
     def start(self) -> None:
-        """Start both caretakers."""
+        """Start both reconfigurers."""
         super().start()
         self._double.start()
 
-    def _order(self, action: Action, based_on: int, then: Callable[[Any], None]) -> None:
+    def _send_request(self, action: Action, based_on: int, then: Callable[[Any], None]) -> None:
         begins = self.running and not (self._busy or self._resting)
-        if begins and isinstance(action, ReserveId) and self.random.random() < DOUBLED:
+        if (
+            begins
+            and isinstance(action, ReserveId)
+            and self.random.random() < CONCURRENT_RESERVATION_SHARE
+        ):
             deadline = self._double.now + self.order_timeout_s
-            self._double.core.manage(action, based_on, deadline, self._given)
+            self._double.core.manage(action, based_on, deadline, self._check_reserved_id)
             self._double.end_turn()
-        super()._order(action, based_on, then)
+        super()._send_request(action, based_on, then)
 
-    def _reserved(self, result: Any) -> None:
-        self._given(result)
-        super()._reserved(result)
+    def _on_reserved(self, result: Any) -> None:
+        self._check_reserved_id(result)
+        super()._on_reserved(result)
 
-    def _given(self, result: Any) -> None:
+    def _check_reserved_id(self, result: Any) -> None:
         if isinstance(result, MembershipChanged):
             if result.value in self._ids:
                 raise Violation("ids-once", f"replica id {result.value} was given to two")
             self._ids.add(result.value)
 
-    def latest(self) -> tuple[int, Configuration]:
+    def latest_configuration(self) -> tuple[int, Configuration]:
         """The epoch of the newest configuration that any member has used, and the configuration."""
-        known = max((member.known for member in self._members.values()), key=lambda at: at.epoch)
+        known = max(
+            (member.known_configuration for member in self._members.values()),
+            key=lambda at: at.epoch,
+        )
         return known.epoch, known.configuration
 
     def _may_change(self, index: int, configuration: Configuration) -> bool:
         return not configuration.joint
 
-    def _based_on(self, reserved: MembershipChanged, index: int) -> int:
+    def _base_configuration(self, reserved: MembershipChanged, index: int) -> int:
         return index
 
-    def _is_listed(self, id: ReplicaId) -> bool:
+    def _is_still_member(self, id: ReplicaId) -> bool:
         return any(
             id in other.configuration.ids
             for other in self._members.values()
@@ -80,5 +89,5 @@ class Operator(Caretaker[RegisterMember]):
     def transfer(self) -> None:
         """Do nothing: registers have no leader."""
 
-    def lie_about_disk(self) -> None:
+    def lose_synced_writes(self) -> None:
         """Do nothing: the group could not notice that an acceptor has forgotten something."""

@@ -15,17 +15,17 @@ from raycons.consensus.paxos.caspaxos.messages import Key
 from raycons.consensus.quorum import ReplicaId
 from raycons.member.caspaxos.ledger import KnownConfiguration, RegisterStorage
 from raycons.member.caspaxos.tombstones import MAX_BACKOFF
-from raycons.simulation.caspaxos.history import History
-from raycons.simulation.caspaxos.invariants import Invariants
+from raycons.simulation.caspaxos.history import RegisterHistoryChecker
+from raycons.simulation.caspaxos.invariants import RegisterInvariants
 from raycons.simulation.caspaxos.members import RegisterMember, RegisterProcess
-from raycons.simulation.caspaxos.reconfiguration import Operator
-from raycons.simulation.caspaxos.scenario import draw_registers
+from raycons.simulation.caspaxos.reconfiguration import RegisterReconfigurer
+from raycons.simulation.caspaxos.scenario import draw_register_scenario
 from raycons.simulation.checks.quorums import draw_shape
 from raycons.simulation.environment.network import EndpointId, Network
 from raycons.simulation.nemesis.faults import Nemesis
-from raycons.simulation.nemesis.impostors import Impostors
-from raycons.simulation.phases import RECOVERY_S, Life, Outcome
-from raycons.simulation.processes.clients import Caller
+from raycons.simulation.nemesis.impostors import ImpostorInjector
+from raycons.simulation.phases import RECOVERY_S, PhasedRun, SeedResult
+from raycons.simulation.processes.clients import KvClient
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import Violation, World
 
@@ -34,20 +34,20 @@ from raycons.simulation.world import Violation, World
 COLLECTION_STEPS = 4 * MAX_BACKOFF
 
 
-class RegisterRun(Life):
+class RegisterRun(PhasedRun):
     """Everything in one seed. `scenario`, if given, replaces the one that the seed draws."""
 
     def __init__(self, seed: int, scenario: Scenario | None = None) -> None:
         self.world = World(seed)
-        self.scenario = scenario or draw_registers(seed)
+        self.scenario = scenario or draw_register_scenario(seed)
         self.network = Network(self.world, self.world.random("network"), self.scenario.weather)
-        self.invariants = Invariants(self.scenario.key_value.max_value_bytes)
-        self.history = History(self.invariants)
+        self.invariants = RegisterInvariants(self.scenario.key_value.max_value_bytes)
+        self.history = RegisterHistoryChecker(self.invariants)
         self.members: dict[ReplicaId, RegisterMember] = {}
         self.events: Counter[str] = Counter()
         self._create_founders()
         self.callers = [
-            Caller(
+            KvClient(
                 -number,
                 self.world,
                 self.network,
@@ -58,10 +58,10 @@ class RegisterRun(Life):
             )
             for number in range(1, self.scenario.clients + 1)
         ]
-        self.operator = Operator(
+        self.operator = RegisterReconfigurer(
             self.world, self.network, self.scenario, self.members, self._build_joiner
         )
-        self.impostors = Impostors(self.world, self.network, self._make_impostor)
+        self.impostors = ImpostorInjector(self.world, self.network, self._make_impostor)
         self.nemesis = Nemesis(
             self.world,
             self.network,
@@ -100,15 +100,15 @@ class RegisterRun(Life):
 
     def _build(self, id: ReplicaId) -> RegisterMember:
         member = RegisterMember(
-            id, self.world, self.network, self.invariants, self.scenario, self._count
+            id, self.world, self.network, self.invariants, self.scenario, self._count_event
         )
         self.members[id] = member
         return member
 
     def _make_impostor(self, id: ReplicaId, address: EndpointId) -> RegisterProcess:
-        return RegisterProcess(id, self.world, self.network, self.scenario, _uncounted, address)
+        return RegisterProcess(id, self.world, self.network, self.scenario, _ignore_event, address)
 
-    def _count(self, name: str, fields: dict[str, Any]) -> None:
+    def _count_event(self, name: str, fields: dict[str, Any]) -> None:
         self.events[name] += 1
 
     # --- running ----------------------------------------------------------------------------------
@@ -117,16 +117,16 @@ class RegisterRun(Life):
         super()._recover()
         configuration = self.invariants.configuration
         members = [self.members[id] for id in configuration.ids]
-        if configuration.joint or not all(member.sound for member in members):
+        if configuration.joint or not all(member.is_healthy for member in members):
             self.events["collection skipped"] += 1  # it needs all acceptors
             return
         patience_s = COLLECTION_STEPS * self.scenario.registers.collect_after_s + RECOVERY_S
-        self.world.run(self.world.now + patience_s, lambda: not self._deleted())
-        if self._deleted():
-            late = f"{patience_s} s after the faults ended: {self._deleted()}; {self._situation()}"
-            raise self.world.dated(Violation("nothing-deleted-stays", late))
+        self.world.run(self.world.now + patience_s, lambda: not self._tombstoned_keys())
+        if keys := self._tombstoned_keys():
+            late = f"{patience_s} s after the faults ended: {keys}; {self._describe_state()}"
+            raise self.world.timestamp(Violation("nothing-deleted-stays", late))
 
-    def _deleted(self) -> dict[ReplicaId, list[Key]]:
+    def _tombstoned_keys(self) -> dict[ReplicaId, list[Key]]:
         """The keys for which members hold a tombstone, or a promise without a value."""
         held: dict[ReplicaId, list[Key]] = {}
         for id in self.invariants.configuration.electors:
@@ -140,11 +140,11 @@ class RegisterRun(Life):
     def _configurations(self) -> list[Configuration]:
         """All configurations that a member may use."""
         known: list[KnownConfiguration] = [
-            member.known for member in self.members.values() if not member.destroyed
+            member.known_configuration for member in self.members.values() if not member.destroyed
         ]
         return [one.configuration for one in known if one.epoch]
 
-    def _situation(self) -> str:
+    def _describe_state(self) -> str:
         return "; ".join(
             f"{member.id}: epoch {member.engine.electorate.epoch}, "
             f"{member.engine.proposer.waiting} waiting"
@@ -164,7 +164,7 @@ class RegisterRun(Life):
         counts.update({f"impostor {kind}": n for kind, n in self.impostors.counts.items()})
         counts.update({f"result {name}": count for name, count in self.history.outcomes.items()})
         for member in self.members.values():
-            member.count()
+            member.add_counters()
             counts.update({f"sent {kind}": n for kind, n in member.sent_by_name.items()})
             counts.update(member.rare)
         counts["chosen"] = self.invariants.chosen
@@ -173,10 +173,10 @@ class RegisterRun(Life):
         return dict(counts)
 
 
-def run_register_seed(seed: int, seconds: float) -> Outcome:
+def run_register_seed(seed: int, seconds: float) -> SeedResult:
     """Simulate one seed: `seconds` with faults, then the recovery."""
     return RegisterRun(seed).execute(seconds)
 
 
-def _uncounted(name: str, fields: dict[str, Any]) -> None:
+def _ignore_event(name: str, fields: dict[str, Any]) -> None:
     """Coverage counts members only, not impostors."""

@@ -14,11 +14,17 @@ from raycons.simulation.world import World
 
 # Registers have no leader, so there are no transfers. Disks do not lose what they reported as
 # durable: there is no leader that would notice an acceptor's forgotten promises.
-LEFT_OUT = ("transfer", "lost-fsync")
-WORK: dict[str, float] = {"get": 0.3, "put": 0.2, "swap": 0.2, "append": 0.15, "delete": 0.15}
+EXCLUDED_FAULTS = ("transfer", "lost-fsync")
+OPERATION_WEIGHTS: dict[str, float] = {
+    "get": 0.3,
+    "put": 0.2,
+    "swap": 0.2,
+    "append": 0.15,
+    "delete": 0.15,
+}
 
 
-def draw_registers(seed: int) -> Scenario:
+def draw_register_scenario(seed: int) -> Scenario:
     """The scenario of the seed."""
     world = World(seed)
     drawn = draw(world.random("scenario"))
@@ -32,9 +38,11 @@ def _with_registers(drawn: Scenario, random: Random) -> Scenario:
         drawn,
         learners=min(drawn.learners, 1),
         lease_s=0.0,
-        work={kind: weight * 5 ** random.uniform(-1, 1) for kind, weight in WORK.items()},
+        work={
+            kind: weight * 5 ** random.uniform(-1, 1) for kind, weight in OPERATION_WEIGHTS.items()
+        },
         stale_share=0.0,
-        rates={kind: rate for kind, rate in drawn.rates.items() if kind not in LEFT_OUT},
+        rates={kind: rate for kind, rate in drawn.rates.items() if kind not in EXCLUDED_FAULTS},
         bends={},
         registers=RegisterSettings(
             patience_s=patience_s,

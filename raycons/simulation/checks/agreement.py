@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.simulation.checks.crash_consistency import Pieces
+from raycons.simulation.checks.crash_consistency import SnapshotChunks
 from raycons.simulation.world import Violation
 
 
-class Agreement:
+class ReplicaAgreement:
     """Compares the answers and the snapshots of all replicas."""
 
     def __init__(self) -> None:
-        self.pieces = Pieces()
+        self.pieces = SnapshotChunks()
         self._answers: dict[tuple[str, Index], tuple[bytes, bytes]] = {}
 
-    def answered(self, place: str, index: Index, data: bytes, answer: bytes) -> bool:
+    def on_answer(self, place: str, index: Index, data: bytes, answer: bytes) -> bool:
         """Check a state machine's answer at `index`; returns True if it is the first one there.
 
         At one index, all replicas must apply the same command and return the same answer.
@@ -28,7 +28,7 @@ class Agreement:
             )
         return first[1] is answer
 
-    def changed(self, id: ReplicaId, replaced: Index, based_on: Index) -> None:
+    def on_change(self, id: ReplicaId, replaced: Index, based_on: Index) -> None:
         """Check a leader's change: the order must be based on the configuration it replaces."""
         if replaced != based_on:
             raise Violation(

@@ -8,53 +8,53 @@ from typing import Any, Protocol
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.contract import Effect
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.simulation.checks.crash_consistency import Pieces
-from raycons.simulation.checks.multipaxos_invariants import SlotInvariants
-from raycons.simulation.checks.raft_invariants import Invariants
+from raycons.simulation.checks.crash_consistency import SnapshotChunks
+from raycons.simulation.checks.multipaxos_invariants import MultiPaxosInvariants
+from raycons.simulation.checks.raft_invariants import RaftInvariants
 
 
-class Watch(Protocol):
+class ProtocolInvariants(Protocol):
     """The invariants of one protocol, which check every step of all replicas.
 
     Its methods raise Violation.
     """
 
-    pieces: Pieces
+    pieces: SnapshotChunks
 
     @property
     def committed_configuration(self) -> Configuration:
         """The newest committed (or chosen) configuration."""
 
     @property
-    def beliefs(self) -> Any:
+    def local_checker(self) -> Any:
         """The checks of what replicas conclude from messages."""
 
     @property
     def committed_index(self) -> Index:
         """The highest index that a replica knows to be committed."""
 
-    def created(self, id: ReplicaId, configuration: Configuration) -> Any:
+    def on_store_created(self, id: ReplicaId, configuration: Configuration) -> Any:
         """A store was created; returns its mirror, which the caller keeps up to date."""
 
-    def started(self, replica: Any) -> None:
+    def on_started(self, replica: Any) -> None:
         """The process of `replica` has started and read its disk."""
 
-    def drained(self, replica: Any, effects: Sequence[Effect], now: float) -> None:
+    def check_effects(self, replica: Any, effects: Sequence[Effect], now: float) -> None:
         """The replica returned these effects, which are not carried out yet."""
 
-    def sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
+    def on_sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
         """A replica sends a message."""
 
-    def answered(self, place: str, index: Index, data: bytes, answer: bytes) -> bool:
+    def on_answer(self, place: str, index: Index, data: bytes, answer: bytes) -> bool:
         """Check a state machine's answer at `index`; returns True if it is the first one there."""
 
     def last_change(self, replica: Any) -> Index:
         """The index of the last change of the configuration that the replica has proposed."""
 
-    def changed(self, id: ReplicaId, replaced: Index, based_on: Index) -> None:
+    def on_change(self, id: ReplicaId, replaced: Index, based_on: Index) -> None:
         """Check a leader's change: the order must be based on the configuration it replaces."""
 
 
-def watch_of(protocol: str) -> Watch:
+def invariants_for(protocol: str) -> ProtocolInvariants:
     """Create the invariants of a protocol."""
-    return SlotInvariants() if protocol == "multipaxos" else Invariants()
+    return MultiPaxosInvariants() if protocol == "multipaxos" else RaftInvariants()

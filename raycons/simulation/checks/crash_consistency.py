@@ -26,31 +26,31 @@ from raycons.member.storage.regions import PREFIX_BYTES, SPACES, state_prefix
 from raycons.simulation.world import Violation
 from raycons.store.contract import Batch, Space, Store, prefix_end
 
-Sum = tuple[int, int]  # the number of records, and the sum of their checksums
+Checksum = tuple[int, int]  # the number of records, and the sum of their checksums
 
 _decode_base = msgspec.msgpack.Decoder(LogBase).decode
 _decode_header = msgspec.msgpack.Decoder(StateHeader).decode
 _decode_piece = msgspec.msgpack.Decoder(list[tuple[int, bytes, bytes]]).decode
 
 
-class Pieces:
+class SnapshotChunks:
     """All pieces of all snapshots, as the leaders sent them."""
 
     def __init__(self) -> None:
-        self._sums: dict[tuple[int, int], Sum] = {}  # of records, by snapshot and piece
+        self._sums: dict[tuple[int, int], Checksum] = {}  # of records, by snapshot and piece
         self._data: dict[tuple[int, int], int] = {}  # the checksums of the pieces
         self._ends: dict[int, int] = {}  # how many pieces a snapshot has
 
-    def sent(self, chunk: SnapshotChunk) -> None:
+    def on_sent(self, chunk: SnapshotChunk) -> None:
         """A leader sends a piece, perhaps not for the first time."""
         name = chunk.snapshot, chunk.sequence
         if name not in self._data:
             self._data[name] = crc32(chunk.data)
-            self._sums[name] = add_up(_decode_piece(chunk.data))
+            self._sums[name] = checksum_of(_decode_piece(chunk.data))
         if chunk.final:
             self._ends[chunk.snapshot] = chunk.sequence + 1
 
-    def same(self, chunk: StageChunk) -> bool:
+    def matches(self, chunk: StageChunk) -> bool:
         """Whether a follower stages the piece that the leader sent under this number."""
         return self._data.get((chunk.snapshot, chunk.sequence)) == crc32(chunk.data)
 
@@ -58,7 +58,7 @@ class Pieces:
         """How many pieces a snapshot has; 0 until the last one was sent."""
         return self._ends.get(snapshot, 0)
 
-    def whole(self, snapshot: int) -> Sum | None:
+    def total_checksum(self, snapshot: int) -> Checksum | None:
         """The sum of all records of a snapshot; None until its last piece was sent."""
         if snapshot not in self._ends:
             return None
@@ -66,10 +66,11 @@ class Pieces:
         return sum(count for count, _ in sums), sum(checksum for _, checksum in sums)
 
 
-def add_up(records: Iterable[tuple[int, bytes, bytes]]) -> Sum:
+def checksum_of(records: Iterable[tuple[int, bytes, bytes]]) -> Checksum:
     """A sum that does not depend on the order of the records.
 
-    >>> add_up([(0, b"k", b"v"), (1, b"k", b"")]) == add_up([(1, b"k", b""), (0, b"k", b"v")])
+    >>> records = [(0, b"k", b"v"), (1, b"k", b"")]
+    >>> checksum_of(records) == checksum_of(reversed(records))
     True
     """
     count = checksum = 0
@@ -79,7 +80,7 @@ def add_up(records: Iterable[tuple[int, bytes, bytes]]) -> Sum:
     return count, checksum
 
 
-class Image:
+class DiskChecker:
     """One replica's disk, and the state that its process holds in memory."""
 
     def __init__(
@@ -87,7 +88,7 @@ class Image:
         id: ReplicaId,
         group: int,
         store: Store,
-        pieces: Pieces,
+        pieces: SnapshotChunks,
         keeps_later: bool = False,
     ) -> None:
         """`keeps_later`: installing a snapshot keeps the log entries after it."""
@@ -98,11 +99,11 @@ class Image:
         self._pieces = pieces
         self._keeps_later = keeps_later
         self._staged: tuple[int, int] = (0, 0)  # the snapshot, and its number of staged pieces
-        self._to_install: deque[Sum] = deque()  # one `drain` may return several
+        self._to_install: deque[Checksum] = deque()  # one `drain` may return several
 
     # --- batches ----------------------------------------------------------------------------------
 
-    def written(self, batch: Batch) -> None:
+    def on_written(self, batch: Batch) -> None:
         """The store has written a batch."""
         # A header or log base is the last operation of its batch, or followed only by a hard state.
         keys = self._keys
@@ -130,7 +131,7 @@ class Image:
 
     # --- entries ----------------------------------------------------------------------------------
 
-    def started(self, engine: Engine) -> None:
+    def on_started(self, engine: Engine) -> None:
         """The process has started: check each entry that its engine applies from now on."""
         self._staged = 0, 0
         self._to_install.clear()
@@ -150,7 +151,7 @@ class Image:
 
     # --- snapshots --------------------------------------------------------------------------------
 
-    def drained(self, effects: Sequence[Effect]) -> None:
+    def check_effects(self, effects: Sequence[Effect]) -> None:
         """The replica returned these effects, which are not carried out yet."""
         for effect in effects:
             if type(effect) is StageChunk:
@@ -159,7 +160,7 @@ class Image:
                 self._install(effect.snapshot)
 
     def _install(self, snapshot: int) -> None:
-        whole = self._pieces.whole(snapshot)
+        whole = self._pieces.total_checksum(snapshot)
         if whole is None or self._staged != (snapshot, self._pieces.count(snapshot)):
             raise Violation(
                 "snapshot-is-whole",
@@ -170,7 +171,7 @@ class Image:
 
     def _stage(self, chunk: StageChunk) -> None:
         continues = (chunk.snapshot, chunk.sequence) == self._staged
-        if not (continues or chunk.sequence == 0) or not self._pieces.same(chunk):
+        if not (continues or chunk.sequence == 0) or not self._pieces.matches(chunk):
             raise Violation(
                 "snapshot-is-whole",
                 f"replica {self._id} puts piece {chunk.sequence} of snapshot {chunk.snapshot} "
@@ -178,10 +179,10 @@ class Image:
             )
         self._staged = chunk.snapshot, chunk.sequence + 1
 
-    def installed(self) -> None:
+    def on_installed(self) -> None:
         """A snapshot was installed: the disk must hold its records, no others, and no old log."""
         prefix = state_prefix(self._group, self._header().generation)
-        held = add_up(
+        held = checksum_of(
             (table, key[PREFIX_BYTES:], value)
             for table, space in enumerate(SPACES)
             for key, value in self._store.scan(space, prefix, prefix_end(prefix))

@@ -16,29 +16,29 @@ from raycons.machines.contract import Command
 from raycons.machines.kv.commands import Range, RangeDone
 from raycons.machines.kv.coordination import DeletedCount
 from raycons.machines.kv.formats import AnyOperation
-from raycons.simulation.checks.contract import Watch
-from raycons.simulation.checks.oracle import Oracle, token
+from raycons.simulation.checks.contract import ProtocolInvariants
+from raycons.simulation.checks.oracle import Oracle, operation_token
 from raycons.simulation.world import Violation
 
 SESSIONS, KEY_VALUE = "sessions", "key-value"  # the state machines that are observed
 
 
-class History:
+class HistoryChecker:
     """Checks all clients' operations of one run, and observes all state machines."""
 
-    def __init__(self, invariants: Watch, oracle: Oracle) -> None:
+    def __init__(self, invariants: ProtocolInvariants, oracle: Oracle) -> None:
         self.oracle = oracle
         self.outcomes: Counter[str] = Counter()
         self.floor = 0  # the highest revision that a client has been told
         self._invariants = invariants
         self._without_effect: set[bytes] = set()  # tokens of writes reported as not executed
 
-    def witnessed(self, place: str, command: Command, answer: bytes) -> None:
+    def on_command(self, place: str, command: Command, answer: bytes) -> None:
         """See Witness."""
-        first = self._invariants.answered(place, command.index, command.data, answer)
+        first = self._invariants.on_answer(place, command.index, command.data, answer)
         if first and place == KEY_VALUE:
             known = len(self.oracle.effects)
-            self.oracle.applied(command, answer)
+            self.oracle.on_applied(command, answer)
             if self._without_effect and len(self.oracle.effects) > known:
                 self._check_denied()
 
@@ -55,10 +55,10 @@ class History:
 
     # --- clients ----------------------------------------------------------------------------------
 
-    def failed(self, operation: AnyOperation, error: Exception) -> None:
+    def on_failure(self, operation: AnyOperation, error: Exception) -> None:
         """A client was told that `operation` ended with `error`."""
         self.outcomes[type(error).__name__] += 1
-        unique = token(operation)
+        unique = operation_token(operation)
         if isinstance(error, errors.NotApplied):
             if unique is None:
                 return
@@ -72,18 +72,18 @@ class History:
         elif not isinstance(error, errors.OutcomeUnknown):
             raise Violation("client-answers", f"{operation} ended with {error!r}")
 
-    def succeeded(self, operation: AnyOperation, result: object, floor: int) -> None:
+    def on_success(self, operation: AnyOperation, result: object, floor: int) -> None:
         """A client was told `result`; `floor` is its value when the operation began."""
         self.outcomes[type(result).__name__] += 1
         if isinstance(operation, Range):
-            self._read(operation, result, floor)
+            self._check_read(operation, result, floor)
             return
-        unique = token(operation)
+        unique = operation_token(operation)
         assert unique is not None
         effect = self.oracle.effects.get(unique)
         if effect is None:
             raise Violation("durability", f"{unique!r} was acknowledged, but is not committed")
-        if effect.result != self.oracle.counted(result, effect.result):
+        if effect.result != self.oracle.with_expected_count(result, effect.result):
             raise Violation(
                 "client-answers", f"a client was told {result}, but it was {effect.result}"
             )
@@ -95,7 +95,7 @@ class History:
             )
         self.floor = max(self.floor, effect.revision)
 
-    def erased(self, erasure: int, result: object) -> None:
+    def on_erased(self, erasure: int, result: object) -> None:
         """A client was told how many keys an erasure has deleted."""
         self.outcomes[type(result).__name__] += 1
         if isinstance(result, errors.RayconsError):
@@ -108,7 +108,7 @@ class History:
                 "client-answers", f"erasure {erasure} deleted {expected} keys, not {result}"
             )
 
-    def _read(self, question: Range, result: object, floor: int) -> None:
+    def _check_read(self, question: Range, result: object, floor: int) -> None:
         if isinstance(result, StaleResult):
             assert isinstance(result.result, RangeDone)
             self.oracle.check_read(question, result.result)

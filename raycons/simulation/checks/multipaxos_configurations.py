@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import Index
-from raycons.simulation.checks.quorums import check_that_quorums_meet
+from raycons.simulation.checks.quorums import check_quorum_intersection
 
 
-class KnownEra(NamedTuple):
+class ActiveConfiguration(NamedTuple):
     """A configuration in force."""
 
     first: Index  # the first slot in which it decides
@@ -17,12 +17,12 @@ class KnownEra(NamedTuple):
     configuration: Configuration
 
 
-class Eras:
+class ConfigurationHistory:
     """The eras of a group that begins with `first`."""
 
     def __init__(self, first: Configuration) -> None:
         self._changes: dict[Index, Configuration] = {}  # all chosen ones, even if void
-        self._eras = [KnownEra(0, 0, first)]
+        self._eras = [ActiveConfiguration(0, 0, first)]
 
     @property
     def newest(self) -> Configuration:
@@ -33,19 +33,19 @@ class Eras:
         """The configuration that decides in a slot."""
         return next(era.configuration for era in reversed(self._eras) if era.first <= slot)
 
-    def opened_at(self, slot: Index) -> Configuration | None:
+    def starting_at(self, slot: Index) -> Configuration | None:
         """The configuration whose first slot this is, if there is one."""
         return next((era.configuration for era in self._eras if era.first == slot), None)
 
-    def chosen(self, slot: Index, configuration: Configuration) -> None:
+    def on_chosen(self, slot: Index, configuration: Configuration) -> None:
         """A change is chosen. A deposed leader's change may be chosen too late, and is then void.
 
         Slots are chosen in any order, so every call computes all eras again. Raises Violation if
         the quorums of the two phases do not meet.
         """
-        check_that_quorums_meet(configuration)
+        check_quorum_intersection(configuration)
         self._changes[slot] = configuration
         del self._eras[1:]
         for at, change in sorted(self._changes.items()):
             if at > self._eras[-1].first:
-                self._eras.append(KnownEra(at + change.window, at, change))
+                self._eras.append(ActiveConfiguration(at + change.window, at, change))

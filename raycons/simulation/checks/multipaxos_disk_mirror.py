@@ -34,10 +34,10 @@ class Acceptance(NamedTuple):
     entry: EntryId
 
 
-Durable = Callable[[ReplicaId, Index, Acceptance], None]
+DurableCallback = Callable[[ReplicaId, Index, Acceptance], None]
 
 
-class Write:
+class UnsyncedWrite:
     """A write that the disk may still lose."""
 
     __slots__ = ("accepted", "base", "number", "position", "promised")
@@ -52,10 +52,12 @@ class Write:
         self.position = 0  # how many batches the disk had written with this one; 0: none yet
 
 
-class SlotMirror:
+class MultiPaxosDiskMirror:
     """The slots and the promise of one replica: as written, and as far as they are durable."""
 
-    def __init__(self, id: ReplicaId, configuration: Configuration, durable: Durable) -> None:
+    def __init__(
+        self, id: ReplicaId, configuration: Configuration, durable: DurableCallback
+    ) -> None:
         self.id = id
         self.base = EntryId(0, 0)
         self.configurations: list[tuple[Index, Configuration]] = [(0, configuration)]
@@ -71,7 +73,7 @@ class SlotMirror:
         self.vouched_for: Index = 0  # the highest such slot that it has reported to others
         self.lost = False  # whether the disk has lost what it reported as durable
         self._durable = durable
-        self._writes: deque[Write] = deque()
+        self._writes: deque[UnsyncedWrite] = deque()
 
     @property
     def configuration(self) -> Configuration:
@@ -79,12 +81,12 @@ class SlotMirror:
         return self.configurations[-1][1]
 
     @property
-    def logged(self) -> list[tuple[Index, Configuration]]:
+    def logged_configurations(self) -> list[tuple[Index, Configuration]]:
         """The configurations that are in force, or may come into force."""
         return [*self.configurations[-2:], *self.proposed.items()]
 
     @property
-    def vouched(self) -> tuple[Index, Mapping[Index, Acceptance]]:
+    def reported_durable(self) -> tuple[Index, Mapping[Index, Acceptance]]:
         """What the disk has reported as durable: its base, and the slots above."""
         return self.base.index, dict(self.slots)
 
@@ -92,10 +94,10 @@ class SlotMirror:
         """Whether this disk durably holds all of that, in the same or higher ballots."""
         base, slots = vouched
         return max(self.known, self.base.index) >= base and all(
-            self.holds_in(slot, held.ballot, held.entry) for slot, held in slots.items()
+            self.holds_slot(slot, held.ballot, held.entry) for slot, held in slots.items()
         )
 
-    def holds_in(self, slot: Index, ballot: Ballot, entry: EntryId | None = None) -> bool:
+    def holds_slot(self, slot: Index, ballot: Ballot, entry: EntryId | None = None) -> bool:
         """Whether the slot is durable, in `ballot` or a higher one."""
         if slot <= self.base.index:
             return True
@@ -131,7 +133,7 @@ class SlotMirror:
         accepted = [Acceptance(proposal.ballot, proposal.entry.id) for proposal in write.accepted]
         for proposal in write.accepted:
             self._note_proposed(proposal.entry)
-        self._writes.append(Write(write.number, accepted, promised, 0))
+        self._writes.append(UnsyncedWrite(write.number, accepted, promised, 0))
 
     def _note_proposed(self, entry: Entry) -> None:
         if entry.kind == EntryKind.CONFIGURATION and entry.index > self.configurations[-1][0]:
@@ -152,9 +154,9 @@ class SlotMirror:
             *write.meta.upcoming,
         ]
         self._forget_proposed(self.base.index)
-        self._writes.append(Write(write.number, [], self.promised, self.base.index))
+        self._writes.append(UnsyncedWrite(write.number, [], self.promised, self.base.index))
 
-    def applied(self, index: Index, configuration: Configuration | None) -> None:
+    def on_applied(self, index: Index, configuration: Configuration | None) -> None:
         """The replica applies an entry, which may be a configuration."""
         known = self.configurations
         if configuration is not None:
@@ -163,7 +165,7 @@ class SlotMirror:
         while len(known) > 1 and known[1][0] + known[1][1].window <= index:
             del known[0]
 
-    def compacted(self, base: EntryId) -> None:
+    def on_compacted(self, base: EntryId) -> None:
         """The log was compacted up to `base`."""
         self.base = base
         self._forget_through(base.index)
@@ -174,7 +176,7 @@ class SlotMirror:
                 del kept[slot]
         self.known = max(self.known, index)
 
-    def given_to_disk(self, number: int, batches: int) -> None:
+    def on_write_submitted(self, number: int, batches: int) -> None:
         """The replica's writes up to `number` are in the disk's first `batches` batches."""
         for write in reversed(self._writes):
             if write.position:
@@ -182,7 +184,7 @@ class SlotMirror:
             if write.number <= number:
                 write.position = batches
 
-    def synced(self, batches: int) -> None:
+    def on_synced(self, batches: int) -> None:
         """The disk has synced its first `batches` batches."""
         while self._writes and 0 < self._writes[0].position <= batches:
             write = self._writes.popleft()
@@ -191,9 +193,9 @@ class SlotMirror:
             if write.base:
                 self._forget_through(write.base)
             for held in write.accepted:
-                self._survives(held)
+                self._mark_durable(held)
 
-    def _survives(self, held: Acceptance) -> None:
+    def _mark_durable(self, held: Acceptance) -> None:
         slot = held.entry.index
         if slot > self.base.index:
             self.slots[slot] = held
@@ -211,7 +213,7 @@ class SlotMirror:
 
     # --- crashes ----------------------------------------------------------------------------------
 
-    def recovered(
+    def on_recovered(
         self,
         base: EntryId,
         accepted: Iterable[Proposal],
@@ -230,4 +232,4 @@ class SlotMirror:
             if before.get(proposal.entry.index) == held:
                 self.slots[proposal.entry.index] = held
             else:
-                self._survives(held)
+                self._mark_durable(held)

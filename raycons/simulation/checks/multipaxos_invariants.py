@@ -56,29 +56,33 @@ from raycons.consensus.paxos.multipaxos.messages import (
 )
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.simulation.checks.agreement import Agreement
-from raycons.simulation.checks.multipaxos_configurations import Eras
-from raycons.simulation.checks.multipaxos_disk_mirror import Acceptance, Ballot, SlotMirror
-from raycons.simulation.checks.multipaxos_local_state import SlotBeliefs
-from raycons.simulation.checks.quorums import chooses, prepares
+from raycons.simulation.checks.agreement import ReplicaAgreement
+from raycons.simulation.checks.multipaxos_configurations import ConfigurationHistory
+from raycons.simulation.checks.multipaxos_disk_mirror import (
+    Acceptance,
+    Ballot,
+    MultiPaxosDiskMirror,
+)
+from raycons.simulation.checks.multipaxos_local_state import MultiPaxosLocalStateChecker
+from raycons.simulation.checks.quorums import is_phase1_quorum, is_phase2_quorum
 from raycons.simulation.checks.raft_disk_mirror import decode_configuration
 from raycons.simulation.world import Violation
 
 
-class SlotInvariants(Agreement):
+class MultiPaxosInvariants(ReplicaAgreement):
     """The global view of all disks, all proposals and all chosen values."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.beliefs = SlotBeliefs()
+        self.local_checker = MultiPaxosLocalStateChecker()
         self.committed_index: Index = 0  # the highest slot that a replica knows to be chosen
-        self._mirrors: dict[ReplicaId, SlotMirror] = {}
+        self._mirrors: dict[ReplicaId, MultiPaxosDiskMirror] = {}
         self._entries: dict[EntryId, Entry] = {}  # by id
         self._proposed: dict[tuple[Index, Ballot], EntryId] = {}
         self._holders: dict[tuple[Index, Ballot], set[ReplicaId]] = {}
         self._chosen: dict[Index, EntryId] = {}
         self._chosen_in: dict[Index, Ballot] = {}
-        self._eras = Eras(Configuration((), 1))
+        self._eras = ConfigurationHistory(Configuration((), 1))
         self._campaigns: dict[Ballot, int] = {}  # the incarnation that uses each
         self._duties: dict[ReplicaId, Duty] = {}
         self._lives: Counter[ReplicaId] = Counter()
@@ -96,16 +100,16 @@ class SlotInvariants(Agreement):
 
     # --- lives of replicas ------------------------------------------------------------------------
 
-    def created(self, id: ReplicaId, configuration: Configuration) -> SlotMirror:
+    def on_store_created(self, id: ReplicaId, configuration: Configuration) -> MultiPaxosDiskMirror:
         """A store was created; returns its mirror, which the caller keeps up to date."""
         if id in self._mirrors:
             raise Violation("identity", f"a new replica is given id {id}, which another one had")
-        self._mirrors[id] = SlotMirror(id, configuration, self._durable)
+        self._mirrors[id] = MultiPaxosDiskMirror(id, configuration, self._on_durable)
         if configuration.peers:
-            self._eras = Eras(configuration)
+            self._eras = ConfigurationHistory(configuration)
         return self._mirrors[id]
 
-    def started(self, replica: MultiPaxosReplica) -> None:
+    def on_started(self, replica: MultiPaxosReplica) -> None:
         """The process of `replica` has started and read its disk."""
         mirror, log = self._mirrors[replica.id], replica.log
         self._duties[replica.id] = replica.duty
@@ -127,14 +131,16 @@ class SlotInvariants(Agreement):
                 f"restarts with {ballot_text(replica.term)}",
             )
         for one in held.values():
-            self._check_name(replica.id, one.entry)
+            self._check_entry_id(replica.id, one.entry)
         configurations = [(era.slot, era.configuration) for era in replica.eras]
-        mirror.recovered(base, held.values(), configurations, replica.term)
-        self._check_remembered(replica, mirror)
+        mirror.on_recovered(base, held.values(), configurations, replica.term)
+        self._check_recovered_state(replica, mirror)
         self._ballots[replica.id] = replica.term
         self._commit[replica.id] = self._applied[replica.id] = replica.commit
 
-    def _check_remembered(self, replica: MultiPaxosReplica, mirror: SlotMirror) -> None:
+    def _check_recovered_state(
+        self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror
+    ) -> None:
         """Check that a restarted replica still holds all slots that it had reported.
 
         With separate roles, others may have dropped these slots since.
@@ -151,7 +157,9 @@ class SlotInvariants(Agreement):
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def drained(self, replica: MultiPaxosReplica, effects: Sequence[Effect], now: float) -> None:
+    def check_effects(
+        self, replica: MultiPaxosReplica, effects: Sequence[Effect], now: float
+    ) -> None:
         """The replica returned these effects, which are not carried out yet.
 
         `now` is the time on the replica's own clock.
@@ -165,13 +173,13 @@ class SlotInvariants(Agreement):
             )
         for effect in effects:
             if isinstance(effect, Send):
-                continue  # the usual case; `sent` checks the messages
+                continue  # the usual case; `on_sent` checks the messages
             if isinstance(effect, PersistAccepted):
-                self._persisted(replica, mirror, effect)
+                self._on_persist(replica, mirror, effect)
             elif isinstance(effect, Apply):
-                self._to_apply(replica, mirror, effect.entries)
+                self._on_apply(replica, mirror, effect.entries)
             elif isinstance(effect, InstallSnapshot):
-                self._installed(replica, mirror, effect)
+                self._on_snapshot_installed(replica, mirror, effect)
             elif isinstance(effect, RoleChanged):
                 self._role_changed(replica, effect)
         if replica.term < self._ballots[replica.id] or replica.commit < self._commit[replica.id]:
@@ -183,8 +191,8 @@ class SlotInvariants(Agreement):
             )
         self._ballots[replica.id], self._commit[replica.id] = replica.term, replica.commit
 
-    def _persisted(
-        self, replica: MultiPaxosReplica, mirror: SlotMirror, write: PersistAccepted
+    def _on_persist(
+        self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror, write: PersistAccepted
     ) -> None:
         if write.hard_state is not None and write.hard_state.term < mirror.promised:
             raise Violation(
@@ -197,7 +205,7 @@ class SlotInvariants(Agreement):
         for proposal in write.accepted:
             entry, ballot = proposal.entry, proposal.ballot
             slot = entry.index
-            self._check_name(replica.id, entry)
+            self._check_entry_id(replica.id, entry)
             if slot <= self._applied[replica.id]:
                 raise Violation(
                     "executed-in-order",
@@ -221,7 +229,7 @@ class SlotInvariants(Agreement):
             if entry.kind == EntryKind.CONFIGURATION and entry.term == ballot:
                 self._check_change(replica, mirror, slot)
 
-    def _check_name(self, id: ReplicaId, entry: Entry) -> None:
+    def _check_entry_id(self, id: ReplicaId, entry: Entry) -> None:
         """Check that an entry's id stands for one value in all ballots."""
         known = self._entries.setdefault(entry.id, entry)
         if known is not entry and known != entry:
@@ -229,8 +237,8 @@ class SlotInvariants(Agreement):
                 "one-value-a-ballot", f"replica {id} holds {entry}, another one {known}"
             )
 
-    def _installed(
-        self, replica: MultiPaxosReplica, mirror: SlotMirror, write: InstallSnapshot
+    def _on_snapshot_installed(
+        self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror, write: InstallSnapshot
     ) -> None:
         last = EntryId(*write.meta.last)
         if last.index > self.committed_index or self._chosen.get(last.index) != last:
@@ -257,7 +265,7 @@ class SlotInvariants(Agreement):
                 )
             return
         self._proposed[slot, ballot] = entry
-        self._check_opening(slot)
+        self._check_new_configuration(slot)
         chosen = self._chosen.get(slot)
         if chosen is not None:
             # A deposed leader may still propose, without effect.
@@ -268,13 +276,13 @@ class SlotInvariants(Agreement):
             return
         self._check_safe(slot, ballot, entry)
 
-    def _check_opening(self, slot: Index) -> None:
+    def _check_new_configuration(self, slot: Index) -> None:
         """Check that a new era's acceptors hold all earlier slots: the old ones may be removed."""
-        configuration = self._eras.opened_at(slot)
+        configuration = self._eras.starting_at(slot)
         if configuration is None:
             return
         holders = [id for id, disk in self._mirrors.items() if disk.learn(self._chosen) >= slot - 1]
-        if not chooses(configuration, holders):
+        if not is_phase2_quorum(configuration, holders):
             raise Violation(
                 "eras",
                 f"slot {slot} opens the era of {sorted(configuration.voters)}, but only {holders} "
@@ -296,7 +304,7 @@ class SlotInvariants(Agreement):
             for id, disk in self._mirrors.items()
             if disk.durable_promised >= ballot
         }
-        if prepares(configuration, [id for id, held in promised.items() if held is None]):
+        if is_phase1_quorum(configuration, [id for id, held in promised.items() if held is None]):
             return
         for candidate in {held for held in promised.values() if held is not None}:
             below = [
@@ -304,7 +312,7 @@ class SlotInvariants(Agreement):
                 for id, held in promised.items()
                 if held is None or held.ballot <= candidate.ballot
             ]
-            if candidate.entry == entry and prepares(configuration, below):
+            if candidate.entry == entry and is_phase1_quorum(configuration, below):
                 return
         raise Violation(
             "safe-value",
@@ -312,7 +320,7 @@ class SlotInvariants(Agreement):
             f"those who promised had accepted {promised}",
         )
 
-    def _durable(self, id: ReplicaId, slot: Index, held: Acceptance) -> None:
+    def _on_durable(self, id: ReplicaId, slot: Index, held: Acceptance) -> None:
         """A replica holds this value on its disk, which may make it chosen."""
         if held.ballot == DECIDED:
             return
@@ -322,16 +330,18 @@ class SlotInvariants(Agreement):
         if known == held.entry:
             return
         configuration = self._eras.at(slot)
-        if not chooses(configuration, holders):
+        if not is_phase2_quorum(configuration, holders):
             return
         if known is not None:
             raise Violation("chosen-once", f"{held.entry} is chosen after {known}")
         self._chosen[slot], self._chosen_in[slot] = held.entry, held.ballot
         entry = self._entries[held.entry]
         if entry.kind == EntryKind.CONFIGURATION:
-            self._eras.chosen(slot, decode_configuration(entry.data))
+            self._eras.on_chosen(slot, decode_configuration(entry.data))
 
-    def _check_change(self, replica: MultiPaxosReplica, mirror: SlotMirror, slot: Index) -> None:
+    def _check_change(
+        self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror, slot: Index
+    ) -> None:
         """Check a change of members when it is first proposed."""
         before, configuration = mirror.configurations[-1]
         first = before + configuration.window
@@ -361,13 +371,13 @@ class SlotInvariants(Agreement):
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
+    def on_sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
         """A replica sends a message: what it acknowledges must be on its disk."""
         kind = type(message)
         mirror = self._mirrors[id]
         if kind is Accept:
             for entry in message.entries:
-                self._check_name(id, entry)
+                self._check_entry_id(id, entry)
                 self._check_proposal(entry.index, message.ballot, entry.id)
         elif kind is Accepted:
             self._check_acknowledged(mirror, message)
@@ -378,7 +388,7 @@ class SlotInvariants(Agreement):
             self._check_promise_on_disk(mirror, message.ballot)
         elif kind is Promise:
             self._check_promise_on_disk(mirror, message.ballot)
-            self._check_whole(mirror, message)
+            self._check_promise_complete(mirror, message)
         elif kind is Prepare:
             self._check_promise_on_disk(mirror, message.ballot)
             life = self._campaigns.setdefault(message.ballot, self._lives[id])
@@ -397,7 +407,7 @@ class SlotInvariants(Agreement):
         elif kind is SnapshotReply and message.installed:
             self._check_known(mirror, self._snapshots[message.snapshot])
 
-    def _check_promise_on_disk(self, mirror: SlotMirror, ballot: Ballot) -> None:
+    def _check_promise_on_disk(self, mirror: MultiPaxosDiskMirror, ballot: Ballot) -> None:
         if mirror.durable_promised < ballot:
             raise Violation(
                 "acknowledged-is-durable",
@@ -405,10 +415,10 @@ class SlotInvariants(Agreement):
                 f"{ballot_text(mirror.durable_promised)} is promised on its disk",
             )
 
-    def _check_acknowledged(self, mirror: SlotMirror, message: Accepted) -> None:
+    def _check_acknowledged(self, mirror: MultiPaxosDiskMirror, message: Accepted) -> None:
         for first, last in message.slots:
             for slot in range(first, last + 1):
-                if not mirror.holds_in(slot, message.ballot) and (
+                if not mirror.holds_slot(slot, message.ballot) and (
                     mirror.learn(self._chosen) < slot and not self._holds_chosen(mirror, slot)
                 ):
                     raise Violation(
@@ -419,11 +429,11 @@ class SlotInvariants(Agreement):
                     )
         self._check_known(mirror, message.decided)
 
-    def _holds_chosen(self, mirror: SlotMirror, slot: Index) -> bool:
+    def _holds_chosen(self, mirror: MultiPaxosDiskMirror, slot: Index) -> bool:
         held = mirror.slots.get(slot)
         return held is not None and held.entry == self._chosen.get(slot)
 
-    def _check_known(self, mirror: SlotMirror, decided: Index) -> None:
+    def _check_known(self, mirror: MultiPaxosDiskMirror, decided: Index) -> None:
         if not self._duties[mirror.id].logs:
             return  # no quorum counts on a proposer's disk
         if mirror.learn(self._chosen) < decided:
@@ -433,7 +443,7 @@ class SlotInvariants(Agreement):
                 f"holds them only up to {mirror.known}",
             )
 
-    def _check_whole(self, mirror: SlotMirror, message: Promise) -> None:
+    def _check_promise_complete(self, mirror: MultiPaxosDiskMirror, message: Promise) -> None:
         told_of = {proposal.entry.index: proposal for proposal in message.accepted}
         for slot in mirror.slots:
             if slot < message.first or (message.next and slot >= message.next):
@@ -450,11 +460,11 @@ class SlotInvariants(Agreement):
 
     # --- what is applied --------------------------------------------------------------------------
 
-    def _to_apply(
-        self, replica: MultiPaxosReplica, mirror: SlotMirror, entries: Sequence[Entry]
+    def _on_apply(
+        self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror, entries: Sequence[Entry]
     ) -> None:
         if replica.duty == Duty.ACCEPTOR:
-            self._check_kept(replica.id, entries[-1].index)
+            self._check_replicated(replica.id, entries[-1].index)
         for entry in entries:
             self._applied[replica.id] += 1
             slot = self._applied[replica.id]
@@ -478,10 +488,10 @@ class SlotInvariants(Agreement):
             change = None
             if entry.kind == EntryKind.CONFIGURATION:
                 change = decode_configuration(entry.data)
-            mirror.applied(slot, change)
+            mirror.on_applied(slot, change)
             self.committed_index = max(self.committed_index, slot)
 
-    def _check_kept(self, id: ReplicaId, slot: Index) -> None:
+    def _check_replicated(self, id: ReplicaId, slot: Index) -> None:
         """Check that most replicas hold an applied slot before acceptors drop it."""
         replicas = self.committed_configuration.playing(Duty.REPLICA)
         holders = [

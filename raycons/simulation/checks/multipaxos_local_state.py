@@ -13,11 +13,11 @@ from raycons.consensus.contract import Effect, ReadContext, ReadFailed, ReadRead
 from raycons.consensus.paxos.multipaxos.ballots import ballot_text
 from raycons.consensus.paxos.multipaxos.replica import MultiPaxosReplica
 from raycons.consensus.quorum import Index, ReplicaId
-from raycons.simulation.checks.multipaxos_disk_mirror import SlotMirror
+from raycons.simulation.checks.multipaxos_disk_mirror import MultiPaxosDiskMirror
 from raycons.simulation.world import Violation
 
 
-class Life(NamedTuple):
+class RunningReplica(NamedTuple):
     """A running replica."""
 
     replica: MultiPaxosReplica
@@ -25,42 +25,42 @@ class Life(NamedTuple):
     floors: dict[ReadContext, Index]  # what was known to be chosen when each read began
 
 
-class SlotBeliefs:
+class MultiPaxosLocalStateChecker:
     """Checks the reads and leases of all replicas."""
 
-    checked: frozenset[type] = frozenset()  # the message types for which `received` is called
+    checked: frozenset[type] = frozenset()  # the message types for which `on_received` is called
 
     def __init__(self) -> None:
-        self._lives: dict[ReplicaId, Life] = {}
+        self._lives: dict[ReplicaId, RunningReplica] = {}
 
-    def started(self, replica: MultiPaxosReplica, clock: Callable[[], float]) -> None:
+    def on_started(self, replica: MultiPaxosReplica, clock: Callable[[], float]) -> None:
         """A replica's process has started; `clock` returns its time."""
-        self._lives[replica.id] = Life(replica, clock, {})
+        self._lives[replica.id] = RunningReplica(replica, clock, {})
 
-    def stopped(self, id: ReplicaId) -> None:
+    def on_stopped(self, id: ReplicaId) -> None:
         """A replica's process has ended: forget what it had concluded."""
         self._lives.pop(id, None)
 
-    def received(self, replica: Any, sender: ReplicaId, message: Any, before: Any) -> None:
+    def on_received(self, replica: Any, sender: ReplicaId, message: Any, before: Any) -> None:
         """Do nothing: wrong conclusions show in what replicas write and apply."""
 
-    def acknowledged(self, id: ReplicaId, message: Any) -> None:
+    def on_acknowledged(self, id: ReplicaId, message: Any) -> None:
         """Do nothing: only Raft replicas send such acknowledgements."""
 
-    def check_itself(self, replica: MultiPaxosReplica, mirror: SlotMirror) -> None:
+    def check_local_state(self, replica: MultiPaxosReplica, mirror: MultiPaxosDiskMirror) -> None:
         """Check that the replica counts no write as durable that it has not made."""
         if replica.durable_number > replica.write_number:
             raise Violation("own-disk", f"replica {replica.id} counts a write that it never made")
 
-    def drained(self, replica: MultiPaxosReplica, effects: Sequence[Effect]) -> None:
+    def check_effects(self, replica: MultiPaxosReplica, effects: Sequence[Effect]) -> None:
         """Check the effects that the replica returned; its mirror already includes them."""
         for effect in effects:
             if isinstance(effect, ReadReady | ReadFailed):
                 self._read_ended(replica, effect)
             elif isinstance(effect, RoleChanged) and effect.role == "leader":
-                self._elected(replica, effect.term)
+                self._on_elected(replica, effect.term)
 
-    def _elected(self, replica: MultiPaxosReplica, ballot: int) -> None:
+    def _on_elected(self, replica: MultiPaxosReplica, ballot: int) -> None:
         for other, clock, _ in self._lives.values():
             if other.role == "leader" and other.term < ballot and other.lease_holds(clock()):
                 raise Violation(

@@ -8,15 +8,15 @@ from raycons.machines.contract import Command, Machine, Notify
 from raycons.simulation.world import Violation
 
 
-class Witness(Protocol):
+class CommandObserver(Protocol):
     """Receives the commands and answers of state machines."""
 
-    def witnessed(self, place: str, command: Command, answer: bytes) -> None:
+    def on_command(self, place: str, command: Command, answer: bytes) -> None:
         """The state machine called `place` answered `command`."""
 
 
-def watch(machine: Machine, place: str, witness: Witness) -> None:
-    """Report every command that `machine` executes to `witness`."""
+def observe_commands(machine: Machine, place: str, observer: CommandObserver) -> None:
+    """Report every command that `machine` executes to `observer`."""
     apply = machine.apply
 
     def apply_and_tell(command: Command, tell: Notify | None = None) -> bytes:
@@ -33,7 +33,7 @@ def watch(machine: Machine, place: str, witness: Witness) -> None:
                 "one answer",
                 f"{place}, entry {command.index}: the early answer {told} is not {answer!r}",
             )
-        witness.witnessed(place, command, answer)
+        observer.on_command(place, command, answer)
         return answer
 
     setattr(machine, "apply", apply_and_tell)  # noqa: B010  mypy forbids the plain assignment

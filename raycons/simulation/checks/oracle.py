@@ -47,7 +47,7 @@ _operations = msgspec.msgpack.Decoder(AnyOperations)
 _results = msgspec.msgpack.Decoder(AnyResults)
 
 
-class Effect(NamedTuple):
+class LinearizationPoint(NamedTuple):
     """Where an operation took effect."""
 
     entry: int  # the index of the entry that carried it
@@ -68,14 +68,14 @@ class Oracle:
         self._max_value_bytes = max_value_bytes
         self.revision = 0
         self.index = 0  # of the last executed entry
-        self.effects: dict[bytes, Effect] = {}
+        self.effects: dict[bytes, LinearizationPoint] = {}
         self.erased: dict[int, int] = {}  # the number of keys of each erasure
         self._present: dict[bytes, KeyValue] = {}
         self._versions: dict[bytes, list[tuple[int, KeyValue | None]]] = {}
 
     # --- commands ---------------------------------------------------------------------------------
 
-    def applied(self, command: Command, answer: bytes) -> None:
+    def on_applied(self, command: Command, answer: bytes) -> None:
         """Execute in the model a command that the first replica has just executed.
 
         Raises Violation if the replica's answer is wrong, or if an operation had taken effect
@@ -88,9 +88,9 @@ class Oracle:
         self.index = index
         expected: list[Result] = []
         for operation in operations:
-            result = self._carry_out(operation)
+            result = self._execute(operation)
             expected.append(result)
-            unique = token(operation)
+            unique = operation_token(operation)
             if unique is None:
                 continue
             earlier = self.effects.get(unique)
@@ -99,34 +99,34 @@ class Oracle:
                     "exactly-once",
                     f"{unique!r} took effect in entry {earlier.entry} and again in {index}",
                 )
-            self.effects[unique] = Effect(index, self.revision, result)
-        got = tuple(map(self.counted, self._decode_results(answer), expected))
+            self.effects[unique] = LinearizationPoint(index, self.revision, result)
+        got = tuple(map(self.with_expected_count, self._decode_results(answer), expected))
         if got != tuple(expected):
             raise Violation(
                 "machine-answers", f"entry {index}: the answer is {got}, not {tuple(expected)}"
             )
 
-    def counted(self, got: Any, expected: Any) -> Any:
+    def with_expected_count(self, got: Any, expected: Any) -> Any:
         """`got`, with the expected number of deleted keys where the answer leaves it open."""
         match got, expected:
             case DeleteDeferred(revision, erasure), DeleteDone(_, deleted):
                 self.erased[erasure] = deleted
                 return DeleteDone(revision, deleted)
             case TxnDone(_, _, results), TxnDone(_, _, others) if len(results) == len(others):
-                return replace(got, results=tuple(map(self.counted, results, others)))
+                return replace(got, results=tuple(map(self.with_expected_count, results, others)))
             case _:
                 return got
 
-    def _carry_out(self, operation: Any) -> Result:
+    def _execute(self, operation: Any) -> Result:
         match operation:
             case DeferredWrite(inner):
-                return Oracle._carry_out(self, inner)
+                return Oracle._execute(self, inner)
             case Put():
                 self.revision += 1
                 self._put(operation)
                 return PutDone(self.revision)
             case Append():
-                longer = self._joined(operation)
+                longer = self._append_as_put(operation)
                 if isinstance(longer, Failed):
                     return longer
                 self.revision += 1
@@ -149,7 +149,7 @@ class Oracle:
             case _:
                 raise Violation("machine-answers", f"no client sent {operation}")
 
-    def _joined(self, append: Append) -> Put | Failed:
+    def _append_as_put(self, append: Append) -> Put | Failed:
         """The put with the same effect as `append`, or the error."""
         pair = self._present.get(append.key)
         held = b"" if pair is None or pair.value is None else pair.value
@@ -162,7 +162,7 @@ class Oracle:
         succeeded = all(self._holds(compare) for compare in txn.compares)
         branch: list[Put | Delete | Range] = []
         for operation in txn.then if succeeded else txn.otherwise:
-            step = self._joined(operation) if isinstance(operation, Append) else operation
+            step = self._append_as_put(operation) if isinstance(operation, Append) else operation
             if isinstance(step, Failed):
                 return step
             branch.append(step)
@@ -235,7 +235,7 @@ class Oracle:
 
     # --- questions --------------------------------------------------------------------------------
 
-    def _at(self, key: bytes, revision: int) -> KeyValue | None:
+    def _value_at(self, key: bytes, revision: int) -> KeyValue | None:
         versions = self._versions.get(key)
         if not versions:
             return None
@@ -253,7 +253,7 @@ class Oracle:
                 for key in self._versions
                 if key >= question.key and (not question.end or key < question.end)
             )
-        found = [self._at(key, revision) for key in keys]
+        found = [self._value_at(key, revision) for key in keys]
         pairs = tuple(pair for pair in found if pair is not None)
         return RangeDone(revision, pairs, len(pairs), False)
 
@@ -269,7 +269,7 @@ class Oracle:
             raise Violation("linearizability", f"a read returned {got}, not {expected}")
 
 
-def token(operation: AnyOperation) -> bytes | None:
+def operation_token(operation: AnyOperation) -> bytes | None:
     """The unique value that identifies a client's operation; None for reads."""
     match operation:
         case Put() | CompareAndSwap() | Append():
@@ -282,6 +282,6 @@ def token(operation: AnyOperation) -> bytes | None:
         case PutAttached(put):
             return put.value
         case FencedWrite(_, inner) | DeferredWrite(inner):
-            return token(inner)
+            return operation_token(inner)
         case _:
             return None

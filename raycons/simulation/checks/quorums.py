@@ -33,28 +33,28 @@ def draw_shape(random: Random, kind: Kind, voters: int) -> Shape:
             return Weights(tuple((id, random.randint(1, 3)) for id in ids))
 
 
-def prepares(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
+def is_phase1_quorum(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
     """Whether `members` are a quorum of phase 1, also among the outgoing voters."""
     return _is_quorum(configuration, members, 1)
 
 
-def chooses(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
+def is_phase2_quorum(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
     """Whether `members` are a quorum of phase 2, also among the outgoing voters."""
     return _is_quorum(configuration, members, 2)
 
 
-def decides(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
+def is_quorum_of_both_phases(configuration: Configuration, members: Collection[ReplicaId]) -> bool:
     """Whether `members` are quorums of both phases, so that the group can work with them alone."""
-    return prepares(configuration, members) and chooses(configuration, members)
+    return is_phase1_quorum(configuration, members) and is_phase2_quorum(configuration, members)
 
 
-def check_that_quorums_meet(configuration: Configuration) -> None:
+def check_quorum_intersection(configuration: Configuration) -> None:
     """Raise Violation if a quorum of phase 1 and one of phase 2 have no member in common."""
     electors = configuration.electors
     for size in range(len(electors) + 1):
         for some in combinations(sorted(electors), size):
             rest = electors.difference(some)
-            if chooses(configuration, some) and prepares(configuration, rest):
+            if is_phase2_quorum(configuration, some) and is_phase1_quorum(configuration, rest):
                 raise Violation(
                     "quorums-meet",
                     f"of {sorted(electors)} with {configuration.shape}, {some} choose and "
@@ -65,7 +65,7 @@ def check_that_quorums_meet(configuration: Configuration) -> None:
 def _is_quorum(configuration: Configuration, members: Collection[ReplicaId], phase: Phase) -> bool:
     present = set(members)
     return all(
-        _counts(shape, half, half & present, phase)
+        _has_enough_voters(shape, half, half & present, phase)
         for shape, half in (
             (configuration.shape, configuration.voters),
             (configuration.outgoing_shape, configuration.outgoing),
@@ -74,7 +74,7 @@ def _is_quorum(configuration: Configuration, members: Collection[ReplicaId], pha
     )
 
 
-def _counts(
+def _has_enough_voters(
     shape: Shape, voters: frozenset[ReplicaId], present: frozenset[ReplicaId], phase: Phase
 ) -> bool:
     match shape:

@@ -30,7 +30,7 @@ READ_BYTES = 1 << 20
 decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 
-def _may_follow(old: Configuration, new: Configuration) -> bool:
+def _quorums_overlap(old: Configuration, new: Configuration) -> bool:
     """Whether every quorum of one meets every quorum of the other (Raft paper, section 6).
 
     Either the voters stay the same, or a joint configuration of old and new voters begins or ends.
@@ -42,7 +42,7 @@ def _may_follow(old: Configuration, new: Configuration) -> bool:
     return not old.outgoing and new.outgoing == old.voters
 
 
-class Write:
+class UnsyncedWrite:
     """A write that the disk may still lose."""
 
     __slots__ = ("hard_state", "last", "number", "position")
@@ -54,7 +54,7 @@ class Write:
         self.position = 0  # how many batches the disk had written with this one; 0: none yet
 
 
-class Mirror:
+class RaftDiskMirror:
     """The log and hard state of one replica: as written, and as far as they are durable."""
 
     def __init__(self, id: ReplicaId, configuration: Configuration) -> None:
@@ -65,7 +65,7 @@ class Mirror:
         self.hard_state = HardState()  # as written
         self.durable_hard_state = HardState()
         self.durable_last: Index = 0  # the last index whose current entry survives a crash
-        self._writes: deque[Write] = deque()
+        self._writes: deque[UnsyncedWrite] = deque()
 
     @property
     def last_index(self) -> Index:
@@ -84,7 +84,7 @@ class Mirror:
         return self.configurations[-1][1]
 
     @property
-    def logged(self) -> list[tuple[Index, Configuration]]:
+    def logged_configurations(self) -> list[tuple[Index, Configuration]]:
         """The configurations that are in force, or may come into force."""
         return self.configurations[-2:]
 
@@ -102,7 +102,7 @@ class Mirror:
         return index < self.base.index or self.term(index) == term
 
     @property
-    def vouched(self) -> EntryId:
+    def reported_durable(self) -> EntryId:
         """The last entry that the disk has reported as durable."""
         return EntryId(self.durable_last, self.term(self.durable_last) or 0)
 
@@ -115,13 +115,13 @@ class Mirror:
     def persist(self, write: Persist) -> None:
         """Follow a `Persist` effect; its entries must continue the log."""
         if write.truncate_from and write.truncate_from <= self.last_index:
-            self._cut(write.truncate_from)
+            self._truncate(write.truncate_from)
         for entry in write.entries:
             self.append(entry)
-        self._follow(write.hard_state)
-        self._writes.append(Write(write.number, self.last_index, write.hard_state))
+        self._update_hard_state(write.hard_state)
+        self._writes.append(UnsyncedWrite(write.number, self.last_index, write.hard_state))
 
-    def _follow(self, new: HardState | None) -> None:
+    def _update_hard_state(self, new: HardState | None) -> None:
         """Check that a written vote does not change within its term."""
         if new is None:
             return
@@ -138,7 +138,7 @@ class Mirror:
         self.terms.append(entry.term)
         if entry.kind == EntryKind.CONFIGURATION:
             configuration = decode_configuration(entry.data)
-            if not _may_follow(self.configuration, configuration):
+            if not _quorums_overlap(self.configuration, configuration):
                 raise Violation(
                     "configuration",
                     f"entry {entry.index} makes {configuration} of {self.configuration}, "
@@ -146,7 +146,7 @@ class Mirror:
                 )
             self.configurations.append((entry.index, configuration))
 
-    def _cut(self, first: Index) -> None:
+    def _truncate(self, first: Index) -> None:
         del self.terms[first - self.base.index - 1 :]
         while len(self.configurations) > 1 and self.configurations[-1][0] >= first:
             self.configurations.pop()
@@ -163,17 +163,17 @@ class Mirror:
         self.durable_last = min(self.durable_last, self.base.index)
         for earlier in self._writes:
             earlier.last = min(earlier.last, self.base.index)
-        self._follow(write.hard_state)
-        self._writes.append(Write(write.number, self.base.index, write.hard_state))
+        self._update_hard_state(write.hard_state)
+        self._writes.append(UnsyncedWrite(write.number, self.base.index, write.hard_state))
 
-    def compacted(self, base: EntryId) -> None:
+    def on_compacted(self, base: EntryId) -> None:
         """The log was compacted up to `base`."""
         del self.terms[: base.index - self.base.index]
         self.base = base
         while len(self.configurations) > 1 and self.configurations[1][0] <= base.index:
             del self.configurations[0]
 
-    def given_to_disk(self, number: int, batches: int) -> None:
+    def on_write_submitted(self, number: int, batches: int) -> None:
         """The replica's writes up to `number` are in the disk's first `batches` batches."""
         for write in reversed(self._writes):
             if write.position:
@@ -181,7 +181,7 @@ class Mirror:
             if write.number <= number:
                 write.position = batches
 
-    def synced(self, batches: int) -> None:
+    def on_synced(self, batches: int) -> None:
         """The disk has synced its first `batches` batches."""
         while self._writes and 0 < self._writes[0].position <= batches:
             write = self._writes.popleft()
@@ -199,7 +199,7 @@ class Mirror:
 
     # --- crashes ----------------------------------------------------------------------------------
 
-    def recovered(
+    def on_recovered(
         self,
         base: EntryId,
         terms: list[Term],

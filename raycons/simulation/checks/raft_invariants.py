@@ -1,8 +1,8 @@
 """Invariants that Raft must keep at every step; each check looks only at what the step changed.
 
-Some names are from the Raft paper's figure 3. There are more invariants in `beliefs` (what replicas
-conclude from messages), `images` (the content of disks), `states` (the replicated state) and `torn`
-(what is left of a log after a power failure):
+Some names are from the Raft paper's figure 3. There are more invariants in `local_checker` (what
+replicas conclude from messages), `images` (the content of disks), `states` (the replicated state)
+and `torn` (what is left of a log after a power failure):
 
     election-safety          one leader a term, elected by a quorum of durable votes
     vote-once                a replica votes once in a term, and answers when the vote is on disk
@@ -48,24 +48,24 @@ from raycons.consensus.messages import SnapshotChunk, SnapshotReply
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, VoteReply
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.simulation.checks.agreement import Agreement
+from raycons.simulation.checks.agreement import ReplicaAgreement
 from raycons.simulation.checks.raft_disk_mirror import (
-    Mirror,
+    RaftDiskMirror,
     all_entries,
     decode_configuration,
     is_quorum,
 )
-from raycons.simulation.checks.raft_local_state import Beliefs
+from raycons.simulation.checks.raft_local_state import LocalStateChecker
 from raycons.simulation.world import Violation
 
 
-class Invariants(Agreement):
+class RaftInvariants(ReplicaAgreement):
     """The global view of all logs, all votes and all committed entries."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.beliefs = Beliefs()
-        self._mirrors: dict[ReplicaId, Mirror] = {}
+        self.local_checker = LocalStateChecker()
+        self._mirrors: dict[ReplicaId, RaftDiskMirror] = {}
         self._known: dict[EntryId, tuple[Term, Entry]] = {}  # id -> predecessor's term, content
         self._committed: list[EntryId] = [EntryId(0, 0)]  # by index
         self.committed_index: Index = 0  # the highest index that is known to be committed
@@ -83,22 +83,22 @@ class Invariants(Agreement):
 
     # --- lives of replicas ------------------------------------------------------------------------
 
-    def created(self, id: ReplicaId, configuration: Configuration) -> Mirror:
+    def on_store_created(self, id: ReplicaId, configuration: Configuration) -> RaftDiskMirror:
         """A store was created; returns its mirror, which the caller keeps up to date."""
         if id in self._mirrors:
             raise Violation("identity", f"a new replica is given id {id}, which another one had")
-        self._mirrors[id] = Mirror(id, configuration)
+        self._mirrors[id] = RaftDiskMirror(id, configuration)
         if configuration.peers:
             self.committed_configuration = configuration
         return self._mirrors[id]
 
-    def started(self, replica: RaftReplica) -> None:
+    def on_started(self, replica: RaftReplica) -> None:
         """The process of `replica` has started and read its disk."""
         mirror, log = self._mirrors[replica.id], replica.log
         entries = all_entries(replica.log)
         previous = log.base.term
         for entry in entries:
-            self._check_matching(replica.id, previous, entry)
+            self._check_log_matching(replica.id, previous, entry)
             previous = entry.term
         recovered = [log.base.term, *(entry.term for entry in entries)]
         held = mirror.durable_last
@@ -123,14 +123,14 @@ class Invariants(Agreement):
             )
         configurations = list(replica.configurations)
         hard_state = type(durable)(replica.term, replica.vote)
-        mirror.recovered(log.base, recovered[1:], configurations, hard_state)
+        mirror.on_recovered(log.base, recovered[1:], configurations, hard_state)
         self._terms[replica.id] = replica.term
         self._commit[replica.id] = 0  # the commit index is not on disk
         self._applied[replica.id] = replica.applied
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def drained(self, replica: RaftReplica, effects: Sequence[Effect], now: float) -> None:
+    def check_effects(self, replica: RaftReplica, effects: Sequence[Effect], now: float) -> None:
         """The replica returned these effects, which are not carried out yet.
 
         `now` is the time on the replica's own clock.
@@ -146,18 +146,18 @@ class Invariants(Agreement):
             self._check_commit(replica, mirror)
         for effect in effects:
             if isinstance(effect, Send):
-                continue  # the usual case; `sent` checks the messages
+                continue  # the usual case; `on_sent` checks the messages
             if isinstance(effect, Persist):
-                self._persisted(replica, mirror, effect)
+                self._on_persist(replica, mirror, effect)
             elif isinstance(effect, Apply):
-                self._to_apply(replica, mirror, effect.entries)
+                self._on_apply(replica, mirror, effect.entries)
             elif isinstance(effect, InstallSnapshot):
-                self._installed(replica, mirror, effect)
+                self._on_snapshot_installed(replica, mirror, effect)
             elif isinstance(effect, RoleChanged):
                 self._role_changed(replica, mirror, effect)
-        self._check_monotony(replica)
+        self._check_monotonicity(replica)
         if replica.role == "leader":
-            self._check_office(replica)
+            self._check_leader_is_member(replica)
         log = replica.log
         if (log.last_index, log.last_term) != mirror.last:
             raise Violation(
@@ -172,7 +172,7 @@ class Invariants(Agreement):
                 f"is {mirror.configuration}",
             )
 
-    def _persisted(self, replica: RaftReplica, mirror: Mirror, write: Persist) -> None:
+    def _on_persist(self, replica: RaftReplica, mirror: RaftDiskMirror, write: Persist) -> None:
         cuts = write.truncate_from and write.truncate_from <= mirror.last_index
         if cuts and self._leaders.get(replica.term) == replica.id and replica.role == "leader":
             raise Violation(
@@ -186,7 +186,7 @@ class Invariants(Agreement):
                 f"{self._commit[replica.id]}",
             )
         if cuts:
-            self._check_cut(mirror, write.truncate_from)
+            self._check_truncation(mirror, write.truncate_from)
         first = write.truncate_from if cuts else mirror.last_index + 1
         previous = mirror.term(first - 1)
         for offset, entry in enumerate(write.entries):
@@ -196,13 +196,13 @@ class Invariants(Agreement):
                     f"replica {replica.id} writes entry {entry.index} where "
                     f"{first + offset} is next",
                 )
-            self._check_matching(replica.id, previous, entry)
+            self._check_log_matching(replica.id, previous, entry)
             previous = entry.term
             if entry.kind == EntryKind.CONFIGURATION:
                 self._check_change(replica, mirror, entry)
         mirror.persist(write)
 
-    def _check_cut(self, mirror: Mirror, first: Index) -> None:
+    def _check_truncation(self, mirror: RaftDiskMirror, first: Index) -> None:
         """Check that no committed entry is cut, so that it stays on the disks of a quorum."""
         if first <= self.committed_index and self._committed[first].term == mirror.term(first):
             raise Violation(
@@ -210,13 +210,13 @@ class Invariants(Agreement):
                 f"replica {mirror.id} cuts {self._committed[first]}, which is committed",
             )
 
-    def _check_office(self, replica: RaftReplica) -> None:
+    def _check_leader_is_member(self, replica: RaftReplica) -> None:
         """Check that the leader has not committed a configuration without itself."""
         removed = replica.id not in replica.configuration.electors
         if removed and replica.commit >= replica.configuration_index:
             raise Violation("configuration", f"replica {replica.id} leads, but was removed")
 
-    def _check_change(self, replica: RaftReplica, mirror: Mirror, entry: Entry) -> None:
+    def _check_change(self, replica: RaftReplica, mirror: RaftDiskMirror, entry: Entry) -> None:
         """Check that the last change, and an entry of the leader's term, have committed."""
         if replica.role != "leader" or entry.term != replica.term:
             return
@@ -233,7 +233,7 @@ class Invariants(Agreement):
         """The index of the last change of the configuration that the replica has proposed."""
         return replica.configuration_index
 
-    def _check_matching(self, id: ReplicaId, previous: Term, entry: Entry) -> None:
+    def _check_log_matching(self, id: ReplicaId, previous: Term, entry: Entry) -> None:
         """Check that entries with equal ids have equal content and equal predecessors.
 
         By induction, two logs with a common entry are equal up to it.
@@ -248,7 +248,9 @@ class Invariants(Agreement):
                 f"another one {known[1]} after term {known[0]}",
             )
 
-    def _installed(self, replica: RaftReplica, mirror: Mirror, write: InstallSnapshot) -> None:
+    def _on_snapshot_installed(
+        self, replica: RaftReplica, mirror: RaftDiskMirror, write: InstallSnapshot
+    ) -> None:
         last = EntryId(*write.meta.last)
         if last.index > self.committed_index or self._committed[last.index] != last:
             raise Violation(
@@ -260,7 +262,9 @@ class Invariants(Agreement):
 
     # --- elections --------------------------------------------------------------------------------
 
-    def _role_changed(self, replica: RaftReplica, mirror: Mirror, effect: RoleChanged) -> None:
+    def _role_changed(
+        self, replica: RaftReplica, mirror: RaftDiskMirror, effect: RoleChanged
+    ) -> None:
         if effect.role in ("candidate", "leader") and not any(
             replica.id in configuration.electors
             for configuration in self._uncommitted_configurations(replica, mirror)
@@ -277,9 +281,9 @@ class Invariants(Agreement):
             if effect.role == "candidate":
                 self._campaigned.add(effect.term)
         if effect.role == "leader":
-            self._elected(replica, mirror, effect.term)
+            self._on_elected(replica, mirror, effect.term)
 
-    def _elected(self, replica: RaftReplica, mirror: Mirror, term: Term) -> None:
+    def _on_elected(self, replica: RaftReplica, mirror: RaftDiskMirror, term: Term) -> None:
         id = replica.id
         other = self._leaders.setdefault(term, id)
         self._last_led = max(self._last_led, term)
@@ -304,7 +308,7 @@ class Invariants(Agreement):
             )
 
     def _uncommitted_configurations(
-        self, replica: RaftReplica, mirror: Mirror
+        self, replica: RaftReplica, mirror: RaftDiskMirror
     ) -> list[Configuration]:
         """The last configuration that the replica knows to be committed, and those after it."""
         known = self._commit[replica.id]
@@ -321,7 +325,7 @@ class Invariants(Agreement):
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
+    def on_sent(self, id: ReplicaId, to: ReplicaId, message: Any) -> None:
         """A replica sends a message: what it acknowledges must be on its disk."""
         kind = type(message)
         mirror = self._mirrors[id]
@@ -368,7 +372,7 @@ class Invariants(Agreement):
 
     # --- commits ----------------------------------------------------------------------------------
 
-    def _check_commit(self, replica: RaftReplica, mirror: Mirror) -> None:
+    def _check_commit(self, replica: RaftReplica, mirror: RaftDiskMirror) -> None:
         """Check a new highest commit index against the rule in the Raft paper."""
         index = replica.commit
         term = mirror.term(index)
@@ -393,18 +397,20 @@ class Invariants(Agreement):
             self._commits.append((index, term))
 
     def _is_quorum(
-        self, replica: RaftReplica, mirror: Mirror, members: Collection[ReplicaId]
+        self, replica: RaftReplica, mirror: RaftDiskMirror, members: Collection[ReplicaId]
     ) -> bool:
         """Whether `members` are a quorum of the configuration before or after these effects.
 
-        `drained` checks that the replica uses the latest configuration in its log.
+        `check_effects` checks that the replica uses the latest configuration in its log.
         """
         return any(
             is_quorum(configuration, members)
             for configuration in (mirror.configuration, replica.configuration)
         )
 
-    def _to_apply(self, replica: RaftReplica, mirror: Mirror, entries: Sequence[Entry]) -> None:
+    def _on_apply(
+        self, replica: RaftReplica, mirror: RaftDiskMirror, entries: Sequence[Entry]
+    ) -> None:
         for entry in entries:
             self._applied[replica.id] += 1
             if entry.index != self._applied[replica.id]:
@@ -439,7 +445,7 @@ class Invariants(Agreement):
                 told = f"replica {replica.id} applies {entry.id}, which is not in its log"
                 raise Violation("log-matching", told)
 
-    def _check_monotony(self, replica: RaftReplica) -> None:
+    def _check_monotonicity(self, replica: RaftReplica) -> None:
         id, term, commit = replica.id, replica.term, replica.commit
         if term < self._terms[id]:
             told = f"replica {id} falls from term {self._terms[id]} to {term}"

@@ -39,15 +39,15 @@ from raycons.consensus.raft.messages import (
     VoteReply,
 )
 from raycons.consensus.raft.replica import RaftReplica
-from raycons.simulation.checks.raft_disk_mirror import Mirror
+from raycons.simulation.checks.raft_disk_mirror import RaftDiskMirror
 from raycons.simulation.world import Violation
 
 # A replica's role, commit index and election deadline when a message arrived. A plain tuple,
 # because most messages need one.
-Before = tuple[str, Index, float]
+StateBefore = tuple[str, Index, float]
 
 
-class Life(NamedTuple):
+class RunningReplica(NamedTuple):
     """A running replica."""
 
     replica: RaftReplica
@@ -55,43 +55,43 @@ class Life(NamedTuple):
     floors: dict[ReadContext, Index]  # what was committed when each read began
 
 
-class Beliefs:
+class LocalStateChecker:
     """All replicas' acknowledgements and votes, and what others concluded from them."""
 
-    checked: frozenset[type]  # the message types for which `received` is called
+    checked: frozenset[type]  # the message types for which `on_received` is called
 
     def __init__(self) -> None:
-        self._lives: dict[ReplicaId, Life] = {}
+        self._lives: dict[ReplicaId, RunningReplica] = {}
         self._votes: dict[ReplicaId, tuple[Term, ReplicaId]] = {}  # last vote of each replica
         self._acknowledged: dict[tuple[ReplicaId, Term], Index] = {}
         self._matches: dict[tuple[ReplicaId, ReplicaId], tuple[Term, Index]] = {}
 
     # --- lives ------------------------------------------------------------------------------------
 
-    def started(self, replica: RaftReplica, clock: Callable[[], float]) -> None:
+    def on_started(self, replica: RaftReplica, clock: Callable[[], float]) -> None:
         """A replica's process has started; `clock` returns its time."""
-        self._lives[replica.id] = Life(replica, clock, {})
+        self._lives[replica.id] = RunningReplica(replica, clock, {})
 
-    def stopped(self, id: ReplicaId) -> None:
+    def on_stopped(self, id: ReplicaId) -> None:
         """A replica's process has ended: forget what it had concluded."""
         self._lives.pop(id, None)
         self._votes.pop(id, None)
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def acknowledged(self, id: ReplicaId, message: Appended) -> None:
+    def on_acknowledged(self, id: ReplicaId, message: Appended) -> None:
         """A replica sends an acknowledgement."""
         word = (id, message.term)
         self._acknowledged[word] = max(self._acknowledged.get(word, 0), message.matched)
 
-    def received(
-        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: Before
+    def on_received(
+        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
     ) -> None:
         """Check what a replica concluded from a message of one of the `checked` types."""
         _CHECKS[type(message)](self, replica, sender, message, before)
 
     def _check_answer(
-        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: Before
+        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
     ) -> None:
         self._check_match(replica, sender)
 
@@ -116,9 +116,9 @@ class Beliefs:
         self._matches[replica.id, sender] = term, match
 
     def _check_append(
-        self, replica: RaftReplica, sender: ReplicaId, message: Append, before: Before
+        self, replica: RaftReplica, sender: ReplicaId, message: Append, before: StateBefore
     ) -> None:
-        self._check_told(replica, sender, message)
+        self._check_leader_change(replica, sender, message)
         verified = min(message.commit, message.previous[0] + len(message.entries))
         if replica.commit > max(before[1], verified):
             raise Violation(
@@ -128,9 +128,9 @@ class Beliefs:
             )
 
     def _check_heartbeat(
-        self, replica: RaftReplica, sender: ReplicaId, message: Heartbeat, before: Before
+        self, replica: RaftReplica, sender: ReplicaId, message: Heartbeat, before: StateBefore
     ) -> None:
-        self._check_told(replica, sender, message)
+        self._check_leader_change(replica, sender, message)
         index, term = message.commit
         if replica.commit > before[1] and (
             replica.commit > index or replica.log.term(index) not in (None, term)
@@ -141,7 +141,7 @@ class Beliefs:
                 f"index is {index}, of term {term}",
             )
 
-    def _check_told(self, replica: RaftReplica, sender: ReplicaId, message: Any) -> None:
+    def _check_leader_change(self, replica: RaftReplica, sender: ReplicaId, message: Any) -> None:
         if message.term < replica.term and not (replica.pending or replica.halted):
             raise Violation(
                 "terms-are-told",
@@ -150,7 +150,7 @@ class Beliefs:
             )
 
     def _check_timer(
-        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: Before
+        self, replica: RaftReplica, sender: ReplicaId, message: Any, before: StateBefore
     ) -> None:
         role, _, deadline = before
         deposed = role == "leader" and replica.role != "leader"
@@ -170,16 +170,16 @@ class Beliefs:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def drained(self, replica: RaftReplica, effects: Sequence[Effect]) -> None:
+    def check_effects(self, replica: RaftReplica, effects: Sequence[Effect]) -> None:
         """Check the effects that the replica returned; its mirror already includes them."""
         for effect in effects:
             kind = type(effect)
             if kind is ReadReady or kind is ReadFailed:
                 self._read_ended(replica, effect)
             elif kind is RoleChanged and effect.role == "leader":  # type: ignore[union-attr]
-                self._elected(replica, effect.term)  # type: ignore[union-attr]
+                self._on_elected(replica, effect.term)  # type: ignore[union-attr]
 
-    def check_itself(self, replica: RaftReplica, mirror: Mirror) -> None:
+    def check_local_state(self, replica: RaftReplica, mirror: RaftDiskMirror) -> None:
         """Check a replica's own vote and durable index, after its effects and after each sync."""
         term, vote = self._votes.get(replica.id, (0, 0))
         if replica.term == term and vote not in (0, replica.vote):
@@ -196,7 +196,7 @@ class Beliefs:
                 f"but only {mirror.durable_last} is on its disk",
             )
 
-    def _elected(self, replica: RaftReplica, term: Term) -> None:
+    def _on_elected(self, replica: RaftReplica, term: Term) -> None:
         for peer in replica.progress:
             self._check_match(replica, peer)
         for other, clock, _ in self._lives.values():
@@ -223,12 +223,14 @@ class Beliefs:
             )
 
 
-_CHECKS: dict[type, Callable[[Beliefs, RaftReplica, ReplicaId, Any, Before], None]] = {
-    Appended: Beliefs._check_answer,
-    SnapshotReply: Beliefs._check_answer,
-    Append: Beliefs._check_append,
-    Heartbeat: Beliefs._check_heartbeat,
-    PreVote: Beliefs._check_timer,
-    RequestVote: Beliefs._check_timer,
+_CHECKS: dict[
+    type, Callable[[LocalStateChecker, RaftReplica, ReplicaId, Any, StateBefore], None]
+] = {
+    Appended: LocalStateChecker._check_answer,
+    SnapshotReply: LocalStateChecker._check_answer,
+    Append: LocalStateChecker._check_append,
+    Heartbeat: LocalStateChecker._check_heartbeat,
+    PreVote: LocalStateChecker._check_timer,
+    RequestVote: LocalStateChecker._check_timer,
 }
-Beliefs.checked = frozenset(_CHECKS)
+LocalStateChecker.checked = frozenset(_CHECKS)

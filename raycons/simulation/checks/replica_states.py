@@ -30,7 +30,7 @@ class AppliedState(State, Protocol):
         """Index and term of the last entry that it holds."""
 
 
-class States:
+class StateChecker:
     """The expected state after each entry, from the first replica that applied it."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class States:
         self._indexes: list[Index] = [0]  # of entries that changed the state
         self._sums: list[int] = [0]  # the state's checksum after each of these entries
 
-    def changed(self, who: str, index: Index, changes: Changes) -> None:
+    def on_change(self, who: str, index: Index, changes: Changes) -> None:
         """A replica has applied entry `index`."""
         first = self._changes.get(index)
         if first is None:
@@ -52,7 +52,7 @@ class States:
                 f"entry {index} changes the state of {who} by {changes}, another's by {first}",
             )
 
-    def loaded(self, who: str, index: Index, pairs: Iterator[tuple[int, bytes, bytes]]) -> None:
+    def on_loaded(self, who: str, index: Index, pairs: Iterator[tuple[int, bytes, bytes]]) -> None:
         """A replica has loaded or received the state after entry `index`."""
         expected = self._sums[bisect_right(self._indexes, index) - 1]
         if sum(map(hash, pairs)) != expected:
@@ -73,10 +73,10 @@ class States:
         self._sums.append(self._sum)
 
 
-class WatchedState:
+class RecordingState:
     """Wraps a state machine's `State`, and collects the changes of each entry."""
 
-    def __init__(self, state: AppliedState, who: str, states: States) -> None:
+    def __init__(self, state: AppliedState, who: str, states: StateChecker) -> None:
         self._state = state
         self._who = who
         self._states = states
@@ -113,21 +113,21 @@ class WatchedState:
         def apply_and_compare(command: Command, tell: Notify | None = None) -> bytes:
             answer = apply(command, tell)
             changes, self._changes = self._changes, {}
-            self._states.changed(self._who, command.index, changes)
+            self._states.on_change(self._who, command.index, changes)
             return answer
 
         def load_and_compare() -> None:
-            self._states.loaded(self._who, self._state.applied[0], self._everything())
+            self._states.on_loaded(self._who, self._state.applied[0], self._all_rows())
             load()
 
-        _replace(machine, "apply", apply_and_compare)
-        _replace(machine, "load", load_and_compare)
+        _replace_method(machine, "apply", apply_and_compare)
+        _replace_method(machine, "load", load_and_compare)
 
-    def _everything(self) -> Iterator[tuple[int, bytes, bytes]]:
+    def _all_rows(self) -> Iterator[tuple[int, bytes, bytes]]:
         for table in Table:
             for key, value in self._state.scan(table, FIRST, LAST):
                 yield table, key, value
 
 
-def _replace(machine: Machine, name: str, method: Any) -> None:
+def _replace_method(machine: Machine, name: str, method: Any) -> None:
     setattr(machine, name, method)

@@ -5,6 +5,6 @@ contenders   clients that claim, release, watch, pause and crash
 suppliers    what they put into a queue: items with priorities, delays and keys, and ticks
 model        a model of leases and claims, which executes all committed commands
 queues       the same with queues and schedules
-auditor      checks the promises of a queue
-referee      compares what clients assume with what the group has decided
+queue checker      checks the promises of a queue
+lease checker      compares what clients assume with what the group has decided
 """

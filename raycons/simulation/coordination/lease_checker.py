@@ -23,10 +23,10 @@ from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import Violation, World
 
 ROUNDING_S = 0.01  # more than the delay of timers
-HEARD_S = 0.05  # between the checks of a client's assumptions during and after a pause
+CHECK_INTERVAL_S = 0.05  # between the checks of a client's assumptions during and after a pause
 
 
-class Believer(Protocol):
+class LeaseOwner(Protocol):
     """A client's process."""
 
     id: EndpointId
@@ -37,7 +37,7 @@ class Believer(Protocol):
 
 
 @dataclass
-class Tenancy:
+class LeaseRecord:
     """A lease, and what its owner knows about it."""
 
     owner: EndpointId
@@ -47,7 +47,7 @@ class Tenancy:
     ended: bool = False
 
 
-class Referee:
+class LeaseChecker:
     """Checks all clients that hold leases."""
 
     def __init__(self, world: World, network: Network, scenario: Scenario, grace_s: float) -> None:
@@ -60,8 +60,8 @@ class Referee:
         # this share of the time has passed.
         self._slowest = 0.0 if scenario.jumps else 1 / (1 + scenario.drift)
         self._grace_s = grace_s
-        self._leases: dict[int, Tenancy] = {}
-        self._believed: dict[ClaimId, Believer] = {}
+        self._leases: dict[int, LeaseRecord] = {}
+        self._believed: dict[ClaimId, LeaseOwner] = {}
         self._taken: set[ClaimId] = set()
         self._given_up: set[ClaimId] = set()
         self._doubtful: set[ClaimId] = set()
@@ -71,13 +71,14 @@ class Referee:
         self._taken_tokens: set[tuple[ClaimId, int | None]] = set()
         self._tokens: dict[ClaimId, int] = {}  # that the clients were told
 
-    # --- what the log says (`model.Referee`) ------------------------------------------------------
+    # --- what the log says (`model.LeaseObserver`)
+    # ------------------------------------------------------
 
-    def began(self, lease: int, owner: bytes) -> None:
+    def on_granted(self, lease: int, owner: bytes) -> None:
         """The lease was granted."""
-        self._leases[lease] = Tenancy(int(owner), self._world.now)
+        self._leases[lease] = LeaseRecord(int(owner), self._world.now)
 
-    def given_back(self, lease: int, *, ran_out: bool) -> None:
+    def on_revoked(self, lease: int, *, ran_out: bool) -> None:
         """An entry ends the lease on request; `ran_out`: it had expired by replicated time."""
         if not (self._leases[lease].given_back or ran_out):
             raise Violation("leases-last", f"lease {lease} was ended, but not by its owner")
@@ -96,7 +97,7 @@ class Referee:
             )
         tenancy.ended = True
 
-    def ran_out(self, lease: int) -> None:
+    def on_expired(self, lease: int) -> None:
         """An entry ends the lease because it was not renewed in time."""
         tenancy = self._leases[lease]
         renewed_at = tenancy.renewed_at
@@ -110,29 +111,29 @@ class Referee:
                 )
         tenancy.ended = True
 
-    def taken(self, claim: ClaimId) -> None:
+    def on_claim_revoked(self, claim: ClaimId) -> None:
         """A granted claim has ended without a release by its owner."""
         self._taken.add(claim)
         self._taken_tokens.add((claim, self.granted.get(claim)))
         if claim in self._believed:
-            self._ask_later(claim)
+            self._schedule_check(claim)
 
-    def given_up(self, claim: ClaimId) -> None:
+    def on_claim_released(self, claim: ClaimId) -> None:
         """An entry ends a granted claim because its owner has released it."""
         self._given_up.add(claim)
 
     # --- reports of the clients -------------------------------------------------------------------
 
-    def gives_back(self, lease: int) -> None:
+    def on_revoke_sent(self, lease: int) -> None:
         """The owner of a lease sends a request to end it."""
         self._leases[lease].given_back = True
 
-    def renewed(self, lease: int, sent_at: float) -> None:
+    def on_renewed(self, lease: int, sent_at: float) -> None:
         """A client learned that a request sent at `sent_at` has granted or renewed its lease."""
         tenancy = self._leases[lease]
         tenancy.renewed_at = max(sent_at, tenancy.renewed_at or sent_at)
 
-    def holds(self, client: Believer, claim: ClaimId, token: int) -> None:
+    def on_acquired(self, client: LeaseOwner, claim: ClaimId, token: int) -> None:
         """A client was told that its claim was granted."""
         if self.granted.get(claim) != token:
             raise Violation(
@@ -140,22 +141,22 @@ class Referee:
                 f"client {client.id} was granted claim {claim} with token {token}, which the log "
                 f"granted with {self.granted.get(claim)}",
             )
-        if self._world.now > self._until(claim) + ROUNDING_S:
+        if self._world.now > self._known_expiry(claim) + ROUNDING_S:
             raise Violation(
                 "grants-are-true",
                 f"client {client.id} was granted claim {claim} under a lease that has run out",
             )
         self._believed[claim], self._tokens[claim] = client, token
         if claim in self._taken:
-            self._ask_later(claim)
+            self._schedule_check(claim)
 
-    def lost(self, claim: ClaimId) -> None:
+    def on_lost(self, claim: ClaimId) -> None:
         """A client was told that it has lost its claim."""
         del self._believed[claim]
-        if claim not in self._taken and self._world.now < self._until(claim) - ROUNDING_S:
+        if claim not in self._taken and self._world.now < self._known_expiry(claim) - ROUNDING_S:
             raise Violation("losses-are-true", f"claim {claim} is reported lost, but held")
 
-    def released(self, claim: ClaimId, held: bool) -> None:
+    def on_released(self, claim: ClaimId, held: bool) -> None:
         """A client was told whether it had held its claim until the release."""
         was_taken = (claim, self._tokens.get(claim)) in self._taken_tokens
         if held and was_taken and claim not in self._doubtful:
@@ -163,7 +164,7 @@ class Referee:
         if not held and claim in self._given_up:
             raise Violation("losses-are-true", f"claim {claim} is reported lost, but was released")
 
-    def finished(self, claim: ClaimId, item: int) -> None:
+    def on_finished(self, claim: ClaimId, item: int) -> None:
         """A client was told that the item of its claim has left its queue."""
         if claim in self._doubtful:
             return  # the client cannot know it
@@ -171,41 +172,44 @@ class Referee:
             raise Violation("exactly-once", f"two clients have finished the item {item}")
         self._finished.add(item)
 
-    def doubts(self, claim: ClaimId) -> None:
+    def on_release_unknown(self, claim: ClaimId) -> None:
         """A client got no answer to a release, which may have ended the claim."""
         self._doubtful.add(claim)
 
-    def lets_go(self, claim: ClaimId) -> None:
+    def on_release_sent(self, claim: ClaimId) -> None:
         """A client begins to release its claim."""
         self._believed.pop(claim, None)
 
-    def died(self, client: Believer) -> None:
+    def on_died(self, client: LeaseOwner) -> None:
         """A client's process has ended."""
         for claim in [claim for claim, each in self._believed.items() if each is client]:
             del self._believed[claim]
 
-    def counted(self, value: int) -> None:
+    def on_counter_added(self, value: int) -> None:
         """A client was told a counter's value after it had added one."""
         if value in self._counted:
             raise Violation("exactly-once", f"two additions to one counter gave {value}")
         self._counted.add(value)
 
-    def _until(self, claim: ClaimId) -> float:
+    def _known_expiry(self, claim: ClaimId) -> float:
         """When the lease expires, as far as its owner knows."""
         renewed_at = self._leases[claim[0]].renewed_at
         assert renewed_at is not None
         return renewed_at + self._ttl_s
 
-    def _ask_later(self, claim: ClaimId) -> None:
+    def _schedule_check(self, claim: ClaimId) -> None:
         if self._leases[claim[0]].ended:
-            self._world.at(self._until(claim) + ROUNDING_S, self._must_know, claim)
+            self._world.at(self._known_expiry(claim) + ROUNDING_S, self._check_loss_noticed, claim)
 
-    def _must_know(self, claim: ClaimId) -> None:
+    def _check_loss_noticed(self, claim: ClaimId) -> None:
         client = self._believed.get(claim)
         if client is None:
             return
-        if client.paused or self._world.now < client.resumed_at + self._ttl_s / RENEWALS + HEARD_S:
-            self._world.after(HEARD_S, self._must_know, claim)
+        if (
+            client.paused
+            or self._world.now < client.resumed_at + self._ttl_s / RENEWALS + CHECK_INTERVAL_S
+        ):
+            self._world.after(CHECK_INTERVAL_S, self._check_loss_noticed, claim)
             return
         raise Violation(
             "beliefs-end",

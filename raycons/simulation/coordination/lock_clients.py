@@ -1,6 +1,6 @@
 """Simulated clients that share locks: the shipped core with its leases and claims, and callers.
 
-Each client has several callers ("hands") that claim, work and release, and one that watches. The
+Each client has several callers ("callers") that claim, work and release, and one that watches. The
 client may crash or pause.
 """
 
@@ -29,23 +29,23 @@ from raycons.machines.kv.coordination import (
 from raycons.machines.kv.formats import Coordination, Question
 from raycons.machines.kv.queues.messages import FinishItems
 from raycons.member.protocol import ReadLevel
-from raycons.simulation.checks.history import History
-from raycons.simulation.coordination.lease_checker import Referee
-from raycons.simulation.coordination.lock_workload import Hand
+from raycons.simulation.checks.history import HistoryChecker
+from raycons.simulation.coordination.lease_checker import LeaseChecker
+from raycons.simulation.coordination.lock_workload import LockCaller
 from raycons.simulation.coordination.watcher import Watcher
-from raycons.simulation.environment.discovery import Listed
+from raycons.simulation.environment.discovery import ListedProcess
 from raycons.simulation.environment.network import EndpointId, Network
-from raycons.simulation.processes.clients import Worker
+from raycons.simulation.processes.clients import WorkloadClient
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.transport.contract import Greeting
 
-FIRST: EndpointId = -101  # the first of these clients; the others have lower ids
+FIRST_ENDPOINT: EndpointId = -101  # the first of these clients; the others have lower ids
 GRACE_S = 0.25  # the grace period of a lost connection, as between hosts
-QUESTION_S = 60.0  # as in `client.shell`
+LONG_POLL_S = 60.0  # as in `client.shell`
 
 
-class Contender(Worker):
+class LockClient(WorkloadClient):
     """A client's process with its leases and claims."""
 
     def __init__(
@@ -54,15 +54,15 @@ class Contender(Worker):
         world: World,
         network: Network,
         scenario: Scenario,
-        members: Mapping[ReplicaId, Listed],
-        history: History,
-        referee: Referee,
+        members: Mapping[ReplicaId, ListedProcess],
+        history: HistoryChecker,
+        lease_checker: LeaseChecker,
     ) -> None:
         super().__init__(id, world, network, scenario, members)
         assert scenario.sharing is not None
         self.sharing = scenario.sharing
         self.history = history
-        self.referee = referee
+        self.lease_checker = lease_checker
         self.paused = False
         self.resumed_at = -math.inf
         self._written = 0
@@ -75,7 +75,7 @@ class Contender(Worker):
     # --- life -------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """See ClientProcess; the hands begin, and the watch continues where it was."""
+        """See ClientProcess; the callers begin, and the watch continues where it was."""
         super().start()
         self.paused, self.busy = False, 0
         for calls in (self._soon, self._heard, self._rang):
@@ -83,58 +83,58 @@ class Contender(Worker):
         self.ports = VirtualPorts(self)
         self.leases = LeaseKeeper(self.ports, b"%d" % self.id)
         self.presence = ClaimSession(self.ports, self.leases, self.sharing.ttl_s)
-        self.hands = [Hand(self) for _ in range(self.sharing.hands)]
-        for hand in self.hands:
-            hand.think()
+        self.callers = [LockCaller(self) for _ in range(self.sharing.hands)]
+        for caller in self.callers:
+            caller.schedule_next()
         self._watch.begin()
 
     def crash(self) -> None:
         """See ClientProcess."""
-        self.referee.died(self)
+        self.lease_checker.on_died(self)
         super().crash()
 
     def pause(self) -> None:
         """Pause the process; its connections stay open and its clock runs on."""
         if self.running and not self.paused:
             self.paused = True
-            self.world.tell("pause", f"client {self.id}")
+            self.world.log_event("pause", f"client {self.id}")
 
     def resume(self) -> None:
         """Resume the process: it handles what has arrived before it looks at its clock."""
         if self.running and self.paused:
             self.paused = False
             self.resumed_at = self.world.now
-            self.world.tell("resume", f"client {self.id}")
+            self.world.log_event("resume", f"client {self.id}")
             for calls in (self._heard, self._rang):
                 missed = [*calls]
                 calls.clear()
                 for call in missed:
                     call()
 
-    def unique(self) -> bytes:
+    def unique_value(self) -> bytes:
         """Create a value that no other operation writes."""
         self._written += 1
         return b"%d.%d" % (-self.id, self._written)
 
-    def served(self) -> None:
+    def on_success(self) -> None:
         """An operation of this client has succeeded."""
-        self.last_write_began = min(self._watch.served, *(hand.served for hand in self.hands))
+        self.last_write_began = min(self._watch.served, *(caller.served for caller in self.callers))
 
     # --- events -----------------------------------------------------------------------------------
 
-    def arrived(self, source: EndpointId, message: Any) -> None:
+    def on_message(self, source: EndpointId, message: Any) -> None:
         """See Endpoint."""
-        self._hear(partial(super().arrived, source, message))
+        self._handle_or_defer(partial(super().on_message, source, message))
 
     def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
         """See Endpoint."""
-        self._hear(partial(super().connected, peer, greeting))
+        self._handle_or_defer(partial(super().connected, peer, greeting))
 
     def disconnected(self, peer: EndpointId) -> None:
         """See Endpoint."""
-        self._hear(partial(super().disconnected, peer))
+        self._handle_or_defer(partial(super().disconnected, peer))
 
-    def _hear(self, event: Callable[[], None]) -> None:
+    def _handle_or_defer(self, event: Callable[[], None]) -> None:
         if self.paused:
             self._heard.append(event)
         else:
@@ -156,14 +156,14 @@ class Contender(Worker):
 
     def after(self, seconds: float, call: Callable[[], None]) -> None:
         """Call `call` later, if this process still runs."""
-        self.world.after(seconds, self._ring, (self.incarnation, call))
+        self.world.after(seconds, self._on_timer, (self.incarnation, call))
 
-    def _ring(self, timer: tuple[int, Callable[[], None]]) -> None:
+    def _on_timer(self, timer: tuple[int, Callable[[], None]]) -> None:
         incarnation, call = timer
         if incarnation != self.incarnation or not self.running:
             return
         if self.paused:
-            self._rang.append(partial(self._ring, timer))
+            self._rang.append(partial(self._on_timer, timer))
             return
         call()
         self.end_turn()
@@ -188,7 +188,7 @@ class Contender(Worker):
 class VirtualPorts:
     """The ports of a client's leases and claims."""
 
-    def __init__(self, client: Contender) -> None:
+    def __init__(self, client: LockClient) -> None:
         self._client = client
         self.after = client.after
 
@@ -200,34 +200,34 @@ class VirtualPorts:
         """See Ports."""
         client = self._client
         if isinstance(operation, RevokeLease):
-            client.referee.gives_back(operation.lease)
-        done = partial(self._answered, operation, client.world.now, then)
+            client.lease_checker.on_revoke_sent(operation.lease)
+        done = partial(self._on_result, operation, client.world.now, then)
         client.begin(partial(client.core.submit, operation), timeout_s, done)
 
-    def _answered(
+    def _on_result(
         self, operation: Coordination, sent_at: float, then: Callback, result: Any
     ) -> None:
         client = self._client
-        client.world.tell("end", f"client {client.id}", operation, "->", result)
+        client.world.log_event("end", f"client {client.id}", operation, "->", result)
         match operation, result:
             case _, LeaseGranted(lease):
-                client.referee.renewed(lease, sent_at)
+                client.lease_checker.on_renewed(lease, sent_at)
             case RenewLeases(leases), LeasesRenewed(ended):
                 for lease in leases:
                     if lease not in ended:
-                        client.referee.renewed(lease, sent_at)
+                        client.lease_checker.on_renewed(lease, sent_at)
             case Release(lease, number), errors.OutcomeUnknown():
-                client.referee.doubts((lease, number))
+                client.lease_checker.on_release_unknown((lease, number))
             case FinishItems(lease, numbers), errors.OutcomeUnknown():
                 for number in numbers:
-                    client.referee.doubts((lease, number))
+                    client.lease_checker.on_release_unknown((lease, number))
             case _:
                 pass
         then(result)
 
     def ask(self, question: Question, then: Callback) -> None:
         """See Ports."""
-        self._client.begin(partial(self._client.core.ask, question), QUESTION_S, then)
+        self._client.begin(partial(self._client.core.ask, question), LONG_POLL_S, then)
 
     def holds(self, leases: tuple[int, ...]) -> None:
         """See Ports."""

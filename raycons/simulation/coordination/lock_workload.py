@@ -1,8 +1,8 @@
-"""Callers ("hands") that claim, work and release, one after the other.
+"""Callers that claim, work and release, one after the other.
 
-A hand assumes that it holds a claim until it releases the claim or learns that it has lost it. The
-hand reports each of these events to the referee. Most hands write while they hold a claim, on
-condition that they still hold it (`FencedWrite`).
+A caller assumes that it holds a claim until it releases the claim or learns that it has lost it.
+The caller reports each of these events to the lease checker. Most callers write while they hold a
+claim, on condition that they still hold it (`FencedWrite`).
 """
 
 from __future__ import annotations
@@ -24,22 +24,22 @@ from raycons.machines.kv.queues.messages import (
     QueueTransactionDone,
 )
 from raycons.queues.claims import DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
-from raycons.simulation.coordination.model import bare
-from raycons.simulation.coordination.queue_producer import QUEUE, Supplier
+from raycons.simulation.coordination.model import without_error_text
+from raycons.simulation.coordination.queue_producer import QUEUE, QueueProducer
 from raycons.simulation.world import Violation
 
 if TYPE_CHECKING:
-    from raycons.simulation.coordination.lock_clients import Contender
+    from raycons.simulation.coordination.lock_clients import LockClient
 
 WORK_S = 0.03  # the mean time for which a claim is held
 PAUSE_S = 0.05  # the mean time between two actions
 SEMAPHORE, READERS = 2, 3  # capacities
 
 
-class Hand:
+class LockCaller:
     """One caller in a client's process."""
 
-    def __init__(self, client: Contender) -> None:
+    def __init__(self, client: LockClient) -> None:
         self.served = -1.0  # when its newest successful action began
         self._client = client
         self._random = client.random
@@ -48,9 +48,9 @@ class Hand:
         self._holder: ClaimHandle | None = None
         self._claim: ClaimId | None = None  # once it is granted
         self._name = b""  # of the claim
-        self._supplier = Supplier(client, partial(self._end, False))
+        self._producer = QueueProducer(client, partial(self._end, False))
 
-    def think(self) -> None:
+    def schedule_next(self) -> None:
         """Begin the next action after a while."""
         self._client.after(self._random.expovariate(1 / PAUSE_S), self._begin)
 
@@ -65,25 +65,25 @@ class Hand:
             return
         kind = self._random.random()
         if kind < 0.1:
-            client.leases.grant(client.sharing.ttl_s, self._leased, self._lease_lost)
+            client.leases.grant(client.sharing.ttl_s, self._on_lease_granted, self._lease_lost)
         elif kind < 0.2:
-            self._write(Increment(b"n", 1), self._counted)
+            self._write(Increment(b"n", 1), self._on_counter_added)
         else:
             self._use_lock()
 
-    def keep(self) -> None:
-        """Claim a name that no other hand wants, and keep it; only for an idle hand."""
+    def hold_forever(self) -> None:
+        """Claim a name that no other caller wants, and keep it; only for an idle caller."""
         self._name = b"kept by %d" % self._client.id
         self._client.busy += 1
         self._began = self._client.world.now
         self._holder = holder = ClaimRequest(self._name).holder()
-        holder.granted, holder.lost = self._kept, self._lost
+        holder.granted, holder.lost = self._on_held, self._on_lost
         self._client.presence.claim(holder)
 
-    def _kept(self, token: Any) -> None:
+    def _on_held(self, token: Any) -> None:
         assert self._holder is not None
         self._claim = self._holder.claim
-        self._client.referee.holds(self._client, self._claim, token)
+        self._client.lease_checker.on_acquired(self._client, self._claim, token)
 
     @property
     def holds(self) -> bool:
@@ -95,8 +95,8 @@ class Hand:
         self._holder = self._claim = None
         if succeeded:
             self.served = self._began
-            self._client.served()
-        self.think()
+            self._client.on_success()
+        self.schedule_next()
 
     def _work_s(self) -> float:
         if self._random.random() < 0.05:
@@ -117,13 +117,13 @@ class Hand:
         else:
             name = b"lock %d" % random.randrange(self._client.sharing.locks)
             wanted = ClaimRequest(name, at_most_s=at_most_s)
-        self._want(wanted.name, wanted.holder(waits=waits))
+        self._request_claim(wanted.name, wanted.holder(waits=waits))
 
     def _use_queue(self) -> None:
         """Supply the queue, or take items."""
         random = self._random
         if random.random() < 0.5:
-            self._supplier.act()
+            self._producer.begin_action()
             return
         claim = ItemClaim.of(
             QUEUE,
@@ -133,40 +133,42 @@ class Hand:
             attempts=random.choice([0, 0, 1, 2, 2]),
             delays_us=random.choice([(), (), (20_000, 300_000)]),
         )
-        self._want(QUEUE, claim)
+        self._request_claim(QUEUE, claim)
 
-    def _want(self, name: bytes, holder: ClaimHandle) -> None:
+    def _request_claim(self, name: bytes, holder: ClaimHandle) -> None:
         self._name, self._holder = name, holder
-        holder.granted, holder.lost = partial(self._granted, holder), self._lost
+        holder.granted, holder.lost = partial(self._on_granted, holder), self._on_lost
         self._client.presence.claim(holder)
         # An item may never come.
         if isinstance(holder, ItemClaim) or self._random.random() < 0.2:
             patience_s = self._random.uniform(0.0, self._random.choice([0.005, 0.5]))
-            self._client.after(patience_s, partial(self._give_up, holder))
+            self._client.after(patience_s, partial(self._cancel_claim, holder))
 
-    def _give_up(self, holder: ClaimHandle) -> None:
+    def _cancel_claim(self, holder: ClaimHandle) -> None:
         """Cancel the claim."""
         if self._holder is holder and self._claim is None:
             self._client.presence.release(holder, lambda held: self._end(False))
             self._holder = None
 
-    def _granted(self, holder: ClaimHandle, result: Any) -> None:
+    def _on_granted(self, holder: ClaimHandle, result: Any) -> None:
         if result == 0 and not holder.waits:
             self._end(False)
             return
         if not isinstance(result, int) or not result:
             raise Violation("client-answers", f"{holder.request} ended with {result!r}")
         self._claim = holder.claim
-        self._client.referee.holds(self._client, self._claim, result)
-        self._client.world.tell("holds", f"client {self._client.id}", holder.request, self._claim)
+        self._client.lease_checker.on_acquired(self._client, self._claim, result)
+        self._client.world.log_event(
+            "holds", f"client {self._client.id}", holder.request, self._claim
+        )
         if isinstance(holder, ItemClaim):
             holder.end = FAILED
             if holder.beside:
-                self._finish_beside(holder)
+                self._finish_extra_items(holder)
             elif self._random.random() < 0.3:
-                self._take_beside(holder)
-        let_go = partial(self._let_go, holder)
-        put = Put(b"g" + self._name, self._client.unique())
+                self._take_extra_item(holder)
+        let_go = partial(self._release, holder)
+        put = Put(b"g" + self._name, self._client.unique_value())
         write = partial(self._write, FencedWrite((self._claim,), put))
         kind = self._random.random()
         if kind < 0.4:
@@ -177,18 +179,20 @@ class Hand:
         else:
             self._client.after(self._work_s(), let_go)
 
-    def _finish_beside(self, first: ClaimHandle) -> None:
+    def _finish_extra_items(self, first: ClaimHandle) -> None:
         """Finish the items that came with this one, all in one operation."""
         others, first.beside = first.beside, ()
-        referee, done = self._client.referee, self._random.random() < 0.7
+        lease_checker, done = self._client.lease_checker, self._random.random() < 0.7
         for other in others:
-            referee.holds(self._client, other.claim, other.token)
-            referee.lets_go(other.claim)
+            lease_checker.on_acquired(self._client, other.claim, other.token)
+            lease_checker.on_release_sent(other.claim)
             other.end = DONE if done else FAILED
-        releases = [(other, partial(self._released, other, other.claim, done)) for other in others]
+        releases = [
+            (other, partial(self._on_released, other, other.claim, done)) for other in others
+        ]
         self._client.presence.release_all(releases)
 
-    def _take_beside(self, first: ItemClaim) -> None:
+    def _take_extra_item(self, first: ItemClaim) -> None:
         """Take another item, and return it at once."""
         presence = self._client.presence
 
@@ -201,33 +205,33 @@ class Hand:
         other.granted = granted
         presence.claim(other)
 
-    def _lost(self, reason: str) -> None:
+    def _on_lost(self, reason: str) -> None:
         assert self._claim is not None
-        self._client.world.tell("lost", f"client {self._client.id}", self._claim, reason)
-        self._client.referee.lost(self._claim)
+        self._client.world.log_event("lost", f"client {self._client.id}", self._claim, reason)
+        self._client.lease_checker.on_lost(self._claim)
         if self._holder is not None and self._random.random() < 0.5:
             self._claim = None
-            self._client.presence.resume(self._holder, partial(self._resumed, self._holder))
+            self._client.presence.resume(self._holder, partial(self._on_resumed, self._holder))
         else:
             self._end(False)
 
-    def _resumed(self, holder: ClaimHandle, held: bool) -> None:
+    def _on_resumed(self, holder: ClaimHandle, held: bool) -> None:
         """Finish the work, if nobody else has begun it since the claim was lost."""
         if held:
             self._claim = holder.claim
-            self._client.referee.holds(self._client, self._claim, holder.token)
-            self._let_go(holder)
+            self._client.lease_checker.on_acquired(self._client, self._claim, holder.token)
+            self._release(holder)
         else:
             self._end(False)
 
-    def _let_go(self, holder: ClaimHandle) -> None:
+    def _release(self, holder: ClaimHandle) -> None:
         claim = self._claim
         if self._holder is not holder or claim is None:
             return  # it was lost in the meantime
 
         done = isinstance(holder, ItemClaim) and self._random.random() < 0.7
         self._holder = None
-        self._client.referee.lets_go(claim)
+        self._client.lease_checker.on_release_sent(claim)
         if isinstance(holder, ItemClaim) and self._random.random() < 0.5:
             if done:
                 holder.result = b"a result"
@@ -238,18 +242,18 @@ class Hand:
             return
 
         def released(held: Any) -> None:
-            self._released(holder, claim, done, held)
+            self._on_released(holder, claim, done, held)
             self._end(held is True)
 
         if isinstance(holder, ItemClaim) and done:
             holder.end = DONE
         self._client.presence.release(holder, released)
 
-    def _released(self, holder: ClaimHandle, claim: ClaimId, done: bool, held: Any) -> None:
+    def _on_released(self, holder: ClaimHandle, claim: ClaimId, done: bool, held: Any) -> None:
         if not isinstance(held, OutcomeUnknown):
-            self._client.referee.released(claim, held)
+            self._client.lease_checker.on_released(claim, held)
             if held and done and isinstance(holder, ItemClaim):
-                self._client.referee.finished(claim, holder.item.place)
+                self._client.lease_checker.on_finished(claim, holder.item.place)
 
     def _finish_with_a_key(self, holder: ClaimHandle) -> None:
         """Finish an item in a transaction; if that is not known to have happened, return it."""
@@ -259,12 +263,12 @@ class Hand:
         def answered(result: Any) -> None:
             if isinstance(result, QueueTransactionDone):
                 client.presence.forget(holder)
-                self._released(holder, claim, True, True)
+                self._on_released(holder, claim, True, True)
             else:
                 client.presence.release(holder, lambda held: None)
             self._end(False)
 
-        txn = Txn((), (Put(b"with items", client.unique()),), ())
+        txn = Txn((), (Put(b"with items", client.unique_value()),), ())
         together = QueueTransaction(
             txn, (FinishItems(claim[0], (claim[1],), Disposition.DONE),), ()
         )
@@ -272,24 +276,24 @@ class Hand:
 
     # --- leases and counters ----------------------------------------------------------------------
 
-    def _leased(self, result: Any) -> None:
+    def _on_lease_granted(self, result: Any) -> None:
         if not isinstance(result, ClientLease):
             self._end(False)
             return
-        put = Put(b"gone with it", self._client.unique())
-        self._write(PutAttached(put, result.id), partial(self._attached, result))
+        put = Put(b"gone with it", self._client.unique_value())
+        self._write(PutAttached(put, result.id), partial(self._on_attached, result))
 
-    def _attached(self, lease: ClientLease, _: Any) -> None:
+    def _on_attached(self, lease: ClientLease, _: Any) -> None:
         self._client.after(
             self._work_s(), lambda: self._client.leases.end(lease, lambda _: self._end(False))
         )
 
     def _lease_lost(self, reason: str) -> None:
-        """Do nothing: the hand still ends the lease, and then learns that it had ended before."""
+        """Do nothing: the caller still ends the lease, and then learns that it had ended before."""
 
-    def _counted(self, result: Any) -> None:
+    def _on_counter_added(self, result: Any) -> None:
         if isinstance(result, Incremented):
-            self._client.referee.counted(result.value)
+            self._client.lease_checker.on_counter_added(result.value)
         self._end(False)
 
     # --- writes -----------------------------------------------------------------------------------
@@ -300,9 +304,9 @@ class Hand:
 
         def written(result: Any) -> None:
             if isinstance(result, Exception):
-                self._history.failed(operation, result)
+                self._history.on_failure(operation, result)
             elif not isinstance(operation, Increment):
-                self._history.succeeded(operation, bare(result), floor)
+                self._history.on_success(operation, without_error_text(result), floor)
             then(result)
 
         client = self._client

@@ -1,8 +1,8 @@
 """A naive model of leases and claims, which extends the model of the key-value store.
 
 It checks every answer of the state machines. After each entry that concerns a lease or a claim, it
-also checks which clients hold each name, and which wait for it. The referee checks whether a lease
-may end, because it knows the state of the lease's owner.
+also checks which clients hold each name, and which wait for it. The lease checker checks whether a
+lease may end, because it knows the state of the lease's owner.
 
     one holder       the granted units never exceed the capacity of their name
     tokens rise      each grant of a name has a higher token than the one before it
@@ -58,39 +58,39 @@ from raycons.machines.kv.formats import AnyOperations, AnyResults, Replies
 from raycons.machines.kv.mvcc.recent import in_watch_range
 from raycons.machines.kv.queues.messages import ItemState
 from raycons.simulation.checks.oracle import Oracle
-from raycons.simulation.coordination.records import Claiming, Coordination, Leased
+from raycons.simulation.coordination.records import CoordinationState, ModelClaim, ModelLease
 from raycons.simulation.world import Violation
 
-IDS_A_COMMAND = 4096  # see `kv.machine`
+IDS_PER_COMMAND = 4096  # see `kv.machine`
 TEXT_IGNORED = frozenset(
     {FailureCode.LEASE_ENDED, FailureCode.NOT_HELD}
 )  # their text is not compared
-EVERYTHING = msgspec.msgpack.encode((ListClaims(b""), GetQueueLengths(b"")))
+ALL_CLAIMS_QUERY = msgspec.msgpack.encode((ListClaims(b""), GetQueueLengths(b"")))
 
 _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
 _decode_results = msgspec.msgpack.Decoder(AnyResults).decode
 _decode_replies = msgspec.msgpack.Decoder(Replies).decode
 
 
-class Referee(Protocol):
+class LeaseObserver(Protocol):
     """Knows the state of the clients."""
 
-    def began(self, lease: int, owner: bytes) -> None:
+    def on_granted(self, lease: int, owner: bytes) -> None:
         """The lease was granted."""
 
-    def given_back(self, lease: int, *, ran_out: bool) -> None:
+    def on_revoked(self, lease: int, *, ran_out: bool) -> None:
         """An entry ends the lease on request; `ran_out`: it had expired by replicated time."""
 
     def owner_died(self, lease: int) -> None:
         """An entry ends the lease because its owner's connection ended."""
 
-    def ran_out(self, lease: int) -> None:
+    def on_expired(self, lease: int) -> None:
         """An entry ends the lease because it was not renewed in time."""
 
-    def taken(self, claim: ClaimId) -> None:
+    def on_claim_revoked(self, claim: ClaimId) -> None:
         """A granted claim has ended without a release by its owner."""
 
-    def given_up(self, claim: ClaimId) -> None:
+    def on_claim_released(self, claim: ClaimId) -> None:
         """An entry ends a granted claim because its owner has released it."""
 
 
@@ -99,14 +99,14 @@ class CoordinationOracle(Oracle):
 
     _decode_operations = staticmethod(_decode_operations)
 
-    def __init__(self, max_value_bytes: int, referee: Referee) -> None:
+    def __init__(self, max_value_bytes: int, lease_checker: LeaseObserver) -> None:
         super().__init__(max_value_bytes)
         self.last = 0  # the index of the last executed command
         self.compacted = 0
         self.granted: dict[ClaimId, int] = {}  # the tokens of all grants so far
         self.counts: Counter[str] = Counter()
-        self._referee = referee
-        self._now = Coordination()
+        self._lease_checker = lease_checker
+        self._now = CoordinationState()
         self._tokens: dict[bytes, int] = {}  # the highest token of each name
         self._changes: list[tuple[int, bytes, KeyValue | None]] = []
         self._time_us = 0
@@ -115,16 +115,16 @@ class CoordinationOracle(Oracle):
 
     # --- commands ---------------------------------------------------------------------------------
 
-    def applied(self, command: Command, answer: bytes) -> None:
+    def on_applied(self, command: Command, answer: bytes) -> None:
         """See Oracle."""
         self.last = command.index
         self._time_us = command.time_us
-        self._next_id = command.index * IDS_A_COMMAND
+        self._next_id = command.index * IDS_PER_COMMAND
         self._touched = False
         for operation in _decode_operations(command.data):
             if isinstance(operation, Compact) and operation.revision <= self.revision:
                 self.compacted = max(self.compacted, operation.revision)
-        super().applied(command, answer)
+        super().on_applied(command, answer)
 
     def compare(self, query: Callable[[bytes], bytes]) -> None:
         """Compare the holders and waiters of a replica that has just applied the last command.
@@ -133,7 +133,7 @@ class CoordinationOracle(Oracle):
         """
         if not self._touched:
             return
-        told, lengths = _decode_replies(query(EVERYTHING))
+        told, lengths = _decode_replies(query(ALL_CLAIMS_QUERY))
         assert isinstance(told, ClaimsListed)
         taken: Counter[bytes] = Counter()
         for each in told.claims:
@@ -167,23 +167,23 @@ class CoordinationOracle(Oracle):
     @staticmethod
     def _decode_results(answer: bytes) -> tuple[Any, ...]:
         """Decode results, without the text of refusals."""
-        return tuple(map(bare, _decode_results(answer)))
+        return tuple(map(without_error_text, _decode_results(answer)))
 
-    def _carry_out(self, operation: Any) -> Any:
+    def _execute(self, operation: Any) -> Any:
         id = self._next_id
         self._next_id += 1
-        result = self._coordinate(operation, id)
+        result = self._execute_coordination(operation, id)
         if result is None:
-            return super()._carry_out(operation)
+            return super()._execute(operation)
         self._touched = True
         return result
 
-    def _coordinate(self, operation: Any, id: int) -> Any:
+    def _execute_coordination(self, operation: Any, id: int) -> Any:
         now, time_us = self._now, self._time_us
         match operation:
             case GrantLease(ttl_us, owner):
-                now.leases[id] = Leased(ttl_us, time_us, owner)
-                self._referee.began(id, owner)
+                now.leases[id] = ModelLease(ttl_us, time_us, owner)
+                self._lease_checker.on_granted(id, owner)
                 return LeaseGranted(id)
             case RenewLeases(ids):
                 for lease in ids:
@@ -194,7 +194,7 @@ class CoordinationOracle(Oracle):
             case RevokeLease(lease, renewals):
                 return self._end(lease, renewals)
             case ExpireDue():
-                return self._lapse()
+                return self._expire_leases()
             case Claim() | Take():
                 return self._claim(operation)
             case ResumeClaim():
@@ -212,20 +212,20 @@ class CoordinationOracle(Oracle):
             case PutAttached(put, lease, ttl_us):
                 if lease and lease not in now.leases:
                     return Failed(FailureCode.LEASE_ENDED, lease, "")
-                done = super()._carry_out(put)
+                done = super()._execute(put)
                 now.bonds[put.key] = lease, time_us + ttl_us if ttl_us else 0
                 return done
             case Increment(key, amount):
                 pair = self._present.get(key)
                 total = amount + int((pair and pair.value) or b"0")
-                super()._carry_out(Put(key, b"%d" % total))
+                super()._execute(Put(key, b"%d" % total))
                 return Incremented(self.revision, total)
             case FencedWrite(claims, guarded):
                 for claim in claims:
                     if claim not in now.claims or not now.claims[claim].token:
                         self.counts["writes fenced"] += 1
                         return Failed(FailureCode.NOT_HELD, claim[1], "")
-                return super()._carry_out(guarded)
+                return super()._execute(guarded)
             case _:
                 return None
 
@@ -237,10 +237,12 @@ class CoordinationOracle(Oracle):
             self.counts["ends refused"] += 1
             return Revoked(self.revision, False)
         if renewals is None:
-            self._referee.given_back(id, ran_out=lease.active_us + lease.ttl_us < self._time_us)
+            self._lease_checker.on_revoked(
+                id, ran_out=lease.active_us + lease.ttl_us < self._time_us
+            )
         else:
             self.counts["owners dead"] += 1
-            self._referee.owner_died(id)
+            self._lease_checker.owner_died(id)
         self._end_lease(id)
         return Revoked(self.revision, True)
 
@@ -252,12 +254,12 @@ class CoordinationOracle(Oracle):
         self._remove_claims([claim.id for claim in ended])
         del now.leases[id]
 
-    def _lapse(self) -> Revoked:
+    def _expire_leases(self) -> Revoked:
         now, time_us = self._now, self._time_us
         over = [id for id, each in now.leases.items() if each.active_us + each.ttl_us < time_us]
         for id in over:
             self.counts["leases run out"] += 1
-            self._referee.ran_out(id)
+            self._lease_checker.on_expired(id)
             self._end_lease(id)
         overdue = sorted(
             id
@@ -296,7 +298,7 @@ class CoordinationOracle(Oracle):
                 free = wanted.units + sum(each.units for each in queue) <= wanted.capacity
             if not (wanted.waits or free):
                 return ClaimState(0, False)
-            present = now.claims[id] = Claiming(id, wanted, self._time_us)
+            present = now.claims[id] = ModelClaim(id, wanted, self._time_us)
             now.names.setdefault(wanted.name, []).append(present)
             self._grant(wanted.name)
         self.counts["claims that wait"] += not present.token
@@ -319,14 +321,14 @@ class CoordinationOracle(Oracle):
         name = former.wanted.name
         queue = now.names.setdefault(name, [])
         granted = [claim for claim in queue if claim.token]
-        item = None if former.item is None else now.lines[name].take_back(former.item.place)
+        item = None if former.item is None else now.lines[name].undo_give_back(former.item.place)
         full = sum(claim.units for claim in granted) + former.units > former.capacity > 0
         if full or (former.item and not item):
             if not queue:
                 del now.names[name]
             return ClaimState(0, False)
         self.revision += 1
-        resumed = Claiming(id, former.wanted, self._time_us, self.revision, item)
+        resumed = ModelClaim(id, former.wanted, self._time_us, self.revision, item)
         queue.insert(len(granted), resumed)
         now.claims[id] = resumed
         self._tokens[name] = self.granted[id] = self.revision
@@ -342,19 +344,23 @@ class CoordinationOracle(Oracle):
             self._now.names[claim.wanted.name].remove(claim)
         for claim in removed:
             if claim.token:
-                (self._referee.given_up if released else self._referee.taken)(claim.id)
+                (
+                    self._lease_checker.on_claim_released
+                    if released
+                    else self._lease_checker.on_claim_revoked
+                )(claim.id)
             self._end_item(claim, done=done)
         for name in dict.fromkeys(claim.wanted.name for claim in removed):
             self._grant(name)
             if not self._now.names[name]:
                 del self._now.names[name]
 
-    def _decline(self, claim: Claiming) -> None:
+    def _decline(self, claim: ModelClaim) -> None:
         if claim.item is not None:
             self._now.lines[claim.wanted.name].items[claim.item.place].stage = ItemState.FREE
             claim.item = None
 
-    def _end_item(self, claim: Claiming, *, done: bool) -> None:
+    def _end_item(self, claim: ModelClaim, *, done: bool) -> None:
         if claim.item is None:
             return
         assert isinstance(claim.wanted, Take)
@@ -415,7 +421,7 @@ class CoordinationOracle(Oracle):
         ]
 
 
-def bare(result: Any) -> Any:
+def without_error_text(result: Any) -> Any:
     """The result, without the text if it is a refusal that concerns a lease or a claim."""
     if isinstance(result, Failed) and result.reason in TEXT_IGNORED:
         return Failed(result.reason, result.bound, "")

@@ -37,7 +37,7 @@ _decode_operations = msgspec.msgpack.Decoder(AnyOperations).decode
 _decode_replies = msgspec.msgpack.Decoder(Replies).decode
 
 
-class Auditor:
+class QueueChecker:
     """Follows one queue, whose values are unique, except those of its only schedule."""
 
     def __init__(self, name: bytes) -> None:
@@ -49,12 +49,12 @@ class Auditor:
         self._expires_us: dict[bytes, int] = {}
         self._firsts: dict[Hashable, int] = {}  # the place of the item with each key, and tick
 
-    def applied(self, command: Command, query: Callable[[bytes], bytes]) -> None:
+    def on_applied(self, command: Command, query: Callable[[bytes], bytes]) -> None:
         """Check a replica that has just applied a command, if it is the first; raises Violation."""
         if command.index <= self._last:
             return
         self._last = command.index
-        operations = [*_steps(_decode_operations(command.data))]
+        operations = [*_flatten_operations(_decode_operations(command.data))]
         if all(isinstance(operation, Operation) for operation in operations):
             return
         for put in operations:
@@ -63,7 +63,7 @@ class Auditor:
                 self._due_us[value] = command.time_us + put.terms.after_us
                 if put.terms.expires_us:
                     self._expires_us[value] = command.time_us + put.terms.expires_us
-        before, self._items = self._items, self._listing(query)
+        before, self._items = self._items, self._list_items(query)
         discards = any(
             isinstance(each, RetryOrDiscardAll | RetryOrDiscard) and not each.retry
             for each in operations
@@ -77,7 +77,7 @@ class Auditor:
             due_us = self._due_us.get(item.value, 0)
             if item.stage is not ItemState.DELAYED and command.time_us < due_us:
                 raise Violation("not-before-its-time", f"{item} at {command.time_us}, not {due_us}")
-        if not any(map(_hides_the_order, operations)):
+        if not any(map(_bypasses_order, operations)):
             self._check_order(before)
 
     def _check_once(self, invariant: str, name: bytes | int, item: ItemRow) -> None:
@@ -105,7 +105,7 @@ class Auditor:
             ):
                 raise Violation("queue-order", f"{item} was taken, though {first} is free")
 
-    def _listing(self, query: Callable[[bytes], bytes]) -> dict[int, ItemRow]:
+    def _list_items(self, query: Callable[[bytes], bytes]) -> dict[int, ItemRow]:
         items: dict[int, ItemRow] = {}
         while True:
             question = ListItems(self._name, max(items, default=0))
@@ -116,14 +116,14 @@ class Auditor:
             items |= {item.place: item for item in part.items}
 
 
-def _steps(operations: AnyOperations) -> Iterator[Any]:
+def _flatten_operations(operations: AnyOperations) -> Iterator[Any]:
     for operation in operations:
         yield operation
         if isinstance(operation, QueueTransaction):
             yield from operation.then
 
 
-def _hides_the_order(operation: Any) -> bool:
+def _bypasses_order(operation: Any) -> bool:
     """Whether it takes a particular item, or frees one that then looks as if it had been free."""
     is_decline = isinstance(operation, FinishItems) and operation.ending is Disposition.DECLINED
     return is_decline or isinstance(

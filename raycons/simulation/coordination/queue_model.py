@@ -42,33 +42,37 @@ from raycons.machines.kv.queues.messages import (
     Unschedule,
     ids_needed,
 )
-from raycons.simulation.coordination.model import CoordinationOracle, Referee
-from raycons.simulation.coordination.queue_state import Work
+from raycons.simulation.coordination.model import CoordinationOracle, LeaseObserver
+from raycons.simulation.coordination.queue_state import ModelItem
 
 
 class QueueOracle(CoordinationOracle):
     """The model of the store with leases, claims, queues and schedules."""
 
-    def __init__(self, max_value_bytes: int, referee: Referee) -> None:
-        super().__init__(max_value_bytes, referee)
+    def __init__(self, max_value_bytes: int, lease_checker: LeaseObserver) -> None:
+        super().__init__(max_value_bytes, lease_checker)
         # By queue and name: the id, and the schedule, whose `since_us` is its last tick.
         self._schedules: dict[tuple[bytes, bytes], tuple[int, SetSchedule]] = {}
         self._earliest_us: dict[tuple[bytes, bytes], int] = {}  # of those with a provisional start
         self._set_in_term: dict[tuple[bytes, bytes], int] = {}
         self._term = 0
 
-    def applied(self, command: Command, answer: bytes) -> None:
+    def on_applied(self, command: Command, answer: bytes) -> None:
         """See Oracle, which passes over housekeeping, and so over an `FireTimers` beside it."""
         self._term = command.term
-        super().applied(command, answer)
+        super().on_applied(command, answer)
         if self.index != command.index and FireTimers() in self._decode_operations(command.data):
-            self._carry_out(FireTimers())
+            self._execute(FireTimers())
 
-    def counted(self, got: Any, expected: Any) -> Any:
+    def with_expected_count(self, got: Any, expected: Any) -> Any:
         """See Oracle; the model has no timers to count."""
-        return TimersFired(0) if isinstance(got, TimersFired) else super().counted(got, expected)
+        return (
+            TimersFired(0)
+            if isinstance(got, TimersFired)
+            else super().with_expected_count(got, expected)
+        )
 
-    def _coordinate(self, operation: Any, id: int) -> Any:
+    def _execute_coordination(self, operation: Any, id: int) -> Any:
         self._next_id = id + ids_needed(operation)
         lines = self._now.lines
         match operation:
@@ -84,21 +88,23 @@ class QueueOracle(CoordinationOracle):
             case TakeMany():
                 return self._take_many(operation)
             case TakeAnother():
-                return self._take_beside(operation)
+                return self._take_extra_item(operation)
             case FinishItems():
                 return self._finish(operation)
             case RetryOrDiscardAll(name, retry):
-                return self._settle(name, lines[name].all_in(ItemState.ASIDE), retry)
+                return self._retry_or_discard(name, lines[name].items_in(ItemState.ASIDE), retry)
             case RetryOrDiscard(name, places, retry):
                 items = lines[name].items
-                return self._settle(name, [items[at] for at in places if at in items], retry)
+                return self._retry_or_discard(
+                    name, [items[at] for at in places if at in items], retry
+                )
             case FireTimers():
                 for name, line in lines.items():
                     line.advance(self._time_us)
                     self._grant(name)
                 return TimersFired(0)
             case QueueTransaction():
-                return self._together(operation, id)
+                return self._execute_transaction(operation, id)
             case SetSchedule():
                 return self._set_schedule(operation, id)
             case StartSchedule():
@@ -109,7 +115,7 @@ class QueueOracle(CoordinationOracle):
             case Tick():
                 return self._tick(operation, id)
             case _:
-                return super()._coordinate(operation, id)
+                return super()._execute_coordination(operation, id)
 
     def _enqueue(self, asked: Enqueue, first: int, ticks_us: tuple[int, ...] = ()) -> Enqueued:
         line, terms, known = self._now.lines[asked.name], asked.terms, []
@@ -119,7 +125,7 @@ class QueueOracle(CoordinationOracle):
                 known.append((position, line.keys[asked.keys[position]]))
                 self.counts["items known"] += 1
                 continue
-            work = line.items[place] = Work(place, value, terms.priority)
+            work = line.items[place] = ModelItem(place, value, terms.priority)
             if asked.keys:
                 work.key = asked.keys[position]
                 line.keys[work.key] = place
@@ -132,20 +138,22 @@ class QueueOracle(CoordinationOracle):
         self._grant(asked.name)
         return Enqueued(first, tuple(known))
 
-    def _settle(self, name: bytes, chosen: list[Work], retry: bool) -> RetriedOrDiscarded:
-        settled = self._now.lines[name].settle(chosen, retry=retry)
+    def _retry_or_discard(
+        self, name: bytes, chosen: list[ModelItem], retry: bool
+    ) -> RetriedOrDiscarded:
+        settled = self._now.lines[name].retry_or_discard(chosen, retry=retry)
         self._grant(name)
         return RetriedOrDiscarded(settled)
 
-    def _take_beside(self, wanted: TakeAnother) -> ClaimState | Failed:
+    def _take_extra_item(self, wanted: TakeAnother) -> ClaimState | Failed:
         now, id = self._now, (wanted.lease, wanted.number)
         take = Take(*id, wanted.name, False, wanted.at_most_us)
         if wanted.lease in now.leases and id not in now.claims:
-            if id in now.released or not self._may_join((wanted.lease, wanted.beside), 0):
+            if id in now.released or not self._may_take_extra((wanted.lease, wanted.beside), 0):
                 return ClaimState(0, False)
         return self._claim(take)
 
-    def _may_join(self, id: tuple[int, int], limit: int) -> bool:
+    def _may_take_extra(self, id: tuple[int, int], limit: int) -> bool:
         """Whether the next item may be taken beside that of a claim, which then has `limit`."""
         first = self._now.claims.get(id)
         if first is None or first.item is None:
@@ -167,7 +175,11 @@ class QueueOracle(CoordinationOracle):
         beside, limit = [], int(wanted.most_deliveries == 1)
         for step in range(1, wanted.most):
             number = wanted.number + step
-            if is_new and (wanted.lease, number) not in now.claims and self._may_join(id, limit):
+            if (
+                is_new
+                and (wanted.lease, number) not in now.claims
+                and self._may_take_extra(id, limit)
+            ):
                 now.released.discard((wanted.lease, number))  # only the first is remembered
                 self._claim(replace(wanted, number=number, most_deliveries=limit))
             other = now.claims.get((wanted.lease, number))
@@ -190,18 +202,20 @@ class QueueOracle(CoordinationOracle):
         now.released.update(ids)
         return ItemsFinished(tuple(sorted(number for _, number in {*ids} - {*found})))
 
-    def _together(self, asked: QueueTransaction, id: int) -> QueueTransactionDone | Failed:
+    def _execute_transaction(
+        self, asked: QueueTransaction, id: int
+    ) -> QueueTransactionDone | Failed:
         """The clients' transactions have no conditions."""
         for step in asked.then:
             for number in step.numbers if isinstance(step, FinishItems) else ():
                 claim = self._now.claims.get((step.lease, number))  # type: ignore[union-attr]
                 if claim is None or not claim.token:
                     return Failed(FailureCode.NOT_HELD, number, "")
-        done = self._carry_out(asked.operation)
+        done = self._execute(asked.operation)
         assert isinstance(done, TxnDone)
         results = []
         for step in asked.then:
-            results.append(self._coordinate(step, id))
+            results.append(self._execute_coordination(step, id))
             id += ids_needed(step)
         self.counts["transactions with items"] += 1
         return QueueTransactionDone(done, tuple(results))

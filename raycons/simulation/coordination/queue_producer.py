@@ -1,4 +1,6 @@
-"""What a hand does to the queue without a claim: it puts and settles items, and proposes ticks."""
+"""What a caller does to the queue without a claim: it puts and settles items, and proposes
+ticks.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ from raycons.machines.kv.queues.messages import (
 )
 
 if TYPE_CHECKING:
-    from raycons.simulation.coordination.lock_clients import Contender
+    from raycons.simulation.coordination.lock_clients import LockClient
 
 QUEUE = b"queue"
 SCHEDULE = b"schedule"
@@ -32,10 +34,10 @@ TICK_US = 400_000
 KEYS = 30
 
 
-class Supplier:
-    """A part of one hand; it calls `end` after each action."""
+class QueueProducer:
+    """A part of one caller; it calls `end` after each action."""
 
-    def __init__(self, client: Contender, end: Callable[[], None]) -> None:
+    def __init__(self, client: LockClient, end: Callable[[], None]) -> None:
         self._client = client
         self._random = client.random
         self._end = end
@@ -45,9 +47,9 @@ class Supplier:
             -1, 0, 0
         )  # as it last saw it; others may have proposed since
 
-    def act(self) -> None:
+    def begin_action(self) -> None:
         """Begin an action."""
-        random, unique = self._random, self._client.unique
+        random, unique = self._random, self._client.unique_value
         kind = random.random()
         if kind < 0.1:
             self._submit(Push(QUEUE, unique()))
@@ -75,7 +77,7 @@ class Supplier:
 
     def _put(self) -> Enqueue:
         random = self._random
-        values = tuple(self._client.unique() for _ in range(random.choice([1, 1, 3])))
+        values = tuple(self._client.unique_value() for _ in range(random.choice([1, 1, 3])))
         terms = EnqueueOptions(
             priority=random.choice([0, 0, 1, 1, -1]),
             after_us=random.choice([0, 0, 30_000, 500_000]),
@@ -102,9 +104,9 @@ class Supplier:
     def _submit(self, operation: Coordination) -> None:
         client = self._client
         submit = partial(client.core.submit, operation)
-        client.begin(submit, client.scenario.timeout_s, self._answered)
+        client.begin(submit, client.scenario.timeout_s, self._on_result)
 
-    def _answered(self, result: Any) -> None:
+    def _on_result(self, result: Any) -> None:
         if isinstance(result, ScheduleState):
             self._schedule = result
         elif isinstance(result, Enqueued):

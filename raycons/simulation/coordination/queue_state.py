@@ -9,7 +9,7 @@ from raycons.machines.kv.queues.messages import ItemState, TakeMany
 
 
 @dataclass
-class Work:
+class ModelItem:
     """An item; its times are replicated times."""
 
     place: int
@@ -23,26 +23,26 @@ class Work:
     deliveries: int = 0
     stage: ItemState = ItemState.FREE
 
-    def told(self) -> Item:
+    def as_delivered(self) -> Item:
         """The item as a claim gets it."""
         return Item(self.place, self.deliveries, self.value, self.tick_us, self.keeps_result)
 
 
 @dataclass
-class Line:
+class ModelQueue:
     """One queue; its items are found by their places, and `keys` has those of known keys."""
 
-    items: dict[int, Work] = field(default_factory=dict)
+    items: dict[int, ModelItem] = field(default_factory=dict)
     keys: dict[bytes, int] = field(default_factory=dict)
 
-    def all_in(self, *stages: ItemState) -> list[Work]:
+    def items_in(self, *stages: ItemState) -> list[ModelItem]:
         """The items in these stages, by place."""
         return [work for work in self.items.values() if work.stage in stages]
 
-    def first_free(self, time_us: int) -> Work | None:
+    def first_free(self, time_us: int) -> ModelItem | None:
         """The next item; those before it that have expired leave."""
         for work in sorted(
-            self.all_in(ItemState.FREE), key=lambda work: (-work.priority, work.place)
+            self.items_in(ItemState.FREE), key=lambda work: (-work.priority, work.place)
         ):
             if not self._expires(work, time_us):
                 return work
@@ -54,7 +54,7 @@ class Line:
         if work is None:
             return None
         work.stage = ItemState.TAKEN
-        return work.told()
+        return work.as_delivered()
 
     def give_back(self, place: int, wanted: Take, time_us: int) -> ItemState:
         """Return an item to its place, now or later, or set it aside."""
@@ -70,15 +70,15 @@ class Line:
             work.stage = ItemState.ASIDE
         return work.stage
 
-    def take_back(self, place: int) -> Item | None:
+    def undo_give_back(self, place: int) -> Item | None:
         """Undo `give_back`; None if the item is not there."""
         work = self.items.get(place)
         if work is None:
             return None
         work.stage, work.deliveries = ItemState.TAKEN, max(0, work.deliveries - 1)
-        return work.told()
+        return work.as_delivered()
 
-    def settle(self, chosen: list[Work], *, retry: bool) -> int:
+    def retry_or_discard(self, chosen: list[ModelItem], *, retry: bool) -> int:
         """Return those of these items that were set aside, or delete those that are not taken."""
         stages = (
             (ItemState.ASIDE,) if retry else (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE)
@@ -92,21 +92,21 @@ class Line:
 
     def advance(self, time_us: int) -> None:
         """Free the items whose delay has ended, and delete those that have expired."""
-        for work in self.all_in(ItemState.FREE, ItemState.DELAYED):
+        for work in self.items_in(ItemState.FREE, ItemState.DELAYED):
             if not self._expires(work, time_us) and work.due_us <= time_us:
                 work.stage = ItemState.FREE
 
     def length(self, name: bytes) -> QueueLength:
         """The answer to `GetQueueLengths`."""
         stages = ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED
-        return QueueLength(name, *(len(self.all_in(stage)) for stage in stages))
+        return QueueLength(name, *(len(self.items_in(stage)) for stage in stages))
 
-    def _expires(self, work: Work, time_us: int) -> bool:
+    def _expires(self, work: ModelItem, time_us: int) -> bool:
         if 0 < work.expires_us <= time_us:
             self._drop(work)
         return work.place not in self.items
 
-    def _drop(self, work: Work) -> None:
+    def _drop(self, work: ModelItem) -> None:
         """Delete an item that is not done, which frees its key."""
         del self.items[work.place]
         self.keys.pop(work.key, None)

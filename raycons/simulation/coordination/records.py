@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from raycons.machines.kv.claims import ClaimId
 from raycons.machines.kv.coordination import Claim, Item, Take
-from raycons.simulation.coordination.queue_state import Line
+from raycons.simulation.coordination.queue_state import ModelQueue
 
 
 @dataclass
-class Leased:
+class ModelLease:
     """A lease that has not ended."""
 
     ttl_us: int
@@ -21,7 +21,7 @@ class Leased:
 
 
 @dataclass
-class Claiming:
+class ModelClaim:
     """A claim that has not ended."""
 
     id: ClaimId
@@ -42,13 +42,13 @@ class Claiming:
 
 
 @dataclass
-class Coordination:
+class CoordinationState:
     """The model's data besides keys and values."""
 
-    leases: dict[int, Leased] = field(default_factory=dict)
-    names: dict[bytes, list[Claiming]] = field(default_factory=dict)  # in queue order
-    claims: dict[ClaimId, Claiming] = field(default_factory=dict)
+    leases: dict[int, ModelLease] = field(default_factory=dict)
+    names: dict[bytes, list[ModelClaim]] = field(default_factory=dict)  # in queue order
+    claims: dict[ClaimId, ModelClaim] = field(default_factory=dict)
     released: set[ClaimId] = field(default_factory=set)
-    lapsed: dict[int, Claiming] = field(default_factory=dict)  # by token
-    lines: dict[bytes, Line] = field(default_factory=lambda: defaultdict(Line))
+    lapsed: dict[int, ModelClaim] = field(default_factory=dict)  # by token
+    lines: dict[bytes, ModelQueue] = field(default_factory=lambda: defaultdict(ModelQueue))
     bonds: dict[bytes, tuple[int, int]] = field(default_factory=dict)  # by key: lease, expiry

@@ -14,7 +14,7 @@ SHARE_OF_SEEDS = 0.15
 FAULTS: dict[str, float] = {"client-crash": 0.6, "client-pause": 0.8}
 
 
-class Sharing(msgspec.Struct, frozen=True):
+class LockScenario(msgspec.Struct, frozen=True):
     """Clients that share locks, semaphores and watches."""
 
     clients: int
@@ -28,11 +28,11 @@ class Sharing(msgspec.Struct, frozen=True):
     queues: bool = False  # whether they also share a queue
 
 
-def draw_sharing(random: Random) -> Sharing | None:
+def draw_lock_scenario(random: Random) -> LockScenario | None:
     """Draw such clients; None for most seeds."""
     if random.random() >= SHARE_OF_SEEDS:
         return None
-    return Sharing(
+    return LockScenario(
         clients=random.choice([2, 2, 3]),
         hands=random.choice([1, 2]),
         locks=random.choice([1, 2]),

@@ -15,23 +15,23 @@ from raycons.simulation.coordination.model import CoordinationOracle
 from raycons.simulation.world import Violation
 
 if TYPE_CHECKING:
-    from raycons.simulation.coordination.lock_clients import Contender
+    from raycons.simulation.coordination.lock_clients import LockClient
 
 RETRY_S = 0.1  # as in `client.watch`
-ALL: tuple[bytes, bytes | None] = (b"", b"")
-SPANS = [(b"k", b"l"), (b"k0", None), (b"g", b"h"), ALL, ALL, ALL]
+ALL_KEYS: tuple[bytes, bytes | None] = (b"", b"")
+KEY_RANGES = [(b"k", b"l"), (b"k0", None), (b"g", b"h"), ALL_KEYS, ALL_KEYS, ALL_KEYS]
 
 
 class Watcher:
     """One watch, which outlives the process: after a restart it continues after its revision."""
 
-    def __init__(self, client: Contender) -> None:
+    def __init__(self, client: LockClient) -> None:
         self.served = -1.0  # the time of the newest request with a complete answer
         self._client = client
         oracle = client.history.oracle
         assert isinstance(oracle, CoordinationOracle)
         self._oracle = oracle
-        self._key, self._end = client.random.choice(SPANS)
+        self._key, self._end = client.random.choice(KEY_RANGES)
         self._revision: int | None = None  # None: the current state must be read first
         self._taken: list[Change] = []  # the changes after `_revision`
         self._was_compacted = False  # at its last answer
@@ -39,38 +39,38 @@ class Watcher:
     def begin(self) -> None:
         """Continue after the last change that was taken."""
         if self._revision is None:
-            self._client.read(Range(b"k"), self._read)
+            self._client.read(Range(b"k"), self._on_initial_read)
         else:
             self._feed = WatchFeed(self._key, self._end, self._revision)
             self._taken = []
-            self._ask()
+            self._request_changes()
 
-    def _read(self, result: Any) -> None:
+    def _on_initial_read(self, result: Any) -> None:
         if isinstance(result, RangeDone):
             self._revision = result.revision
             self.begin()
         else:
             self._client.after(RETRY_S, self.begin)
 
-    def _ask(self) -> None:
+    def _request_changes(self) -> None:
         if not self._feed.question.place:  # else it asks for the next part of an answer
             self._asked_at, self._newest = self._client.world.now, self._oracle.revision
-        self._client.ports.ask(self._feed.question, self._told)
+        self._client.ports.ask(self._feed.question, self._on_changes)
 
-    def _told(self, result: Any) -> None:
+    def _on_changes(self, result: Any) -> None:
         if isinstance(result, ChangesPart):
             self._feed.told(result)
-            self._ask()
+            self._request_changes()
         elif isinstance(result, ChangesDone):
-            self._client.world.tell(
+            self._client.world.log_event(
                 "told", f"client {self._client.id}", self._feed.question, result
             )
             self._feed.told(result)
-            self._take()
+            self._consume()
             self._was_compacted = False
             if result.revision >= self._newest:
                 self.served = self._asked_at
-                self._client.served()
+                self._client.on_success()
         elif isinstance(result, Failed) and result.reason is FailureCode.COMPACTED:
             after = self._feed.question.after
             if after >= self._oracle.compacted:
@@ -80,13 +80,13 @@ class Watcher:
             # every few records of the history. Compaction may then always come first.
             if self._was_compacted:
                 self.served = self._client.world.now
-                self._client.served()
+                self._client.on_success()
             self._revision, self._was_compacted = None, True
             self.begin()
         else:
-            self._client.after(RETRY_S, self._ask)
+            self._client.after(RETRY_S, self._request_changes)
 
-    def _take(self) -> None:
+    def _consume(self) -> None:
         random = self._client.random
         stops = random.random() < (0.3 if len(self._feed) > 1 else 0.05)
         while self._feed:
@@ -97,7 +97,7 @@ class Watcher:
         self._check()
         slow = random.random() < 0.2
         pause_s = random.uniform(0.2, 2.0) if slow else random.expovariate(200.0)
-        self._client.after(pause_s, self.begin if stops else self._ask)
+        self._client.after(pause_s, self.begin if stops else self._request_changes)
 
     def _check(self) -> None:
         """Compare the reported changes with those in the model."""

@@ -25,11 +25,11 @@ class Clock:
         """The node's time at virtual second `now`."""
         return self._offset_s + self._rate * now
 
-    def when(self, deadline: float) -> float:
+    def virtual_time_of(self, deadline: float) -> float:
         """The virtual second at which a timer set for `deadline` on this clock fires."""
         return (deadline - self._offset_s) / self._rate + TIMER_LATENESS_S
 
-    def run_at(self, rate: float, now: float) -> None:
+    def set_rate(self, rate: float, now: float) -> None:
         """Run at another rate from virtual second `now` on."""
         self._offset_s = self.read(now) - rate * now
         self._rate = rate

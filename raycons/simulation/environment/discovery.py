@@ -11,12 +11,12 @@ from raycons.simulation.environment.network import EndpointId, Network
 from raycons.transport.contract import Address
 
 # How long a search takes, as in `member.rediscovery`:
-QUICK_S = 0.01  # if every running member answers
-REST_S = 0.5  # longer, if only some of them answer
-ANSWER_S = 5.0  # if none answers
+ALL_ANSWER_S = 0.01  # if every running member answers
+SOME_ANSWER_S = 0.5  # longer, if only some of them answer
+ANSWER_TIMEOUT_S = 5.0  # if none answers
 
 
-class Listed(Protocol):
+class ListedProcess(Protocol):
     """A member's process, as Ray lists it."""
 
     id: ReplicaId
@@ -26,8 +26,8 @@ class Listed(Protocol):
     paused: bool
 
 
-def look_up(
-    client: EndpointId, members: Iterable[Listed], network: Network
+def discover_members(
+    client: EndpointId, members: Iterable[ListedProcess], network: Network
 ) -> tuple[dict[ReplicaId, Address], float]:
     """The members that answer the client, and how many seconds the search takes.
 
@@ -41,5 +41,5 @@ def look_up(
     ]
     found = {id: Address("", id) for id in answering}
     if len(found) == len(running):
-        return found, QUICK_S
-    return found, QUICK_S + REST_S if found else ANSWER_S
+        return found, ALL_ANSWER_S
+    return found, ALL_ANSWER_S + SOME_ANSWER_S if found else ANSWER_TIMEOUT_S

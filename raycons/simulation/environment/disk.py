@@ -6,9 +6,9 @@ The store's contract promises exactly that. Sometimes the shipped write-ahead lo
 prefix, by reading back a log with a torn end (`torn`).
 
 The disk also fails: a write or sync ends with an I/O error (`fail_after`), the disk is full
-(`full`), a record is damaged (`rot`), or a crash loses what a finished sync covered (`forget`).
-Every record has a checksum, so reading a damaged one raises StoreCorrupt. If a write fails, the
-earlier writes of the same turn stay.
+(`full`), a record is damaged (`corrupt_record`), or a crash loses what a finished sync covered
+(`lose_synced_batches`). Every record has a checksum, so reading a damaged one raises StoreCorrupt.
+If a write fails, the earlier writes of the same turn stay.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from collections.abc import Callable, Iterator
 from random import Random
 
 from raycons.errors import StoreCorrupt, StoreError, StoreFull
-from raycons.simulation.environment.torn_writes import Written, read_back
+from raycons.simulation.environment.torn_writes import WrittenBatch, read_back
 from raycons.simulation.world import World
 from raycons.store.contract import DELETE, DELETE_RANGE, PUT, Batch, Space, Store, StoreView
 from raycons.store.memory import MemoryStore
 
-MAX_FORGOTTEN = 40  # how many batches a disk may lose though it reported them as durable
+MAX_LOST_BATCHES = 40  # how many batches a disk may lose though it reported them as durable
 
 Undo = Batch
 Pairs = Iterator[tuple[bytes, bytes]]
-Verified = Callable[[Space, Pairs], Pairs]
+Verifier = Callable[[Space, Pairs], Pairs]
 
 
 class Disk:
@@ -43,8 +43,8 @@ class Disk:
         self._sync_s = sync_s
         self._content = MemoryStore()
         self._undo: list[Undo] = []  # how to take back each batch that is not durable
-        self._unsynced: list[Written] = []  # the batches themselves
-        self._reported: deque[Undo] = deque(maxlen=0)  # to take back durable ones, see `lie`
+        self._unsynced: list[WrittenBatch] = []  # the batches themselves
+        self._reported: deque[Undo] = deque(maxlen=0)  # to take back durable ones, see `drop_syncs`
         self._waiting: tuple[int, Callable[[int], None]] | None = None
         self._syncing = 0  # the running sync's number; 0: none. A crash cancels it
         self._syncs = 0
@@ -54,9 +54,9 @@ class Disk:
         self.slowness = 1.0  # how many times longer than usual a sync takes
         self.stalled = False  # while True, no sync finishes
         self.full = False  # while True, no write or sync succeeds
-        self.lateness_s: Callable[[], float] = _punctual  # added to each sync
+        self.lateness_s: Callable[[], float] = _no_delay  # added to each sync
         self.failed: Callable[[StoreError], None] = _ignore  # called when a sync fails
-        self.written: Callable[[Batch], None] = _unwatched  # called with each written batch
+        self.written: Callable[[Batch], None] = _ignore_batch  # called with each written batch
         self._writes_left = -1  # how many succeed before an I/O error; -1: all
         self._sync_fails = False
         self._rotten: set[tuple[Space, bytes]] = set()  # membership only, never iterated
@@ -74,7 +74,7 @@ class Disk:
     ) -> Iterator[tuple[bytes, bytes]]:
         """See Store."""
         pairs = self._content.scan(space, start, end, reverse=reverse)
-        return self._verified(space, pairs) if self._rotten else pairs
+        return self._verify_each(space, pairs) if self._rotten else pairs
 
     def write(self, batch: Batch) -> None:
         """See Store."""
@@ -87,8 +87,8 @@ class Disk:
                 raise StoreError("input/output error in a write to the simulated disk")
         if self._rotten:
             self._overwrite(batch)
-        self._undo.append(self._reversal(batch))
-        self._unsynced.append(Written(batch, self.batches_durable))
+        self._undo.append(self._undo_batch(batch))
+        self._unsynced.append(WrittenBatch(batch, self.batches_durable))
         self._content.write(batch)
         self.batches_written += 1
         self.written(batch)
@@ -106,7 +106,7 @@ class Disk:
     def view(self) -> StoreView:
         """See Store."""
         view = self._content.view()
-        return VerifyingView(view, self._verified) if self._rotten else view
+        return VerifyingView(view, self._verify_each) if self._rotten else view
 
     def size_bytes(self) -> int:
         """See Store."""
@@ -164,7 +164,7 @@ class Disk:
         self._waiting = None
         self._writes_left, self._sync_fails = -1, False
         unsynced = self.batches_written - self.batches_durable
-        kept = self._draw_kept(unsynced)
+        kept = self._draw_surviving_batches(unsynced)
         for undo in reversed(self._undo[kept:]):
             self._content.write(undo)
         lost = unsynced - kept
@@ -175,7 +175,7 @@ class Disk:
         self.batches_durable = self.batches_written
         return lost
 
-    def _draw_kept(self, unsynced: int) -> int:
+    def _draw_surviving_batches(self, unsynced: int) -> int:
         fate = self._random.random()
         # Bugs show most often at the extremes: everything is lost, or everything is kept though the
         # disk never reported it as durable.
@@ -192,11 +192,11 @@ class Disk:
         """The content, without a check for damaged records."""
         return self._content
 
-    def image(self) -> Batch:
+    def as_batch(self) -> Batch:
         """The whole content, as one batch for another disk."""
         whole = Batch()
         for space in Space:
-            for key, value in self._everything(space):
+            for key, value in self._scan_all(space):
                 whole.put(space, key, value)
         return whole
 
@@ -210,11 +210,13 @@ class Disk:
         """Fail the next sync that ends: what it covered may be on the disk, or not."""
         self._sync_fails = True
 
-    def lie(self) -> None:
-        """From now on, `forget` can take back batches that the disk reports as durable."""
-        self._reported = deque(maxlen=MAX_FORGOTTEN)
+    def drop_syncs(self) -> None:
+        """From now on, `lose_synced_batches` can take back batches that the disk reports as
+        durable.
+        """
+        self._reported = deque(maxlen=MAX_LOST_BATCHES)
 
-    def forget(self, batches: int, stands: Callable[[Space, bytes], bool]) -> int:
+    def lose_synced_batches(self, batches: int, stands: Callable[[Space, bytes], bool]) -> int:
         """After a crash, lose this many of the newest batches that were reported as durable.
 
         It stops at the last opening of the store, and at a batch with a record that must stay
@@ -232,26 +234,26 @@ class Disk:
         return forgotten
 
     @property
-    def rotten(self) -> bool:
+    def is_corrupt(self) -> bool:
         """Whether the disk has a damaged record that was not rewritten since."""
         return bool(self._rotten)
 
-    def rot(self, random: Random) -> tuple[str, bytes]:
+    def corrupt_record(self, random: Random) -> tuple[str, bytes]:
         """Damage one record; returns its space and key."""
-        keys = {space: [key for key, _ in self._everything(space)] for space in Space}
+        keys = {space: [key for key, _ in self._scan_all(space)] for space in Space}
         space = random.choice([space for space in Space if keys[space]])
         key = random.choice(keys[space])
         self._rotten.add((space, key))
         return space.name, key
 
-    def _everything(self, space: Space) -> Pairs:
+    def _scan_all(self, space: Space) -> Pairs:
         return self._content.scan(space, b"", b"\xff" * 32)
 
     def _verify(self, space: Space, key: bytes) -> None:
         if (space, key) in self._rotten:
             raise StoreCorrupt(f"checksum mismatch in record {key!r} of {space.name}")
 
-    def _verified(self, space: Space, pairs: Pairs) -> Pairs:
+    def _verify_each(self, space: Space, pairs: Pairs) -> Pairs:
         for key, value in pairs:
             self._verify(space, key)
             yield key, value
@@ -265,7 +267,7 @@ class Disk:
             else:
                 self._rotten.discard((space, key))
 
-    def _reversal(self, batch: Batch) -> Undo:
+    def _undo_batch(self, batch: Batch) -> Undo:
         """The batch that takes `batch` back."""
         undo = Batch()
         steps, content = undo.operations, self._content
@@ -286,7 +288,7 @@ class Disk:
 class VerifyingView:
     """A view that checks what it reads, as `Disk` does."""
 
-    def __init__(self, view: StoreView, verified: Verified) -> None:
+    def __init__(self, view: StoreView, verified: Verifier) -> None:
         self._view = view
         self._verified = verified
 
@@ -299,11 +301,11 @@ class VerifyingView:
         self._view.close()
 
 
-def _punctual() -> float:
+def _no_delay() -> float:
     return 0.0
 
 
-def _unwatched(batch: Batch) -> None:
+def _ignore_batch(batch: Batch) -> None:
     """Ignore what is written."""
 
 

@@ -31,9 +31,9 @@ from raycons.simulation.world import World
 from raycons.transport.contract import Greeting
 
 EndpointId = int  # a replica's id, or a higher one for an impostor; clients have negative ones
-LONGEST_PAUSE_S = 0.5  # before a refused process connects again
+MAX_RECONNECT_DELAY_S = 0.5  # before a refused process connects again
 FORWARDED = frozenset({Submit, ChangeMembership})  # requests that a replica forwards to the leader
-IMPOSTORS: EndpointId = 1000  # added to a replica's id for the address of its impostor
+IMPOSTOR_ID_OFFSET: EndpointId = 1000  # added to a replica's id for the address of its impostor
 Link = tuple[EndpointId, EndpointId]  # from, to
 Pair = tuple[EndpointId, EndpointId]  # the lower id first
 
@@ -52,7 +52,7 @@ class Endpoint(Protocol):
     def admits(self, peer: EndpointId, greeting: Greeting | None) -> bool:
         """Whether this process accepts a connection with this greeting."""
 
-    def arrived(self, source: EndpointId, message: Any) -> None:
+    def on_message(self, source: EndpointId, message: Any) -> None:
         """A message was delivered."""
 
     def connected(self, peer: EndpointId, greeting: Greeting | None) -> None:
@@ -62,7 +62,7 @@ class Endpoint(Protocol):
         """The other side or the network ended the connection to `peer`."""
 
 
-class Weather(msgspec.Struct, frozen=True):
+class NetworkConditions(msgspec.Struct, frozen=True):
     """How links behave; probabilities are per message."""
 
     delay_s: float = 0.0005  # the shortest delay
@@ -72,7 +72,7 @@ class Weather(msgspec.Struct, frozen=True):
     reordering: float = 0.0  # how often a message may overtake earlier ones
 
 
-class Block(enum.Enum):
+class BlockMode(enum.Enum):
     """What happens to a message on a blocked link."""
 
     CUT = "cut"
@@ -82,12 +82,12 @@ class Block(enum.Enum):
 class Network:
     """Carries messages between endpoints; see the head of this file."""
 
-    def __init__(self, world: World, random: Random, weather: Weather) -> None:
+    def __init__(self, world: World, random: Random, weather: NetworkConditions) -> None:
         self._world = world
         self._random = random
         self._endpoints: dict[EndpointId, Endpoint] = {}
         self._last_arrival: dict[Link, float] = {}
-        self._blocked: dict[Link, Block] = {}
+        self._blocked: dict[Link, BlockMode] = {}
         self._clogs: dict[Link, float] = {}  # the additional delay in seconds
         self._held: dict[Link, list[tuple[int, Any]]] = {}
         self._up: dict[Pair, tuple[int, int]] = {}  # the connected incarnations
@@ -114,40 +114,40 @@ class Network:
         assert not endpoint.running
         del self._endpoints[endpoint.address]
 
-    def started(self, id: EndpointId) -> None:
+    def on_started(self, id: EndpointId) -> None:
         """The process of endpoint `id` has started: connect it to the others."""
         for peer in self._endpoints:
             if peer != id:
-                self._attempt_later((id, peer))
+                self._reconnect_later((id, peer))
 
-    def died(self, id: EndpointId) -> None:
+    def on_died(self, id: EndpointId) -> None:
         """The process of endpoint `id` has ended: end its connections."""
         for peer in self._endpoints:
             incarnations = self._up.pop(_pair(id, peer), None) if peer != id else None
             if incarnations is not None:
-                self._note_end(id, peer)
+                self._record_disconnect(id, peer)
                 survivor = incarnations[0] if peer < id else incarnations[1]
-                self._tell_of_death((id, peer), survivor)
+                self._notify_of_crash((id, peer), survivor)
 
     def reset(self, one: EndpointId, other: EndpointId) -> None:
         """End the connection between two running processes, which soon connect again."""
         incarnations = self._up.pop(_pair(one, other), None)
         if incarnations is not None:
-            self._note_end(one, other)
+            self._record_disconnect(one, other)
             low, high = _pair(one, other)
-            self._tell_of_death((high, low), incarnations[0])
-            self._tell_of_death((low, high), incarnations[1])
+            self._notify_of_crash((high, low), incarnations[0])
+            self._notify_of_crash((low, high), incarnations[1])
 
     def is_connected(self, one: EndpointId, other: EndpointId) -> bool:
         """Whether a connection is up (it may be blocked)."""
         return _pair(one, other) in self._up
 
-    def _note_end(self, *ends: EndpointId) -> None:
+    def _record_disconnect(self, *ends: EndpointId) -> None:
         for id in ends:
             if id in self.streams:
                 self.streams[id].append(self._world.now)
 
-    def _lose(self, link: Link, message: Any) -> None:
+    def _drop_message(self, link: Link, message: Any) -> None:
         """A message is lost."""
         self.dropped += 1
         if type(message) is LeaderHint:
@@ -155,29 +155,29 @@ class Network:
         if self.streams and not self.streams.keys().isdisjoint(link):
             self.reset(*link)
 
-    def _tell_of_death(self, link: Link, incarnation: int) -> None:
+    def _notify_of_crash(self, link: Link, incarnation: int) -> None:
         if link in self._blocked:
             self._half_open[link] = incarnation
         else:
             delay_s = self._random.uniform(0.001, 0.015)
             self._notices[_pair(*link)] = self._notices.get(_pair(*link), 0) + 1
-            self._world.after(delay_s, self._notice_death, (link, incarnation))
+            self._world.after(delay_s, self._on_peer_crash, (link, incarnation))
 
-    def _notice_death(self, argument: tuple[Link, int]) -> None:
+    def _on_peer_crash(self, argument: tuple[Link, int]) -> None:
         (dead, survivor), incarnation = argument
         endpoint = self._endpoints.get(survivor)
         self._notices[_pair(dead, survivor)] -= 1
         if endpoint is not None and endpoint.running and endpoint.incarnation == incarnation:
             endpoint.disconnected(dead)
-        self._attempt_later((dead, survivor))
+        self._reconnect_later((dead, survivor))
 
-    def _attempt_later(self, link: Link, refused: bool = False) -> None:
+    def _reconnect_later(self, link: Link, refused: bool = False) -> None:
         pair = _pair(*link)
         if pair[1] < 0:
             return  # clients do not connect to each other
         if pair not in self._attempts and pair not in self._up:
             self._attempts.add(pair)
-            longest_s = LONGEST_PAUSE_S if refused else 0.05
+            longest_s = MAX_RECONNECT_DELAY_S if refused else 0.05
             self._world.after(self._random.uniform(longest_s / 50, longest_s), self._connect, pair)
 
     def _connect(self, pair: Pair) -> None:
@@ -192,7 +192,7 @@ class Network:
         if pair in self._blocked or pair[::-1] in self._blocked:
             return  # they connect after the partition
         if not (low.admits(high.address, high.greeting) and high.admits(low.address, low.greeting)):
-            self._attempt_later(pair, refused=True)
+            self._reconnect_later(pair, refused=True)
             return
         self._up[pair] = (low.incarnation, high.incarnation)
         for one, other in ((low, high), (high, low)):
@@ -212,15 +212,15 @@ class Network:
         block = self._blocked.get(link)
         if block is None:
             self._deliver_later(link, incarnation, message)
-        elif block is Block.HOLD:
+        elif block is BlockMode.HOLD:
             self._held.setdefault(link, []).append((incarnation, message))
         else:
-            self._lose(link, message)
+            self._drop_message(link, message)
 
     def _deliver_later(self, link: Link, incarnation: int, message: Any) -> None:
         weather, random = self.weather, self._random
         if weather.loss and random.random() < weather.loss:
-            self._lose(link, message)
+            self._drop_message(link, message)
             return
         # As `expovariate` draws it, but faster: every message needs one.
         jitter_s = -log(1.0 - random.random()) * weather.jitter_s
@@ -246,17 +246,19 @@ class Network:
             self.dropped += 1
             return
         self.delivered += 1
-        endpoint.arrived(link[0], message)
+        endpoint.on_message(link[0], message)
 
-    def under_way(self) -> list[tuple[Link, Any]]:
+    def in_flight(self) -> list[tuple[Link, Any]]:
         """All messages in flight."""
-        flying = [(link, message) for link, _, message in self._world.due(self._deliver)]
+        flying = [
+            (link, message) for link, _, message in self._world.scheduled_arguments(self._deliver)
+        ]
         held = [(link, message) for link, waiting in self._held.items() for _, message in waiting]
         return flying + held
 
     # --- partitions -------------------------------------------------------------------------------
 
-    def block(self, links: Iterable[Link], how: Block) -> None:
+    def block(self, links: Iterable[Link], how: BlockMode) -> None:
         """Block `links`; messages in flight still arrive."""
         for link in links:
             self._blocked[link] = how
@@ -269,11 +271,11 @@ class Network:
                 self._deliver_later(link, incarnation, message)
             survivor = self._half_open.pop(link, None)
             if survivor is not None:
-                self._tell_of_death(link, survivor)
+                self._notify_of_crash(link, survivor)
             elif link[0] in self._endpoints and link[1] in self._endpoints:
-                self._attempt_later(link)
+                self._reconnect_later(link)
 
-    def clog(self, links: Iterable[Link], delay_s: float) -> None:
+    def add_delay(self, links: Iterable[Link], delay_s: float) -> None:
         """Delay messages on `links` by another `delay_s`; 0 ends that."""
         for link in links:
             if delay_s:
@@ -291,14 +293,14 @@ class Network:
         return (one, other) in self._blocked or (other, one) in self._blocked
 
     @property
-    def is_whole(self) -> bool:
+    def is_fully_connected(self) -> bool:
         """Whether no link is blocked."""
         return not self._blocked
 
 
 def replica_at(address: EndpointId) -> ReplicaId:
     """The replica id of the member's process, or impostor, at this address."""
-    return address % IMPOSTORS
+    return address % IMPOSTOR_ID_OFFSET
 
 
 def _pair(one: EndpointId, other: EndpointId) -> Pair:

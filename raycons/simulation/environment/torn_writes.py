@@ -24,41 +24,41 @@ NAME = "the simulated log"
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class Written(NamedTuple):
+class WrittenBatch(NamedTuple):
     """A batch in the log, and the number of durable batches when it was written."""
 
     batch: Batch
     durable: int
 
 
-def read_back(first: int, unsynced: Sequence[Written], random: Random) -> int:
+def read_back(first: int, unsynced: Sequence[WrittenBatch], random: Random) -> int:
     """How many of the unsynced batches, from number `first` on, are still complete.
 
     Raises Violation if the reader returns what was not written, or reports the torn end as damage.
     """
-    log = _record(Batch(), first - 1, 0)  # the last one that was synced
+    log = _encode_record(Batch(), first - 1, 0)  # the last one that was synced
     synced_bytes = len(log)
     for number, written in enumerate(unsynced, first):
-        log += _record(written.batch, number, written.durable)
+        log += _encode_record(written.batch, number, written.durable)
     _tear(log, synced_bytes, random)
     try:
         found, _ = wal.recover({NAME: bytes(log)}, SALT, first - 1)
     except StoreCorrupt as error:
         raise Violation("torn-batch", f"a torn end counts as corrupt: {error}") from error
     for record, written in zip(found, unsynced, strict=False):
-        if _operations(record) != written.batch.operations:
+        if _decode_operations(record) != written.batch.operations:
             raise Violation("torn-batch", f"batch {record.sequence} is read back as another one")
     return len(found)
 
 
-def _operations(record: wal.WalRecord) -> list[Operation] | None:
+def _decode_operations(record: wal.WalRecord) -> list[Operation] | None:
     try:
         return record.operations()
     except msgspec.DecodeError:
         return None
 
 
-def _record(batch: Batch, number: int, durable: int) -> bytearray:
+def _encode_record(batch: Batch, number: int, durable: int) -> bytearray:
     payload = _encode(batch.operations)
     record = bytearray(wal.HEADER_BYTES) + payload
     record += bytes(-len(payload) % wal.ALIGNMENT)

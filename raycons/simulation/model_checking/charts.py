@@ -17,7 +17,7 @@ _KINDS = {"crashes": Kind.CRASHED, "is cut off": Kind.CUT, "is connected again":
 State = TypeVar("State")
 
 
-class ToldScope(Protocol[State]):
+class DrawableStateSpace(Protocol[State]):
     """A scope whose steps can be drawn.
 
     The text of an arrival is "p1 -> a1: what"; that of any other step begins with an actor's name.
@@ -29,13 +29,13 @@ class ToldScope(Protocol[State]):
     def successors(self, state: State) -> Iterable[tuple[str, State]]:
         """Each possible next step, in words, with the state that it leads to."""
 
-    def sent_in(self, before: State, after: State) -> list[str]:
+    def messages_sent_between(self, before: State, after: State) -> list[str]:
         """The texts of the messages that were sent between two states."""
 
 
 def events_of(
     story: Sequence[str],
-    scope: ToldScope[State],
+    scope: DrawableStateSpace[State],
     decisions: Callable[[State, State], Iterable[tuple[str, str]]] = lambda before, after: (),
 ) -> list[Event]:
     """The steps of a story.
@@ -66,8 +66,8 @@ def events_of(
             source, target, what = arrival.groups()
             events.append(Event(at_s, target, Kind.RECEIVED, what, words, source))
         events += (Event(at_s, name, Kind.CHOSEN, what) for name, what in decisions(state, after))
-        for message in sorted(scope.sent_in(state, after)):
-            source, target, what = _parts(message)
+        for message in sorted(scope.messages_sent_between(state, after)):
+            source, target, what = _parse_step(message)
             if awaited[message] or gone & {source, target}:
                 events.append(Event(at_s, source, Kind.SENT, what, message, target))
         if step != words:
@@ -77,7 +77,7 @@ def events_of(
     return events
 
 
-def _parts(words: str) -> tuple[str, str, str]:
+def _parse_step(words: str) -> tuple[str, str, str]:
     arrival = _ARRIVAL.fullmatch(words)
     assert arrival is not None
     source, target, what = arrival.groups()

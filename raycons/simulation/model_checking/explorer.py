@@ -17,7 +17,7 @@ from raycons.errors import BadArgument
 State = TypeVar("State")
 
 
-class Scope(Protocol[State]):
+class StateSpace(Protocol[State]):
     """The state space to explore."""
 
     def initial(self) -> State:
@@ -29,7 +29,7 @@ class Scope(Protocol[State]):
     def key(self, state: State) -> Hashable:
         """Identifies the state; states with equal keys differ only in the names of actors."""
 
-    def broken(self, state: State) -> str | None:
+    def violation(self, state: State) -> str | None:
         """What is wrong in this state; None if nothing is."""
 
 
@@ -43,7 +43,7 @@ class Exploration(msgspec.Struct, frozen=True):
     story: list[str]  # the shortest path to the broken state
 
 
-def explore(scope: Scope[State], most: int = 5_000_000) -> Exploration:
+def explore(scope: StateSpace[State], most: int = 5_000_000) -> Exploration:
     """Visit all states that can be reached.
 
     Raises BadArgument if there are more than `most`: the scope is too large.
@@ -55,9 +55,9 @@ def explore(scope: Scope[State], most: int = 5_000_000) -> Exploration:
     transitions = depth = 0
     while waiting:
         state, key, depth = waiting.popleft()
-        broken = scope.broken(state)
+        broken = scope.violation(state)
         if broken is not None:
-            return Exploration(len(before), transitions, depth, broken, _story(before, key))
+            return Exploration(len(before), transitions, depth, broken, _path_to(before, key))
         for what, after in scope.successors(state):
             transitions += 1
             key_after = scope.key(after)
@@ -69,7 +69,7 @@ def explore(scope: Scope[State], most: int = 5_000_000) -> Exploration:
     return Exploration(len(before), transitions, depth, None, [])
 
 
-def _story(before: dict[Hashable, tuple[Hashable, str] | None], key: Hashable) -> list[str]:
+def _path_to(before: dict[Hashable, tuple[Hashable, str] | None], key: Hashable) -> list[str]:
     """The steps that led to a state."""
     told = []
     while (step := before[key]) is not None:

@@ -8,14 +8,14 @@ from typing import Generic, TypeVar
 T = TypeVar("T", bound=Hashable)
 
 
-class Numbers(Generic[T]):
+class Interner(Generic[T]):
     """Numbers values in the order in which they first appear."""
 
     def __init__(self) -> None:
         self.values: list[T] = []
         self._known: dict[T, int] = {}
 
-    def of(self, value: T) -> int:
+    def intern(self, value: T) -> int:
         """The number of a value."""
         number = self._known.get(value)
         if number is None:

@@ -1,7 +1,7 @@
 """What `explore` can answer beyond "is any state broken?".
 
-- `survey` visits all states, and finds those from which a goal can no longer be reached.
-- `way` finds the shortest steps through some moments, in their order.
+- `build_state_graph` visits all states, and finds those from which a goal can no longer be reached.
+- `find_path` finds the shortest steps through some moments, in their order.
 
 Both hand the explorer a scope that watches what it visits.
 """
@@ -11,12 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Generic, NamedTuple, TypeVar
 
-from raycons.simulation.model_checking.explorer import Exploration, Scope, explore
+from raycons.simulation.model_checking.explorer import Exploration, StateSpace, explore
 
 State = TypeVar("State")
 
 
-class Survey(NamedTuple, Generic[State]):
+class StateGraph(NamedTuple, Generic[State]):
     """All states of a scope."""
 
     found: Exploration  # its counts
@@ -24,14 +24,14 @@ class Survey(NamedTuple, Generic[State]):
     dead_ends: list[State]  # those from which the goal cannot be reached, the nearest first
 
 
-def survey(
-    scope: Scope[State], goal: Callable[[State], bool], most: int = 5_000_000
-) -> Survey[State]:
+def build_state_graph(
+    scope: StateSpace[State], goal: Callable[[State], bool], most: int = 5_000_000
+) -> StateGraph[State]:
     """Visit all states, also those behind a broken one.
 
     Raises BadArgument if there are more than `most`.
     """
-    watched = _Watched(scope)
+    watched = _RecordingStateSpace(scope)
     found = explore(watched, most)
     waiting = [key for key, state in watched.states.items() if goal(state)]
     alive = set(waiting)
@@ -39,40 +39,42 @@ def survey(
         before = [key for key in watched.before[waiting.pop()] if key not in alive]
         alive.update(before)
         waiting += before
-    return Survey(
+    return StateGraph(
         found,
-        [state for state in watched.states.values() if scope.broken(state) is not None],
+        [state for state in watched.states.values() if scope.violation(state) is not None],
         [state for key, state in watched.states.items() if key not in alive],
     )
 
 
-class Way(NamedTuple, Generic[State]):
+class StepPath(NamedTuple, Generic[State]):
     """Steps that lead somewhere."""
 
     story: list[str]
     end: State
 
 
-def way(scope: Scope[State], start: State, *moments: Callable[[State], bool]) -> Way[State] | None:
+def find_path(
+    scope: StateSpace[State], start: State, *moments: Callable[[State], bool]
+) -> StepPath[State] | None:
     """The steps to the nearest state of the first moment, from there to the second, and so on.
 
     None if one of them cannot be reached.
     """
     story: list[str] = []
     for moment in moments:
-        search = _Search(scope, start, moment)
+        search = _GoalStateSpace(scope, start, moment)
         found = explore(search)
         if found.broken is None:
             return None
         story += found.story
         start = search.reached
-    return Way(story, start)
+    return StepPath(story, start)
 
 
-class _Watched(Generic[State]):
+class _RecordingStateSpace(Generic[State]):
     """A scope that records its states, and which of them leads to which."""
 
-    def __init__(self, scope: Scope[State]) -> None:
+    def __init__(self, scope: StateSpace[State]) -> None:
         self.initial = scope.initial
         self._scope = scope
         self._latest: tuple[State, Hashable] | None = None  # `explore` asks for each key again
@@ -92,14 +94,16 @@ class _Watched(Generic[State]):
             self._latest = state, self._scope.key(state)
         return self._latest[1]
 
-    def broken(self, state: State) -> str | None:
+    def violation(self, state: State) -> str | None:
         return None
 
 
-class _Search(Generic[State]):
+class _GoalStateSpace(Generic[State]):
     """A scope with another beginning, in which the state that is searched for counts as broken."""
 
-    def __init__(self, scope: Scope[State], start: State, wanted: Callable[[State], bool]) -> None:
+    def __init__(
+        self, scope: StateSpace[State], start: State, wanted: Callable[[State], bool]
+    ) -> None:
         self.key = scope.key
         self.successors: Callable[[State], Iterable[tuple[str, State]]] = scope.successors
         self.reached = start
@@ -108,7 +112,7 @@ class _Search(Generic[State]):
     def initial(self) -> State:
         return self.reached
 
-    def broken(self, state: State) -> str | None:
+    def violation(self, state: State) -> str | None:
         if not self._wanted(state):
             return None
         self.reached = state

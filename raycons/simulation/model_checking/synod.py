@@ -33,7 +33,7 @@ from raycons.consensus.paxos.synod import (
 )
 from raycons.consensus.quorum import AcceptorId, Majority, QuorumSystem
 from raycons.errors import BadArgument
-from raycons.simulation.model_checking.interning import Numbers
+from raycons.simulation.model_checking.interning import Interner
 
 FIRST_PROPOSER: ProposerId = 11  # so that no acceptor has the number of a proposer
 MAX_ACCEPTORS = FIRST_PROPOSER - 1
@@ -57,7 +57,7 @@ class SynodState(NamedTuple):
     sent: int  # bit n: message n was sent
 
 
-class _Move(NamedTuple):
+class _Transition(NamedTuple):
     """One step of a role: its new state, the sent messages, and a description."""
 
     role: int
@@ -65,7 +65,7 @@ class _Move(NamedTuple):
     words: str
 
 
-class SynodScope:
+class SynodStateSpace:
     """Some proposers, each with a value of its own, and acceptors.
 
     Args:
@@ -104,24 +104,24 @@ class SynodScope:
         self._quorums = quorums or Majority(self._acceptors)
         self._alike = quorums is None or isinstance(quorums, Majority)
         self._random = Random(0)  # only for pauses, which the exploration ignores
-        self._proposer_states: Numbers[ProposerState] = Numbers()
-        self._acceptor_states: Numbers[AcceptorState] = Numbers()
-        self._messages: Numbers[Message] = Numbers()
+        self._proposer_states: Interner[ProposerState] = Interner()
+        self._acceptor_states: Interner[AcceptorState] = Interner()
+        self._messages: Interner[Message] = Interner()
         self._heard = [0] * (FIRST_PROPOSER + proposers)  # by target: the messages to it, as bits
         self._between = [0] * (acceptors + 1)  # by acceptor: the messages to and from it, as bits
         self._votes = 0  # the Accepted messages, as bits
-        self._begun: dict[tuple[int, int], _Move | None] = {}
-        self._moved: dict[tuple[int, int, int], list[_Move]] = {}
+        self._begun: dict[tuple[int, int], _Transition | None] = {}
+        self._moved: dict[tuple[int, int, int], list[_Transition]] = {}
         self._judged: dict[tuple[int, tuple[int, ...]], str | None] = {}
-        self._views: Numbers[Hashable] = Numbers()
+        self._views: Interner[Hashable] = Interner()
         self._viewed: dict[Hashable, int] = {}
         self._cores: dict[tuple[int, ...], Hashable] = {}
 
     def initial(self) -> SynodState:
         """The state before the first message."""
         return SynodState(
-            tuple(self._proposer_states.of(ProposerState()) for _ in self._proposers),
-            tuple(self._acceptor_states.of(AcceptorState()) for _ in self._acceptors),
+            tuple(self._proposer_states.intern(ProposerState()) for _ in self._proposers),
+            tuple(self._acceptor_states.intern(AcceptorState()) for _ in self._acceptors),
             0,
         )
 
@@ -135,15 +135,15 @@ class SynodScope:
             if begun is not None:
                 after = (*proposers[:place], begun.role, *proposers[place + 1 :])
                 yield begun.words, SynodState(after, acceptors, sent | begun.sends)
-            for move in self._arrivals(FIRST_PROPOSER + place, role, sent, self._receive):
+            for move in self._delivery_steps(FIRST_PROPOSER + place, role, sent, self._receive):
                 after = (*proposers[:place], move.role, *proposers[place + 1 :])
                 yield move.words, SynodState(after, acceptors, sent | move.sends)
         for place, role in enumerate(acceptors):
-            for move in self._arrivals(place + 1, role, sent, self._answer):
+            for move in self._delivery_steps(place + 1, role, sent, self._acceptor_steps):
                 after = (*acceptors[:place], move.role, *acceptors[place + 1 :])
                 yield move.words, SynodState(proposers, after, sent | move.sends)
 
-    def _begin(self, place: int, role: int) -> _Move | None:
+    def _begin(self, place: int, role: int) -> _Transition | None:
         """The proposer begins a ballot; None if it has reached its highest round."""
         if (place, role) not in self._begun:
             id, before = self._proposers[place], self._proposer_states.values[role]
@@ -151,18 +151,24 @@ class SynodScope:
                 move = None
             else:
                 proposer = self._proposer(id, before)
-                sends = self._sent(id, proposer.propose(b"%d" % id, 0.0))
-                after = self._proposer_states.of(proposer.state)
+                sends = self._sent_messages(id, proposer.propose(b"%d" % id, 0.0))
+                after = self._proposer_states.intern(proposer.state)
                 ballot = proposer.state.ballot
-                move = _Move(
-                    after, sends, f"{_name(id)} begins ballot {ballot.round}.{ballot.proposer}"
+                move = _Transition(
+                    after,
+                    sends,
+                    f"{_actor_name(id)} begins ballot {ballot.round}.{ballot.proposer}",
                 )
             self._begun[place, role] = move
         return self._begun[place, role]
 
-    def _arrivals(
-        self, target: int, role: int, sent: int, receive: Callable[[int, Message], list[_Move]]
-    ) -> Iterator[_Move]:
+    def _delivery_steps(
+        self,
+        target: int,
+        role: int,
+        sent: int,
+        receive: Callable[[int, Message], list[_Transition]],
+    ) -> Iterator[_Transition]:
         """What each message to `target` would do, if it changes anything."""
         waiting = sent & self._heard[target]
         while waiting:
@@ -177,32 +183,38 @@ class SynodScope:
                 if move.role != role or move.sends & ~sent:
                     yield move
 
-    def _receive(self, role: int, message: Message) -> list[_Move]:
+    def _receive(self, role: int, message: Message) -> list[_Transition]:
         proposer = self._proposer(message.target, self._proposer_states.values[role])
-        sends = self._sent(message.target, proposer.receive(message.source, message.what, 0.0))
-        return [_Move(self._proposer_states.of(proposer.state), sends, _words(message))]
+        sends = self._sent_messages(
+            message.target, proposer.receive(message.source, message.what, 0.0)
+        )
+        return [
+            _Transition(
+                self._proposer_states.intern(proposer.state), sends, _describe_message(message)
+            )
+        ]
 
-    def _answer(self, role: int, message: Message) -> list[_Move]:
+    def _acceptor_steps(self, role: int, message: Message) -> list[_Transition]:
         acceptor = Acceptor((), self._acceptor_states.values[role])
         effects = acceptor.receive(message.source, message.what)
-        words, after = _words(message), self._acceptor_states.of(acceptor.state)
-        moves = [_Move(after, self._sent(message.target, effects), words)]
+        words, after = _describe_message(message), self._acceptor_states.intern(acceptor.state)
+        moves = [_Transition(after, self._sent_messages(message.target, effects), words)]
         if any(isinstance(effect, Keep) for effect in effects):
             hasty = [each for each in effects if isinstance(each, Send) and not each.after]
-            sends = self._sent(message.target, hasty)
-            moves.append(_Move(role, sends, words + CRASH))
+            sends = self._sent_messages(message.target, hasty)
+            moves.append(_Transition(role, sends, words + CRASH))
         return moves
 
     def _proposer(self, id: ProposerId, state: ProposerState) -> Proposer:
         return Proposer(id, 1, self._quorums, self._random, state)
 
-    def _sent(self, source: int, effects: Sequence[Effect]) -> int:
+    def _sent_messages(self, source: int, effects: Sequence[Effect]) -> int:
         """The messages among the effects, as bits."""
         bits = 0
         for effect in effects:
             if isinstance(effect, Send) and not isinstance(effect.message, self._lost):
                 message = Message(source, effect.to, effect.message)
-                bit = 1 << self._messages.of(message)
+                bit = 1 << self._messages.intern(message)
                 self._heard[message.target] |= bit
                 self._between[min(source, message.target)] |= bit
                 if isinstance(message.what, Accepted):
@@ -210,10 +222,10 @@ class SynodScope:
                 bits |= bit
         return bits
 
-    def sent_in(self, before: SynodState, after: SynodState) -> list[str]:
+    def messages_sent_between(self, before: SynodState, after: SynodState) -> list[str]:
         """Descriptions of the messages that were sent between two states."""
         return [
-            _words(message)
+            _describe_message(message)
             for number, message in enumerate(self._messages.values)
             if (after.sent & ~before.sent) >> number & 1
         ]
@@ -235,12 +247,12 @@ class SynodScope:
             whole = (place, acceptor, sent & self._between[place + 1], proposers)
             view = self._viewed.get(whole)
             if view is None:
-                view = self._viewed[whole] = self._views.of(self._view(*whole))
+                view = self._viewed[whole] = self._views.intern(self._acceptor_key(*whole))
             views.append(view)
         views.sort()
-        return self._core(proposers), tuple(views)
+        return self._proposer_key(proposers), tuple(views)
 
-    def _core(self, proposers: tuple[int, ...]) -> Hashable:
+    def _proposer_key(self, proposers: tuple[int, ...]) -> Hashable:
         if proposers not in self._cores:
             self._cores[proposers] = tuple(
                 msgspec.structs.replace(
@@ -250,7 +262,7 @@ class SynodScope:
             )
         return self._cores[proposers]
 
-    def _view(
+    def _acceptor_key(
         self, place: int, acceptor: int, messages: int, proposers: tuple[int, ...]
     ) -> Hashable:
         id = place + 1
@@ -268,17 +280,17 @@ class SynodScope:
 
     # --- what must hold ---------------------------------------------------------------------------
 
-    def broken(self, state: SynodState) -> str | None:
+    def violation(self, state: SynodState) -> str | None:
         """Whether two values are chosen, or a proposer considers a value chosen that is not.
 
         A value is chosen if a quorum accepted it in one ballot, counted here from the messages.
         """
         known = state.sent & self._votes, state.proposers
         if known not in self._judged:
-            self._judged[known] = self._judge(*known)
+            self._judged[known] = self._check_safety(*known)
         return self._judged[known]
 
-    def _judge(self, votes: int, proposers: tuple[int, ...]) -> str | None:
+    def _check_safety(self, votes: int, proposers: tuple[int, ...]) -> str | None:
         holders: dict[Proposal, set[AcceptorId]] = {}
         for number, message in enumerate(self._messages.values):
             if votes >> number & 1:
@@ -289,13 +301,15 @@ class SynodScope:
         for id, number in zip(self._proposers, proposers, strict=True):
             taken = self._proposer_states.values[number].chosen
             if taken is not None and taken not in chosen:
-                return f"{_name(id)} considers {taken!r} chosen, but {chosen or 'nothing'} is"
+                return f"{_actor_name(id)} considers {taken!r} chosen, but {chosen or 'nothing'} is"
         return None
 
 
-def _words(message: Message) -> str:
-    return f"{_name(message.source)} -> {_name(message.target)}: {describe(message.what)}"
+def _describe_message(message: Message) -> str:
+    return (
+        f"{_actor_name(message.source)} -> {_actor_name(message.target)}: {describe(message.what)}"
+    )
 
 
-def _name(id: int) -> str:
+def _actor_name(id: int) -> str:
     return f"p{id}" if id >= FIRST_PROPOSER else f"a{id}"

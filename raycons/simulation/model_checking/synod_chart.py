@@ -6,10 +6,10 @@ from raycons.charts.chart import Chart
 from raycons.charts.events import Event, Kind
 from raycons.simulation.model_checking.charts import events_of
 from raycons.simulation.model_checking.explorer import Exploration
-from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod import SynodStateSpace
 
 
-def chart_of(found: Exploration, scope: SynodScope) -> Chart:
+def chart_of(found: Exploration, scope: SynodStateSpace) -> Chart:
     """The counterexample of an exploration, without the messages that never arrive.
 
     `scope` is the explored one, with the same mistake planted.

@@ -28,7 +28,7 @@ def leader_counts_its_unsynced_log(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 8: a no-op at the start of the term", scenarios.torn)
+@mutant("Raft paper, section 8: a no-op at the start of the term", scenarios.stale_leaders)
 def no_op_skipped(patch: Patch) -> None:
     """A new leader assumes that it knows all committed entries."""
     patch.edit(
@@ -38,7 +38,9 @@ def no_op_skipped(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, figure 2: min(leaderCommit, last new entry)", scenarios.repeating_small_pieces)
+@mutant(
+    "Raft paper, figure 2: min(leaderCommit, last new entry)", scenarios.duplicated_small_appends
+)
 def commit_beyond_what_was_verified(patch: Patch) -> None:
     """A follower commits entries at the end of its log that the leader's message did not cover."""
     patch.edit(
@@ -48,7 +50,7 @@ def commit_beyond_what_was_verified(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, figure 2", scenarios.long_tails)
+@mutant("Raft paper, figure 2", scenarios.uncommitted_tails)
 def heartbeat_carries_the_raw_commit(patch: Patch) -> None:
     """A heartbeat carries the leader's commit index, even if the follower's log differs there."""
     patch.edit(Replication.send_heartbeats, "min(progress.match, self.commit)", "self.commit")
@@ -74,7 +76,7 @@ def heartbeat_commits_the_whole_log(patch: Patch) -> None:
     )
 
 
-@mutant("Raft TLA+: commitIndex never falls", scenarios.duplicating)
+@mutant("Raft TLA+: commitIndex never falls", scenarios.duplicated_messages)
 def commit_assigned_instead_of_raised(patch: Patch) -> None:
     """An old Append lowers the commit index."""
     patch.edit(

@@ -23,7 +23,7 @@ from raycons.simulation.mutants.registry import mutant
 # --- leases ---------------------------------------------------------------------------------------
 
 
-@mutant("etcd 15247: a paused leader revokes leases", worlds.shared_with_delays)
+@mutant("etcd 15247: a paused leader revokes leases", worlds.locks_with_delays)
 def expiry_by_the_leaders_clock(patch: Patch) -> None:
     """The leader decides which leases expired, and its entry ends them even after a renewal."""
 
@@ -36,7 +36,7 @@ def expiry_by_the_leaders_clock(patch: Patch) -> None:
     patch.attribute(LeaseTable, "due", due)
 
 
-@mutant("an ended lease never comes back", worlds.shared)
+@mutant("an ended lease never comes back", worlds.contended_locks)
 def presence_back_under_its_old_id(patch: Patch) -> None:
     """A keep-alive for an ended lease creates the lease again."""
     patch.edit(
@@ -47,31 +47,31 @@ def presence_back_under_its_old_id(patch: Patch) -> None:
     )
 
 
-@mutant("a keep-alive proves that the owner lives", worlds.shared)
+@mutant("a keep-alive proves that the owner lives", worlds.contended_locks)
 def death_though_the_owner_spoke(patch: Patch) -> None:
     """A leader ends a lease with the connection, though the owner has renewed it since."""
     patch.edit(LeaseTable.end, "asked.renewals != lease.renewals", "False")
 
 
-@mutant("a dropped connection does not prove that the owner is dead", worlds.shared)
+@mutant("a dropped connection does not prove that the owner is dead", worlds.contended_locks)
 def death_though_the_owner_came_back(patch: Patch) -> None:
     """An owner that connects again within its grace period still counts as dead."""
     patch.attribute(PendingPolls, "returned", lambda watches, read: None)
 
 
-@mutant("who holds the interpreter is not dead", worlds.shared)
+@mutant("who holds the interpreter is not dead", worlds.contended_locks)
 def busy_owner_counts_as_dead(patch: Patch) -> None:
     """The lease of a client that runs nothing for long expires, though it is connected."""
     patch.attribute(LeaseTable, "sustain", lambda leases, time_us, reaches: None)
 
 
-@mutant("a lease starts when its renewal is sent", worlds.shared_with_delays)
+@mutant("a lease starts when its renewal is sent", worlds.locks_with_delays)
 def lease_counted_from_the_answer(patch: Patch) -> None:
     """A client's lease starts when the renewal is answered, not when it was sent."""
     patch.edit(ClientLeases._renew, "lease.renewed(now)", "lease.renewed(self._ports.now())")
 
 
-@mutant("etcd 10811: a lock held by two clients", worlds.shared)
+@mutant("etcd 10811: a lock held by two clients", worlds.contended_locks)
 def lease_held_until_the_cluster_says_otherwise(patch: Patch) -> None:
     """A disconnected client relies on its lease until the cluster tells it of the end."""
     patch.edit(ClientLeases.has_run_out, "now < lease.expires_at", "True")
@@ -80,7 +80,7 @@ def lease_held_until_the_cluster_says_otherwise(patch: Patch) -> None:
 # --- claims ---------------------------------------------------------------------------------------
 
 
-@mutant("etcd 16221: a lock for a session that expired", worlds.shared)
+@mutant("etcd 16221: a lock for a session that expired", worlds.contended_locks)
 def grant_to_an_ended_lease(patch: Patch) -> None:
     """The waiting claims of an ended lease stay in their queues, and are granted later."""
     patch.edit(
@@ -95,7 +95,7 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
     )
 
 
-@mutant("a release must name the claim, not only the lock", worlds.shared)
+@mutant("a release must name the claim, not only the lock", worlds.contended_locks)
 def release_by_name(patch: Patch) -> None:
     """A release frees the lock even if another client holds it by now."""
     patch.edit(
@@ -105,7 +105,7 @@ def release_by_name(patch: Patch) -> None:
     )
 
 
-@mutant("kazoo 732: a contender that gave up blocks everybody", worlds.shared)
+@mutant("kazoo 732: a contender that gave up blocks everybody", worlds.contended_locks)
 def lost_cancellation(patch: Patch) -> None:
     """A client that stops waiting does not tell the cluster, so its claim stays in the queue."""
     patch.edit(
@@ -113,19 +113,19 @@ def lost_cancellation(patch: Patch) -> None:
     )
 
 
-@mutant("finished work is not lost with the network", worlds.shared)
+@mutant("finished work is not lost with the network", worlds.contended_locks)
 def release_reported_as_a_loss(patch: Patch) -> None:
     """A client whose release is answered after its lease has ended reports the claim as lost."""
     patch.edit(ClaimSession._release, "then(True)", "then(not tenure.lease.ended)")
 
 
-@mutant("a message may arrive twice, and late", worlds.shared)
+@mutant("a message may arrive twice, and late", worlds.contended_locks)
 def claim_after_its_release(patch: Patch) -> None:
     """A delayed copy of a released claim makes the claim again, without an owner."""
     patch.edit(ClaimOperations.claim, "self._is_released(asked)", "False")
 
 
-@mutant("first come, first served", worlds.shared)
+@mutant("first come, first served", worlds.contended_locks)
 def readers_pass_a_writer(patch: Patch) -> None:
     """A claim that fits is granted at once, though others were waiting before."""
     patch.edit(
@@ -135,13 +135,13 @@ def readers_pass_a_writer(patch: Patch) -> None:
     )
 
 
-@mutant("the order of a queue survives a restart", worlds.shared)
+@mutant("the order of a queue survives a restart", worlds.contended_locks)
 def queue_reordered_in_a_restart(patch: Patch) -> None:
     """A replica that opens its store sorts the waiting claims by their ids."""
     patch.edit(ClaimTable.load, "item[1].place", "item[0]")
 
 
-@mutant("the write itself must check that the lock is still held", worlds.shared)
+@mutant("the write itself must check that the lock is still held", worlds.contended_locks)
 def write_of_a_former_holder(patch: Patch) -> None:
     """A write that depends on a lock is executed after the lock was lost."""
     patch.attribute(ClaimOperations, "refuse_unheld", lambda claiming, ids: None)
@@ -197,38 +197,38 @@ def tick_of_a_second_proposer(patch: Patch) -> None:
 # --- watches --------------------------------------------------------------------------------------
 
 
-@mutant("etcd 15220: a progress notice before the changes", worlds.watched)
+@mutant("etcd 15220: a progress notice before the changes", worlds.slow_watches)
 def notice_overtakes_a_change(patch: Patch) -> None:
     """A watch skips changes because it considers their revision already reported."""
     patch.edit(WatchFeed.told, "if not self._changes:", "if True:")
 
 
-@mutant("all changes of a transaction are reported together", worlds.watched)
+@mutant("all changes of a transaction are reported together", worlds.slow_watches)
 def transaction_parted(patch: Patch) -> None:
     """A watch that stops within a transaction misses the rest of it."""
     patch.edit(WatchFeed.take, "if last:", "if True:")
 
 
-@mutant("etcd 18089, 19179: deletions lost in a compaction", worlds.shared)
+@mutant("etcd 18089, 19179: deletions lost in a compaction", worlds.contended_locks)
 def deletion_swallowed_by_compaction(patch: Patch) -> None:
     """A watch resumes below the compacted revision, without a notice of the missing changes."""
     patch.edit(changes.validate_changes, "asked.after < compacted", "False")
 
 
-@mutant("a member's state may be older than what a client saw", worlds.watched_with_lagging_states)
+@mutant("a member's state may be older than what a client saw", worlds.watches_with_lagging_states)
 def watch_back_in_time(patch: Patch) -> None:
     """A member answers a watch that has already seen newer revisions."""
     patch.edit(changes.validate_changes, "asked.after > revision", "False")
-    _take_up_at_once(patch, only_watches=True)
+    _answer_without_confirmation(patch, only_watches=True)
 
 
-@mutant("a new leader may still have to apply entries", worlds.shared_with_lagging_states)
+@mutant("a new leader may still have to apply entries", worlds.locks_with_lagging_states)
 def question_answered_by_an_old_state(patch: Patch) -> None:
     """A new leader reports a claim as ended that it does not know yet."""
-    _take_up_at_once(patch)
+    _answer_without_confirmation(patch)
 
 
-def _take_up_at_once(patch: Patch, *, only_watches: bool = False) -> None:
+def _answer_without_confirmation(patch: Patch, *, only_watches: bool = False) -> None:
     """Answer waiting requests without the confirmation that reads need."""
     confirmed = "self._replica.read(self._requests.add_read(client, message), now)\n        "
     early = "message.payload[2] == 18" if only_watches else "True"  # the tag of `Changes`

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from raycons.errors import BadArgument
 from raycons.simulation.campaign import DEFAULT_SECONDS
 from raycons.simulation.mutants.registry import Mutant, find
-from raycons.simulation.phases import Outcome
-from raycons.simulation.protocols import simulated
+from raycons.simulation.phases import SeedResult
+from raycons.simulation.protocols import simulator_for
 from raycons.simulation.scenario import Scenario
 
 CAMPAIGN_STRIDE = 1_000_000  # between the first seeds of two campaigns
@@ -32,7 +32,7 @@ class Detection(msgspec.Struct, frozen=True):
     invariant: str
 
 
-class Found(msgspec.Struct, frozen=True):
+class MutantResult(msgspec.Struct, frozen=True):
     """The results of all campaigns against one mutant."""
 
     name: str
@@ -49,47 +49,47 @@ class Found(msgspec.Struct, frozen=True):
     replay: str  # the command that repeats the first detection; empty: there was none
 
 
-class Hunt(msgspec.Struct, frozen=True):
+class MutationReport(msgspec.Struct, frozen=True):
     """The campaigns against several mutants."""
 
     campaigns: int
     seeds: int  # the most that a campaign tries
     virtual_seconds: float
-    mutants: list[Found]
+    mutants: list[MutantResult]
 
 
-def live(mutant: Mutant, seed: int, seconds: float = DEFAULT_SECONDS) -> Outcome:
+def run_unmutated(mutant: Mutant, seed: int, seconds: float = DEFAULT_SECONDS) -> SeedResult:
     """Run one seed in the mutant's world, without planting the mutant."""
-    begin = simulated(mutant.protocol).begin
+    begin = simulator_for(mutant.protocol).begin
     return begin(seed, scenario_of(mutant, seed)).execute(seconds)
 
 
 def scenario_of(mutant: Mutant, seed: int) -> Scenario:
     """A seed's scenario in the mutant's world; only some worlds have locks, or session reads."""
-    drawn = simulated(mutant.protocol).draw(seed)
+    drawn = simulator_for(mutant.protocol).draw(seed)
     return mutant.world(replace(drawn, sharing=None, levels=None))
 
 
-def campaign(
+def run_campaign(
     mutant: Mutant, first_seed: int, seeds: int, seconds: float = DEFAULT_SECONDS
 ) -> Detection | None:
     """Plant the mutant, and run seeds until one violates an invariant."""
-    with mutant.planted():
+    with mutant.applied():
         for seed in range(first_seed, first_seed + seeds):
-            broken = live(mutant, seed, seconds).violation
+            broken = run_unmutated(mutant, seed, seconds).violation
             if broken is not None:
                 return Detection(seed, seed - first_seed + 1, broken.invariant)
     return None
 
 
-def hunt(
+def run_campaigns(
     mutants: Sequence[Mutant],
     campaigns: int = 5,
     seeds: int = 200,
     seconds: float = DEFAULT_SECONDS,
     jobs: int = 1,
-    progress: Callable[[Found], None] | None = None,
-) -> Hunt:
+    progress: Callable[[MutantResult], None] | None = None,
+) -> MutationReport:
     """Run `campaigns` campaigns of at most `seeds` seeds against each of the mutants.
 
     The result does not depend on `jobs`, the number of processes; `progress` is called with each
@@ -107,12 +107,12 @@ def hunt(
         for number in range(campaigns)
     ]
     detections = _detections(tasks, jobs)
-    results: list[Found] = []
+    results: list[MutantResult] = []
     for mutant in mutants:
         results.append(summarize(mutant, [next(detections) for _ in range(campaigns)], seconds))
         if progress is not None:
             progress(results[-1])
-    return Hunt(campaigns, seeds, seconds, results)
+    return MutationReport(campaigns, seeds, seconds, results)
 
 
 Task = tuple[str, int, int, float]
@@ -120,25 +120,27 @@ Task = tuple[str, int, int, float]
 
 def _detections(tasks: list[Task], jobs: int) -> Iterator[Detection | None]:
     if jobs == 1:
-        yield from map(_carry_out, tasks)
+        yield from map(_run_task, tasks)
         return
     with multiprocessing.get_context("fork").Pool(jobs) as pool:
-        yield from pool.imap(_carry_out, tasks)
+        yield from pool.imap(_run_task, tasks)
 
 
-def _carry_out(task: Task) -> Detection | None:
+def _run_task(task: Task) -> Detection | None:
     name, first_seed, seeds, seconds = task
-    return campaign(find(name), first_seed, seeds, seconds)
+    return run_campaign(find(name), first_seed, seeds, seconds)
 
 
-def summarize(mutant: Mutant, detections: Sequence[Detection | None], seconds: float) -> Found:
+def summarize(
+    mutant: Mutant, detections: Sequence[Detection | None], seconds: float
+) -> MutantResult:
     """Combine the results of all campaigns against one mutant."""
     hits = [detection for detection in detections if detection is not None]
     # A campaign without a detection counts as longer than all others.
     needed = [float(hit.seeds) for hit in hits] + [float("inf")] * (len(detections) - len(hits))
     middle = median(needed)
     length = "" if seconds == DEFAULT_SECONDS else f" --seconds {seconds:g}"
-    return Found(
+    return MutantResult(
         name=mutant.name,
         duty=mutant.duty,
         description=mutant.description,

@@ -37,7 +37,7 @@ def vote_for_anyone(patch: Patch) -> None:
     patch.attribute(Log, "up_to_date", lambda log, last: True)
 
 
-@mutant("Raft paper, section 5.4.1", scenarios.long_tails)
+@mutant("Raft paper, section 5.4.1", scenarios.uncommitted_tails)
 def up_to_date_compares_index_first(patch: Patch) -> None:
     """A longer log wins over one with a newer last term."""
     patch.edit(
@@ -59,7 +59,7 @@ def vote_forgotten_at_once(patch: Patch) -> None:
     patch.edit(Election.receive_request_vote, "self.vote = sender", "self.vote = 0")
 
 
-@mutant("Raft paper, section 5.2: the vote belongs to the term", scenarios.dueling)
+@mutant("Raft paper, section 5.2: the vote belongs to the term", scenarios.dueling_candidates)
 def vote_cleared_on_stepping_down(patch: Patch) -> None:
     """A candidate or leader that steps down forgets that it voted for itself in the same term."""
     patch.edit(
@@ -69,7 +69,7 @@ def vote_cleared_on_stepping_down(patch: Patch) -> None:
     )
 
 
-@mutant("votes are a set of replicas, not a counter", scenarios.dueling)
+@mutant("votes are a set of replicas, not a counter", scenarios.dueling_candidates)
 def votes_counted_without_the_name(patch: Patch) -> None:
     """A repeated vote counts twice."""
     patch.edit(
@@ -81,7 +81,7 @@ def votes_counted_without_the_name(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.1", scenarios.dueling)
+@mutant("Raft paper, section 5.1", scenarios.dueling_candidates)
 def votes_of_an_older_term_counted(patch: Patch) -> None:
     """A late vote counts in the next election."""
     patch.edit(
@@ -91,7 +91,9 @@ def votes_of_an_older_term_counted(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.2: only a granted vote resets the timer", scenarios.dueling)
+@mutant(
+    "Raft paper, section 5.2: only a granted vote resets the timer", scenarios.dueling_candidates
+)
 def timer_reset_by_a_refused_vote(patch: Patch) -> None:
     """A candidate that cannot win delays the elections of others."""
     patch.edit(
@@ -101,7 +103,7 @@ def timer_reset_by_a_refused_vote(patch: Patch) -> None:
     )
 
 
-@mutant("dissertation, section 9.6: a pre-vote changes nothing", scenarios.dueling)
+@mutant("dissertation, section 9.6: a pre-vote changes nothing", scenarios.dueling_candidates)
 def pre_vote_raises_the_term(patch: Patch) -> None:
     """A replica that is asked for a pre-vote adopts the candidate's next term."""
     patch.edit(
@@ -119,7 +121,7 @@ def pre_vote_counted_as_vote(patch: Patch) -> None:
     )
 
 
-@mutant("etcd 8501: PreVote and CheckQuorum", scenarios.dueling)
+@mutant("etcd 8501: PreVote and CheckQuorum", scenarios.dueling_candidates)
 def pre_candidate_keeps_its_leader(patch: Patch) -> None:
     """A replica that asks for pre-votes still follows its old leader."""
     patch.edit(
@@ -129,7 +131,7 @@ def pre_candidate_keeps_its_leader(patch: Patch) -> None:
     )
 
 
-@mutant("etcd 8501: a member of a higher term is never heard", scenarios.dueling)
+@mutant("etcd 8501: a member of a higher term is never heard", scenarios.dueling_candidates)
 def higher_term_never_heard(patch: Patch) -> None:
     """A leader of an older term gets no answer, and never learns of the newer term."""
     patch.edit(

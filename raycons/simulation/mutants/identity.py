@@ -11,7 +11,7 @@ from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("dissertation, section 4.1: ids are never used twice", scenarios.churning)
+@mutant("dissertation, section 4.1: ids are never used twice", scenarios.membership_churn)
 def removed_replica_re_added_under_its_old_id(patch: Patch) -> None:
     """A new replica gets the lowest free id, which a removed one had."""
     lowest = "next(id for id in range(1, 99) if id not in configuration.ids)"
@@ -23,13 +23,13 @@ def removed_replica_re_added_under_its_old_id(patch: Patch) -> None:
     patch.edit(management.plan_change, "configuration.next_id, lambda", f"{lowest}, lambda")
 
 
-@mutant("a member that was restored from an old disk image votes again", scenarios.copied)
+@mutant("a member that was restored from an old disk image votes again", scenarios.with_impostors)
 def twin_not_fenced(patch: Patch) -> None:
     """Members accept connections from an old copy of a store."""
     patch.edit(PeerTable.refusal, "known.nonce != greeting.nonce", "True")
 
 
-@mutant("Ray may restart an actor where its disk is missing", scenarios.copied)
+@mutant("Ray may restart an actor where its disk is missing", scenarios.with_impostors)
 def restart_on_an_empty_store_under_its_old_identity(patch: Patch) -> None:
     """Members accept a new, empty store in place of the one with the same id that was lost."""
     patch.edit(admission.rejection_reason, "listed.nonce != greeting.nonce", "False")

@@ -11,13 +11,13 @@ from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("dissertation, section 6.4.1", scenarios.leased)
+@mutant("dissertation, section 6.4.1", scenarios.long_leases)
 def promises_broken(patch: Patch) -> None:
     """A replica votes or campaigns though it has promised a leader not to."""
     patch.attribute(ReplicaState, "promised_not_to_vote", lambda replica, now: False)
 
 
-@mutant("a dropped connection does not prove that the leader is dead", scenarios.leased)
+@mutant("a dropped connection does not prove that the leader is dead", scenarios.long_leases)
 def promise_ends_with_the_connection(patch: Patch) -> None:
     """A follower breaks its promise once the connection to its leader has ended."""
     patch.edit(

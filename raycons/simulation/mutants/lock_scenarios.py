@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.simulation.coordination.scenario import Sharing
+from raycons.simulation.coordination.scenario import LockScenario
 from raycons.simulation.scenario import Scenario
 
 
-def shared(drawn: Scenario) -> Scenario:
+def contended_locks(drawn: Scenario) -> Scenario:
     """Clients that want the same few locks, crash, pause and are disconnected."""
-    sharing = Sharing(
+    sharing = LockScenario(
         clients=3,
         hands=2,
         locks=1,
@@ -34,14 +34,14 @@ def shared(drawn: Scenario) -> Scenario:
 
 def shared_queue(drawn: Scenario) -> Scenario:
     """Clients that also share a queue."""
-    world = shared(drawn)
+    world = contended_locks(drawn)
     assert world.sharing is not None
     return replace(world, sharing=replace(world.sharing, queues=True))
 
 
-def shared_with_delays(drawn: Scenario) -> Scenario:
+def locks_with_delays(drawn: Scenario) -> Scenario:
     """The same, with short leases, slow commits and slow answers."""
-    world = shared(drawn)
+    world = contended_locks(drawn)
     assert world.sharing is not None
     return replace(
         world,
@@ -50,23 +50,23 @@ def shared_with_delays(drawn: Scenario) -> Scenario:
     )
 
 
-def shared_with_lagging_states(drawn: Scenario) -> Scenario:
+def locks_with_lagging_states(drawn: Scenario) -> Scenario:
     """The same, with leaders that change often and apply entries late."""
     return replace(
-        shared(drawn),
+        contended_locks(drawn),
         rates={"transfer": 2.0, "tear": 0.5, "reset": 1.0},
         bends={"late-apply": 0.3},
     )
 
 
-def watched(drawn: Scenario) -> Scenario:
+def slow_watches(drawn: Scenario) -> Scenario:
     """Watches that fall behind many writes, stop and resume."""
-    return replace(shared(drawn), clients=2, concurrency=3, think_s=0.02)
+    return replace(contended_locks(drawn), clients=2, concurrency=3, think_s=0.02)
 
 
-def watched_with_lagging_states(drawn: Scenario) -> Scenario:
+def watches_with_lagging_states(drawn: Scenario) -> Scenario:
     """The same, with new leaders whose state is older than what the last one reported."""
-    world = watched(drawn)
+    world = slow_watches(drawn)
     assert world.sharing is not None
     return replace(
         world,

@@ -23,13 +23,13 @@ SIMPLE = "Paxos Made Simple"
 COMPARTMENTS = "Scaling Replicated State Machines with Compartmentalization"
 
 
-@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling)
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
 def promise_forgotten(patch: Patch) -> None:
     """Promises are not written to disk, so a restart forgets them."""
     patch.edit(Core.promise, "self.hard_state_dirty = True", "pass")
 
 
-@mutant(f"{SIMPLE}, P1a", scenarios.dueling)
+@mutant(f"{SIMPLE}, P1a", scenarios.dueling_candidates)
 def accepted_below_the_promise(patch: Patch) -> None:
     """An acceptor accepts a proposal though it has promised a higher ballot."""
     patch.edit(
@@ -39,7 +39,7 @@ def accepted_below_the_promise(patch: Patch) -> None:
     )
 
 
-@mutant(f"{SIMPLE}, P2c", scenarios.torn)
+@mutant(f"{SIMPLE}, P2c", scenarios.stale_leaders)
 def own_value_though_one_was_accepted(patch: Patch) -> None:
     """A new leader proposes its own commands in slots where others may be chosen."""
     patch.edit(
@@ -49,7 +49,7 @@ def own_value_though_one_was_accepted(patch: Patch) -> None:
     )
 
 
-@mutant(f"{SIMPLE}, P2c: the highest-numbered proposal", scenarios.dueling)
+@mutant(f"{SIMPLE}, P2c: the highest-numbered proposal", scenarios.dueling_candidates)
 def value_of_the_lowest_proposal(patch: Patch) -> None:
     """Of the values accepted in a slot, a new leader proposes the one with the lowest ballot."""
     patch.edit(
@@ -71,14 +71,17 @@ def quorums_that_do_not_meet(patch: Patch) -> None:
 
 
 @mutant(
-    "Flexible Paxos, 2016: quorums of the two phases must meet", scenarios.churning_between_phases
+    "Flexible Paxos, 2016: quorums of the two phases must meet",
+    scenarios.churn_with_flexible_quorums,
 )
 def sizes_kept_when_a_voter_joins(patch: Patch) -> None:
     """The quorums of both phases do not grow when a voter joins."""
     patch.edit(Sizes.adding, "Sizes(self.prepare + 1, self.accept)", "self")
 
 
-@mutant("a lease must bind a member of every electing quorum", scenarios.leased_between_phases)
+@mutant(
+    "a lease must bind a member of every electing quorum", scenarios.leased_with_flexible_quorums
+)
 def slot_lease_of_who_can_prepare(patch: Patch) -> None:
     """A quorum of phase 1 is enough for a lease, though another such quorum can elect a leader."""
     patch.edit(Reads.lease_holds, "self.chosen_by", "self.prepared_by")
@@ -93,7 +96,9 @@ def slot_reused_after_compaction(patch: Patch) -> None:
     patch.edit(Leadership.conclude, "if through > self.proposed():", "if through < 0:")
 
 
-@mutant("Paxos Made Moderately Complex, section 2: slots are executed in order", scenarios.torn)
+@mutant(
+    "Paxos Made Moderately Complex, section 2: slots are executed in order", scenarios.stale_leaders
+)
 def hole_skipped_in_execution(patch: Patch) -> None:
     """A replica skips a slot that is not known to be chosen if a later one is."""
     patch.edit(
@@ -120,7 +125,7 @@ def slot_lease_kept_during_transfer(patch: Patch) -> None:
     patch.edit(Reads.lease_holds, "self.leases_ended or", "")
 
 
-@mutant("another ballot may have another value", scenarios.torn)
+@mutant("another ballot may have another value", scenarios.stale_leaders)
 def watermark_trusted_in_another_ballot(patch: Patch) -> None:
     """A follower considers its accepted values chosen, even those of another ballot."""
     patch.edit(
@@ -134,13 +139,15 @@ def slot_acknowledged_before_fsync(patch: Patch) -> None:
     patch.edit(Deciding.send_acknowledgement, "self.after_everything()", "0")
 
 
-@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling)
+@mutant(f"{SIMPLE}, section 2.5: stable storage", scenarios.dueling_candidates)
 def promised_before_fsync(patch: Patch) -> None:
     """An acceptor sends a promise before it is on disk."""
     patch.edit(Leadership.receive_prepare, "self.after_everything()", "0")
 
 
-@mutant(f"{SIMPLE}, section 2.5: a proposal number is never used twice", scenarios.dueling)
+@mutant(
+    f"{SIMPLE}, section 2.5: a proposal number is never used twice", scenarios.dueling_candidates
+)
 def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
     """A candidate may use the same ballot again after a restart."""
     patch.edit(
@@ -150,19 +157,19 @@ def ballot_used_before_it_is_on_disk(patch: Patch) -> None:
     )
 
 
-@mutant("Paxos Made Live, 2007: all that was accepted", scenarios.repeating_small_pieces)
+@mutant("Paxos Made Live, 2007: all that was accepted", scenarios.duplicated_small_appends)
 def promise_cut_short(patch: Patch) -> None:
     """A promise that is too large for one message is sent as complete."""
     patch.edit(Leadership._accepted_from, "return held, slot", "return held, 0")
 
 
-@mutant("Reconfiguring a State Machine, 2010, section 3", scenarios.churning)
+@mutant("Reconfiguring a State Machine, 2010, section 3", scenarios.membership_churn)
 def reconfiguration_at_once(patch: Patch) -> None:
     """A new configuration applies from the next slot on, which the old one may be deciding."""
     patch.edit(eras.era_of, "slot + configuration.window if slot", "slot + 1 if slot")
 
 
-@mutant("old acceptors may be removed once the new ones serve", scenarios.churning)
+@mutant("old acceptors may be removed once the new ones serve", scenarios.membership_churn)
 def era_opened_without_its_past(patch: Patch) -> None:
     """New acceptors take over before a quorum of them holds all earlier slots."""
     patch.edit(Deciding.may_propose, "slot != era.first or", "True or")
@@ -175,14 +182,14 @@ def snapshot_empties_the_slots_above(patch: Patch) -> None:
     patch.edit(MultiPaxosStorage._replace_log, "self._keys.entry(last + 1)", "self._keys.log_end")
 
 
-@mutant("a deposed leader may not know it yet", scenarios.torn)
+@mutant("a deposed leader may not know it yet", scenarios.stale_leaders)
 def slot_read_without_asking_anybody(patch: Patch) -> None:
     """A leader reads without confirming that it still leads."""
     patch.edit(Reads.lease_holds, "return self.chosen_by(bound | {self.id})", "return True")
     patch.edit(Reads.lease_holds, "if not self.lease_s or", "if")
 
 
-@mutant("a read must see what earlier leaders committed", scenarios.torn)
+@mutant("a read must see what earlier leaders committed", scenarios.stale_leaders)
 def slot_read_before_the_past_is_known(patch: Patch) -> None:
     """A new leader reads before the values that it proposes again are chosen."""
     patch.edit(Reads.knows_past, "self.commit >= self.term_start and", "")

@@ -8,18 +8,18 @@ import time
 from pathlib import Path
 
 from raycons.errors import BadArgument
-from raycons.simulation.mutants.detection import Found, Hunt
-from raycons.simulation.mutants.registry import DUTIES, choose
+from raycons.simulation.mutants.detection import MutantResult, MutationReport
+from raycons.simulation.mutants.registry import GROUPS, choose
 
 
-def update(path: Path, report: Hunt, command: str) -> None:
+def update(path: Path, report: MutationReport, command: str) -> None:
     """Write a table for each complete duty in the report between the duty's markers.
 
     Raises BadArgument if the file lacks a duty's markers, or if no duty is complete.
     """
     text = path.read_text(encoding="utf-8")
     written = 0
-    for duty in DUTIES:
+    for duty in GROUPS:
         results = [found for found in report.mutants if found.duty == duty]
         if {found.name for found in results} != {one.name for one in choose([duty])}:
             continue
@@ -35,19 +35,19 @@ def update(path: Path, report: Hunt, command: str) -> None:
     path.write_text(text, encoding="utf-8")
 
 
-def render(results: list[Found], report: Hunt, command: str) -> str:
+def render(results: list[MutantResult], report: MutationReport, command: str) -> str:
     """One duty's table as Markdown, with the command, the date and the host."""
     day = time.strftime("%Y-%m-%d")  # only for readers
     lines = [
         "",
         *_rows(results, report.seeds),
         "",
-        f"`{command}`, {day}, {machine()}.",
+        f"`{command}`, {day}, {describe_host()}.",
     ]
     return "\n".join(lines) + "\n\n"
 
 
-def _rows(results: list[Found], seeds: int) -> list[str]:
+def _rows(results: list[MutantResult], seeds: int) -> list[str]:
     lines = [
         "| mutant | source | found | median | min | max | by |",
         "|---|---|---|---|---|---|---|",
@@ -57,14 +57,14 @@ def _rows(results: list[Found], seeds: int) -> list[str]:
             f"**{one.name}**: {one.description}",
             one.source,
             f"{one.found}/{one.campaigns}",
-            *numbers(one, seeds),
+            *format_seed_counts(one, seeds),
             ", ".join(one.invariants) or "-",
         ]
         lines.append(f"| {' | '.join(cells)} |")
     return lines
 
 
-def numbers(found: Found, seeds: int) -> tuple[str, str, str]:
+def format_seed_counts(found: MutantResult, seeds: int) -> tuple[str, str, str]:
     """The median, minimum and maximum of seeds until detection; `>200`: not within 200."""
     beyond = f">{seeds}"
     return (
@@ -74,7 +74,7 @@ def numbers(found: Found, seeds: int) -> tuple[str, str, str]:
     )
 
 
-def machine() -> str:
+def describe_host() -> str:
     """A short description of this computer."""
     return (
         f"{os.cpu_count()} cores, {platform.system()} {platform.machine()}, "

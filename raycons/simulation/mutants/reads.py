@@ -11,31 +11,31 @@ from raycons.simulation.mutants.patch import Patch
 from raycons.simulation.mutants.registry import mutant
 
 
-@mutant("etcd 741: stale read from a deposed leader", scenarios.torn)
+@mutant("etcd 741: stale read from a deposed leader", scenarios.stale_leaders)
 def read_without_asking_anybody(patch: Patch) -> None:
     """A deposed leader that does not know it yet returns old values."""
     patch.edit(Reads._read_as_leader, "self.lease_holds(now)", "True")
 
 
-@mutant("dissertation, section 6.4", scenarios.torn)
+@mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_index_before_the_no_op(patch: Patch) -> None:
     """A new leader reads at its commit index before it knows all acknowledged entries."""
     patch.edit(Reads.begin_read_round, " or self.commit < self.term_start", "")
 
 
-@mutant("etcd 20418: ReadIndex reused in a retry", scenarios.shunned_leaders)
+@mutant("etcd 20418: ReadIndex reused in a retry", scenarios.leaders_cut_off_from_clients)
 def read_context_reused(patch: Patch) -> None:
     """A late answer to an old request confirms a new one."""
     patch.edit(ReadRequests.ask_leader, "self.next_question += 1", "pass")
 
 
-@mutant("dissertation, section 6.4", scenarios.torn)
+@mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_confirmed_by_an_older_round(patch: Patch) -> None:
     """Answers to a heartbeat that was sent before the read began confirm the read."""
     patch.edit(Reads.begin_read_round, "Round(self.round + 1,", "Round(self.round,")
 
 
-@mutant("dissertation, section 6.4", scenarios.torn)
+@mutant("dissertation, section 6.4", scenarios.stale_leaders)
 def read_quorum_one_short(patch: Patch) -> None:
     """One confirmation less than a majority is enough for a read."""
     patch.edit(

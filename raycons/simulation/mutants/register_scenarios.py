@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raycons.simulation.environment.network import Weather
+from raycons.simulation.environment.network import NetworkConditions
 from raycons.simulation.scenario import Scenario
 
 
@@ -22,27 +22,27 @@ def contended_registers(drawn: Scenario) -> Scenario:
     )
 
 
-def registers_between_phases(drawn: Scenario) -> Scenario:
+def registers_with_flexible_quorums(drawn: Scenario) -> Scenario:
     """The same, with quorums of different sizes for the two phases."""
     return replace(contended_registers(drawn), voters=5, quorums="flexible")
 
 
-def forgetful_registers(drawn: Scenario) -> Scenario:
+def registers_with_one_session(drawn: Scenario) -> Scenario:
     """Registers that remember one client at a time, and lost answers."""
     return replace(
         contended_registers(drawn),
-        weather=Weather(loss=0.02),
+        weather=NetworkConditions(loss=0.02),
         registers=replace(drawn.registers, max_sessions=1, max_waiting=1024, give_up_s=3.0),
         timeout_s=3.0,
     )
 
 
-def hesitant_registers(drawn: Scenario) -> Scenario:
+def registers_with_short_timeouts(drawn: Scenario) -> Scenario:
     """Members that soon give up a change without a quorum, which others may complete."""
     return replace(
         contended_registers(drawn),
         voters=5,
-        weather=Weather(loss=0.1),
+        weather=NetworkConditions(loss=0.1),
         timeout_s=1.0,
         registers=replace(drawn.registers, max_waiting=1024, patience_s=0.02, give_up_s=0.03),
         rates={"partition": 2.0, "reset": 2.0, "clog": 2.0},
@@ -56,7 +56,7 @@ def deleting_registers(drawn: Scenario) -> Scenario:
         keys=4,
         concurrency=1,
         think_s=0.05,
-        weather=Weather(jitter_s=0.005, loss=0.02, duplication=0.1, reordering=0.1),
+        weather=NetworkConditions(jitter_s=0.005, loss=0.02, duplication=0.1, reordering=0.1),
         work={"get": 0.1, "put": 0.4, "swap": 0.1, "delete": 0.4},
         timeout_s=3.0,
         registers=replace(
@@ -80,10 +80,10 @@ def churning_registers(drawn: Scenario) -> Scenario:
     )
 
 
-def regrouped_registers(drawn: Scenario) -> Scenario:
+def reconfigured_registers(drawn: Scenario) -> Scenario:
     """Many keys that few members know, when partitions and changes of members regroup them."""
     return replace(
-        registers_between_phases(drawn),
+        registers_with_flexible_quorums(drawn),
         voters=4,
         learners=0,
         clients=4,
@@ -91,7 +91,7 @@ def regrouped_registers(drawn: Scenario) -> Scenario:
         keys=1000,
         think_s=0.1,
         timeout_s=0.5,
-        weather=Weather(),
+        weather=NetworkConditions(),
         registers=replace(
             drawn.registers,
             patience_s=0.1,
@@ -110,18 +110,18 @@ def crashing_registers(drawn: Scenario) -> Scenario:
     return replace(
         slower,
         sync_s=0.005,
-        weather=Weather(),
+        weather=NetworkConditions(),
         # The pauses between attempts have to exceed the time that a collection takes.
         registers=replace(slower.registers, collect_after_s=0.01),
         rates={"crash": 3.0, "slow-disk": 1.0},
     )
 
 
-def crashing_electorates(drawn: Scenario) -> Scenario:
+def crashes_during_reconfiguration(drawn: Scenario) -> Scenario:
     """Crashes during changes of members, with slow disks."""
     return replace(
         churning_registers(drawn),
         sync_s=0.005,
-        weather=Weather(),
+        weather=NetworkConditions(),
         rates={"membership": 4.0, "crash": 4.0, "slow-disk": 2.0},
     )

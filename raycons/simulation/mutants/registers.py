@@ -111,7 +111,7 @@ def read_of_a_quorum_that_differs(patch: Patch) -> None:
     )
 
 
-@mutant("a quorum of phase 2 need not meet another one", worlds.registers_between_phases)
+@mutant("a quorum of phase 2 need not meet another one", worlds.registers_with_flexible_quorums)
 def read_of_who_can_choose(patch: Patch) -> None:
     """A read trusts a quorum of phase 2, though another one may have chosen a newer value."""
     patch.edit(Proposer._receive_reading, "self._quorums.prepares(same) and ", "")
@@ -137,7 +137,7 @@ def change_applied_twice_on_a_retry(patch: Patch) -> None:
     patch.edit(RegisterMachine._once, "if known is not None:", "if False:")
 
 
-@mutant("a request of a dropped session may have been executed", worlds.forgetful_registers)
+@mutant("a request of a dropped session may have been executed", worlds.registers_with_one_session)
 def forgotten_requests_done_again(patch: Patch) -> None:
     """A session that a register dropped for lack of space counts as a new one."""
     patch.edit(
@@ -159,7 +159,10 @@ def lowest_stamp_of_erased_registers(patch: Patch) -> None:
     patch.edit(Collector.forbidden, "max(tombstone", "min(tombstone")
 
 
-@mutant("redisraft 2020: a failure reported as certain took effect", worlds.hesitant_registers)
+@mutant(
+    "redisraft 2020: a failure reported as certain took effect",
+    worlds.registers_with_short_timeouts,
+)
 def abandoned_changes_called_harmless(patch: Patch) -> None:
     """A change without timely answers from a quorum is reported as not applied."""
     patch.edit(
@@ -249,7 +252,7 @@ def registers_not_carried_over(patch: Patch) -> None:
     patch.edit(RegisterCopier._copy_page, "if self._configuration_copied and not full:", "if True:")
 
 
-@mutant("two quorums of phase 1 need not meet", worlds.regrouped_registers)
+@mutant("two quorums of phase 1 need not meet", worlds.reconfigured_registers)
 def registers_of_one_phase_carried_over(patch: Patch) -> None:
     """A change of voters copies only what a quorum of phase 1 lists.
 
@@ -276,7 +279,7 @@ def change_claimed_by_two(patch: Patch) -> None:
     patch.edit(ConfigurationManager._order, "self._random.getrandbits(48)", "0")
 
 
-@mutant("a member may forget what it has reported", worlds.crashing_electorates)
+@mutant("a member may forget what it has reported", worlds.crashes_during_reconfiguration)
 def configuration_told_before_it_is_on_disk(patch: Patch) -> None:
     """A member tells others of a configuration before it is on its own disk."""
     patch.edit(
@@ -295,7 +298,7 @@ def removed_member_goes_on_proposing(patch: Patch) -> None:
 # --- clients --------------------------------------------------------------------------------------
 
 
-@mutant("the forgotten change may be the client's own", worlds.forgetful_registers)
+@mutant("the forgotten change may be the client's own", worlds.registers_with_one_session)
 def own_forgotten_change_called_undone(patch: Patch) -> None:
     """A client repeats a change in a new session though the first attempt was chosen."""
     patch.edit(RegisterService.decided, "outcome == FORGOTTEN and effect.repeated", "False")

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from raycons.errors import BadArgument
 from raycons.simulation.mutants.patch import Patch
-from raycons.simulation.mutants.scenarios import World, as_drawn
+from raycons.simulation.mutants.scenarios import ScenarioModifier, as_drawn
 
-DUTIES = (
+GROUPS = (
     "elections",
     "replication",
     "commit",
@@ -35,7 +35,7 @@ PROTOCOL_OF = {
     "transactions": "transactions",
 }
 
-Plant = Callable[[Patch], None]
+Mutation = Callable[[Patch], None]
 
 
 class Mutant(NamedTuple):
@@ -45,8 +45,8 @@ class Mutant(NamedTuple):
     duty: str
     description: str  # one line
     source: str  # a system that had the bug, a text that warns of it, or the broken rule
-    world: World  # changes a drawn scenario so that the bug has an effect
-    plant: Plant
+    world: ScenarioModifier  # changes a drawn scenario so that the bug has an effect
+    plant: Mutation
 
     @property
     def protocol(self) -> str:
@@ -54,7 +54,7 @@ class Mutant(NamedTuple):
         return PROTOCOL_OF.get(self.duty, "raft")
 
     @contextmanager
-    def planted(self) -> Iterator[None]:
+    def applied(self) -> Iterator[None]:
         """Plant the bug into the shipped code of this process, until the context ends."""
         with Patch() as patch:
             self.plant(patch)
@@ -64,10 +64,10 @@ class Mutant(NamedTuple):
 _mutants: dict[str, Mutant] = {}
 
 
-def mutant(source: str = "", world: World = as_drawn) -> Callable[[Plant], Plant]:
+def mutant(source: str = "", world: ScenarioModifier = as_drawn) -> Callable[[Mutation], Mutation]:
     """Register the decorated function, whose docstring describes the bug, under its name."""
 
-    def register(plant: Plant) -> Plant:
+    def register(plant: Mutation) -> Mutation:
         name = plant.__name__.replace("_", "-")
         duty = plant.__module__.rpartition(".")[2]
         description = (plant.__doc__ or "").partition("\n")[0]
@@ -80,7 +80,7 @@ def mutant(source: str = "", world: World = as_drawn) -> Callable[[Plant], Plant
 
 def all_mutants() -> list[Mutant]:
     """All mutants, in the order of their duties and files."""
-    for duty in DUTIES:
+    for duty in GROUPS:
         importlib.import_module(f"raycons.simulation.mutants.{duty}")
     return list(_mutants.values())
 
@@ -99,7 +99,7 @@ def choose(names: Sequence[str]) -> list[Mutant]:
         return all_mutants()
     chosen: list[Mutant] = []
     for name in names:
-        if name in DUTIES:
+        if name in GROUPS:
             chosen += [mutant for mutant in all_mutants() if mutant.duty == name]
         else:
             chosen.append(find(name))

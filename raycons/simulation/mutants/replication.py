@@ -17,7 +17,7 @@ def acknowledged_before_fsync(patch: Patch) -> None:
     patch.attribute(Core, "after_everything", lambda replica: 0)
 
 
-@mutant("Raft paper, figure 2, AppendEntries step 3", scenarios.duplicating)
+@mutant("Raft paper, figure 2, AppendEntries step 3", scenarios.duplicated_messages)
 def truncated_without_a_conflict(patch: Patch) -> None:
     """A delayed Append truncates later entries."""
     patch.edit(
@@ -27,7 +27,7 @@ def truncated_without_a_conflict(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.3", scenarios.long_tails)
+@mutant("Raft paper, section 5.3", scenarios.uncommitted_tails)
 def logs_never_compared(patch: Patch) -> None:
     """A follower appends entries without checking the entry before them."""
     patch.edit(
@@ -37,7 +37,7 @@ def logs_never_compared(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 5.1", scenarios.reelected)
+@mutant("Raft paper, section 5.1", scenarios.reelected_leaders)
 def acknowledgements_of_another_term_counted(patch: Patch) -> None:
     """Acknowledgements to a leader of an earlier term count for the current one."""
     patch.edit(
@@ -47,13 +47,15 @@ def acknowledgements_of_another_term_counted(patch: Patch) -> None:
     )
 
 
-@mutant("Raft TLA+: matchIndex never falls while a leader leads", scenarios.duplicating)
+@mutant("Raft TLA+: matchIndex never falls while a leader leads", scenarios.duplicated_messages)
 def match_lowered_by_an_old_acknowledgement(patch: Patch) -> None:
     """A delayed acknowledgement lowers the match index."""
     patch.edit(Progress.acknowledged, "if news:", "if news or matched < self.match:")
 
 
-@mutant("Raft paper, figure 2: matchIndex is reinitialized after election", scenarios.long_tails)
+@mutant(
+    "Raft paper, figure 2: matchIndex is reinitialized after election", scenarios.uncommitted_tails
+)
 def match_kept_across_elections(patch: Patch) -> None:
     """A leader starts with the match indexes of its last term as leader."""
     patch.edit(
@@ -78,7 +80,7 @@ def bytes_in_flight_leaked(patch: Patch) -> None:
     patch.edit(Progress._forget_inflight, "self.inflight_bytes = 0", "pass")
 
 
-@mutant("off by one where a size limit ends a batch", scenarios.repeating_small_pieces)
+@mutant("off by one where a size limit ends a batch", scenarios.duplicated_small_appends)
 def entry_skipped_at_an_append_limit(patch: Patch) -> None:
     """An Append that cannot hold all remaining entries skips one."""
     patch.edit(

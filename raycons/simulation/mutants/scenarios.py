@@ -11,11 +11,11 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from raycons.config import Roles
-from raycons.simulation.environment.network import Weather
-from raycons.simulation.processes.read_levels import Levels
-from raycons.simulation.scenario import LEASE_DRIFT, Scenario, part_roles
+from raycons.simulation.environment.network import NetworkConditions
+from raycons.simulation.processes.read_levels import ReadLevelShares
+from raycons.simulation.scenario import LEASE_DRIFT, Scenario, with_separate_roles
 
-World = Callable[[Scenario], Scenario]
+ScenarioModifier = Callable[[Scenario], Scenario]
 
 
 def as_drawn(drawn: Scenario) -> Scenario:
@@ -23,7 +23,7 @@ def as_drawn(drawn: Scenario) -> Scenario:
     return drawn
 
 
-def torn(drawn: Scenario) -> Scenario:
+def stale_leaders(drawn: Scenario) -> Scenario:
     """Leaders that are often deposed without noticing, while clients read and write one key."""
     return replace(
         drawn,
@@ -35,15 +35,15 @@ def torn(drawn: Scenario) -> Scenario:
         drift=0.0,
         jumps=False,
         lease_s=0.0,
-        weather=Weather(),
+        weather=NetworkConditions(),
         rates={"tear": 1.0},
     )
 
 
-def long_tails(drawn: Scenario) -> Scenario:
+def uncommitted_tails(drawn: Scenario) -> Scenario:
     """Deposed leaders that append entries which never commit, followed by restarts of all."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         voters=5,
         concurrency=4,
         think_s=0.1,
@@ -51,7 +51,7 @@ def long_tails(drawn: Scenario) -> Scenario:
     )
 
 
-def repeating_small_pieces(drawn: Scenario) -> Scenario:
+def duplicated_small_appends(drawn: Scenario) -> Scenario:
     """Followers that receive entries which they already have, one or two at a time."""
     return replace(
         drawn,
@@ -59,29 +59,31 @@ def repeating_small_pieces(drawn: Scenario) -> Scenario:
         concurrency=4,
         think_s=0.02,
         sync_s=0.005,
-        weather=Weather(delay_s=0.003, jitter_s=0.003, loss=0.05, duplication=0.2, reordering=0.2),
+        weather=NetworkConditions(
+            delay_s=0.003, jitter_s=0.003, loss=0.05, duplication=0.2, reordering=0.2
+        ),
         raft=replace(drawn.raft, max_append_bytes=200, max_inflight_messages=8),
         rates={"reset": 3.0, "partition": 0.5, "clog": 1.0},
     )
 
 
-def dueling(drawn: Scenario) -> Scenario:
+def dueling_candidates(drawn: Scenario) -> Scenario:
     """Several candidates in a term, whose messages are delayed, duplicated and reordered."""
     return replace(
         drawn,
         voters=5,
-        weather=Weather(delay_s=0.003, jitter_s=0.05, duplication=0.3, reordering=0.3),
+        weather=NetworkConditions(delay_s=0.003, jitter_s=0.05, duplication=0.3, reordering=0.3),
         rates={"transfer": 3.0, "reset": 2.0, "crash": 0.5, "partition": 0.5, "tear": 0.5},
     )
 
 
-def reelected(drawn: Scenario) -> Scenario:
+def reelected_leaders(drawn: Scenario) -> Scenario:
     """Leaders that are elected again while answers to their earlier messages are in flight."""
     return replace(
         drawn,
         voters=3,
         learners=0,
-        weather=Weather(
+        weather=NetworkConditions(
             delay_s=0.003,
             jitter_s=0.2 * drawn.raft.election_timeout_s,
             duplication=0.2,
@@ -91,17 +93,17 @@ def reelected(drawn: Scenario) -> Scenario:
     )
 
 
-def leased(drawn: Scenario) -> Scenario:
+def long_leases(drawn: Scenario) -> Scenario:
     """Often deposed leaders with leases twice as long as the election timeout."""
-    return replace(torn(drawn), lease_s=2 * drawn.raft.election_timeout_s)
+    return replace(stale_leaders(drawn), lease_s=2 * drawn.raft.election_timeout_s)
 
 
 def leased_with_delays(drawn: Scenario) -> Scenario:
     """Long leases, and late answers because of a slow network or a paused leader."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         lease_s=2 * drawn.raft.election_timeout_s,
-        weather=Weather(delay_s=0.001, jitter_s=0.05),
+        weather=NetworkConditions(delay_s=0.001, jitter_s=0.05),
         rates={"pause": 2.0, "partition": 1.0, "tear": 0.5},
     )
 
@@ -109,7 +111,7 @@ def leased_with_delays(drawn: Scenario) -> Scenario:
 def leased_with_drift(drawn: Scenario) -> Scenario:
     """Long leases, and clocks that differ as much as the margin allows."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         lease_s=4 * drawn.raft.election_timeout_s,
         drift=LEASE_DRIFT,
         rates={"tear": 1.0, "clock": 0.5, "pause": 1.0},
@@ -119,11 +121,11 @@ def leased_with_drift(drawn: Scenario) -> Scenario:
 def leased_with_transfers(drawn: Scenario) -> Scenario:
     """Long leases, and transfers of leadership while messages are delayed."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         lease_s=8 * drawn.raft.election_timeout_s,
         think_s=0.005,
         concurrency=4,
-        weather=Weather(delay_s=0.003, jitter_s=0.05),
+        weather=NetworkConditions(delay_s=0.003, jitter_s=0.05),
         rates={"transfer": 3.0, "tear": 0.3, "partition": 0.5},
     )
 
@@ -131,7 +133,7 @@ def leased_with_transfers(drawn: Scenario) -> Scenario:
 def leased_with_crashes(drawn: Scenario) -> Scenario:
     """Long leases, and leaders that are paused while their followers restart."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         lease_s=8 * drawn.raft.election_timeout_s,
         rates={"tear": 0.5, "crash": 0.5, "doze": 0.5},
     )
@@ -139,10 +141,10 @@ def leased_with_crashes(drawn: Scenario) -> Scenario:
 
 def leased_on_slow_disks(drawn: Scenario) -> Scenario:
     """Leases that begin before a new leader's first entry is on the disks."""
-    return replace(leased(drawn), sync_s=0.02, rates={"tear": 1.0, "slow-disk": 1.0})
+    return replace(long_leases(drawn), sync_s=0.02, rates={"tear": 1.0, "slow-disk": 1.0})
 
 
-def churning(drawn: Scenario) -> Scenario:
+def membership_churn(drawn: Scenario) -> Scenario:
     """Frequent changes of members, with crashes and partitions."""
     return replace(
         drawn,
@@ -151,20 +153,20 @@ def churning(drawn: Scenario) -> Scenario:
     )
 
 
-def leased_between_phases(drawn: Scenario) -> Scenario:
+def leased_with_flexible_quorums(drawn: Scenario) -> Scenario:
     """Leaders with leases, and quorums of different sizes for the two phases."""
-    return replace(leased(drawn), voters=5, learners=0, quorums="flexible")
+    return replace(long_leases(drawn), voters=5, learners=0, quorums="flexible")
 
 
-def churning_between_phases(drawn: Scenario) -> Scenario:
+def churn_with_flexible_quorums(drawn: Scenario) -> Scenario:
     """Frequent changes of members, and quorums of different sizes for the two phases."""
-    return replace(churning(drawn), voters=3, quorums="flexible")
+    return replace(membership_churn(drawn), voters=3, quorums="flexible")
 
 
-def learning(drawn: Scenario) -> Scenario:
+def many_learners(drawn: Scenario) -> Scenario:
     """More learners than voters, and deposed leaders that are connected only to learners."""
     return replace(
-        torn(drawn),
+        stale_leaders(drawn),
         voters=3,
         learners=4,
         stale_share=0.0,
@@ -172,17 +174,17 @@ def learning(drawn: Scenario) -> Scenario:
     )
 
 
-def learning_with_short_leases(drawn: Scenario) -> Scenario:
+def learners_with_short_leases(drawn: Scenario) -> Scenario:
     """The same, with leases that end before a leader steps down."""
-    return replace(learning(drawn), lease_s=0.5 * drawn.raft.election_timeout_s)
+    return replace(many_learners(drawn), lease_s=0.5 * drawn.raft.election_timeout_s)
 
 
-def growing(drawn: Scenario) -> Scenario:
+def growing_groups(drawn: Scenario) -> Scenario:
     """Groups of one or two voters with many changes and crashes, and a slow network."""
     return replace(
         drawn,
         voters=min(drawn.voters, 2),
-        weather=Weather(delay_s=0.01, jitter_s=0.05, loss=0.05),
+        weather=NetworkConditions(delay_s=0.01, jitter_s=0.05, loss=0.05),
         rates={"membership": 3.0, "crash": 1.0, "crash-all": 0.3},
     )
 
@@ -200,28 +202,28 @@ def small_logs(drawn: Scenario) -> Scenario:
     )
 
 
-def long_tails_and_small_logs(drawn: Scenario) -> Scenario:
+def uncommitted_tails_and_small_logs(drawn: Scenario) -> Scenario:
     """Deposed leaders that receive a snapshot, and have uncommitted entries after its last one."""
     return replace(
-        long_tails(drawn),
+        uncommitted_tails(drawn),
         raft=replace(drawn.raft, max_tail_bytes=500),
         member=replace(drawn.member, log_limit_bytes=3000),
     )
 
 
-def small_logs_in_a_storm(drawn: Scenario) -> Scenario:
+def small_logs_on_a_lossy_network(drawn: Scenario) -> Scenario:
     """Snapshots whose pieces are lost, duplicated and reordered."""
     return replace(
         small_logs(drawn),
-        weather=Weather(loss=0.1, duplication=0.2, reordering=0.2, jitter_s=0.02),
+        weather=NetworkConditions(loss=0.1, duplication=0.2, reordering=0.2, jitter_s=0.02),
     )
 
 
-def snapshots_without_end(drawn: Scenario) -> Scenario:
+def frequent_snapshots(drawn: Scenario) -> Scenario:
     """Unnecessary snapshots, late pieces of earlier ones, and entries that are applied late."""
     return replace(
         small_logs(drawn),
-        weather=Weather(
+        weather=NetworkConditions(
             delay_s=0.001,
             jitter_s=0.2 * drawn.raft.election_timeout_s,
             duplication=0.3,
@@ -241,12 +243,12 @@ def small_logs_on_slow_disks(drawn: Scenario) -> Scenario:
     )
 
 
-def duplicating(drawn: Scenario) -> Scenario:
+def duplicated_messages(drawn: Scenario) -> Scenario:
     """A network that duplicates and reorders messages, and many elections."""
     return replace(
         drawn,
         voters=max(drawn.voters, 3),
-        weather=Weather(duplication=0.3, reordering=0.3, jitter_s=0.02),
+        weather=NetworkConditions(duplication=0.3, reordering=0.3, jitter_s=0.02),
         rates={"crash": 0.8, "partition": 0.6, "reset": 0.5},
     )
 
@@ -254,7 +256,7 @@ def duplicating(drawn: Scenario) -> Scenario:
 def lagging_states(drawn: Scenario) -> Scenario:
     """Entries that are applied late, while clients read what they have just written."""
     return replace(
-        duplicating(drawn),
+        duplicated_messages(drawn),
         clients=3,
         concurrency=4,
         keys=1,
@@ -264,10 +266,10 @@ def lagging_states(drawn: Scenario) -> Scenario:
     )
 
 
-def shunned_leaders(drawn: Scenario) -> Scenario:
+def leaders_cut_off_from_clients(drawn: Scenario) -> Scenario:
     """Clients that must read through followers, whose requests and answers are duplicated."""
     return replace(
-        duplicating(drawn),
+        duplicated_messages(drawn),
         clients=3,
         concurrency=4,
         think_s=0.02,
@@ -299,21 +301,21 @@ def short_sessions(drawn: Scenario) -> Scenario:
     )
 
 
-def searching(drawn: Scenario) -> Scenario:
+def frequent_discovery(drawn: Scenario) -> Scenario:
     """Impatient clients and slow elections, so that clients search while members are down."""
     return replace(
         drawn,
         voters=5,
         learners=0,
         timeout_s=3.0,
-        weather=Weather(),
+        weather=NetworkConditions(),
         raft=replace(drawn.raft, election_timeout_s=0.4, heartbeat_interval_s=0.1),
         client=replace(drawn.client, attempt_timeout_s=0.1),
         rates={"crash": 1.0, "pause": 1.0},
     )
 
 
-def crashing(drawn: Scenario) -> Scenario:
+def frequent_crashes(drawn: Scenario) -> Scenario:
     """Frequent power failures of one or all members, with slow disks that lose writes."""
     return replace(
         drawn,
@@ -324,7 +326,7 @@ def crashing(drawn: Scenario) -> Scenario:
     )
 
 
-def copied(drawn: Scenario) -> Scenario:
+def with_impostors(drawn: Scenario) -> Scenario:
     """Members that are sometimes down while an impostor uses their id."""
     return replace(
         drawn,
@@ -347,7 +349,7 @@ def session_readers(drawn: Scenario) -> Scenario:
         keys=1,
         think_s=0.02,
         stale_share=0.0,
-        levels=Levels(session_share=0.7, limited_share=0.1, max_lag_s=0.05),
+        levels=ReadLevelShares(session_share=0.7, limited_share=0.1, max_lag_s=0.05),
         rates={"reset": 2.0, "partition": 1.0, "clog": 1.0},
     )
 
@@ -361,14 +363,16 @@ def new_readers(drawn: Scenario) -> Scenario:
         drift=0.0,
         work={"get": 0.7, "put": 0.3},
         timeout_s=1.0,
-        levels=Levels(session_share=0.0, limited_share=0.9, max_lag_s=0.005),
+        levels=ReadLevelShares(session_share=0.0, limited_share=0.9, max_lag_s=0.005),
         rates={"client-crash": 5.0},
     )
 
 
 def new_readers_far_away(drawn: Scenario) -> Scenario:
     """The same, with links that often take longer than the limit."""
-    return replace(new_readers(drawn), weather=Weather(), rates={"client-crash": 5.0, "clog": 8.0})
+    return replace(
+        new_readers(drawn), weather=NetworkConditions(), rates={"client-crash": 5.0, "clog": 8.0}
+    )
 
 
 def new_readers_during_snapshots(drawn: Scenario) -> Scenario:
@@ -378,7 +382,7 @@ def new_readers_during_snapshots(drawn: Scenario) -> Scenario:
         world,
         keys=8,
         value_bytes=16,
-        weather=Weather(delay_s=0.002),
+        weather=NetworkConditions(delay_s=0.002),
         raft=replace(drawn.raft, max_tail_bytes=500),
         member=replace(
             drawn.member, log_limit_bytes=3000, snapshot_chunk_bytes=100, max_value_bytes=48
@@ -395,10 +399,10 @@ def separate_roles(drawn: Scenario) -> Scenario:
         concurrency=4,
         think_s=0.02,
         sync_s=0.005,
-        weather=Weather(delay_s=0.0005, jitter_s=0.003, loss=0.02),
+        weather=NetworkConditions(delay_s=0.0005, jitter_s=0.003, loss=0.02),
         rates={"crash": 1.0, "partition": 1.0, "tear": 0.5, "reset": 1.0, "slow-disk": 0.5},
     )
-    return part_roles(busy, Roles(proposers=2, proxies=2, acceptors=3, replicas=3))
+    return with_separate_roles(busy, Roles(proposers=2, proxies=2, acceptors=3, replicas=3))
 
 
 def separate_roles_with_small_logs(drawn: Scenario) -> Scenario:

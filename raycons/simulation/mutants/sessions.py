@@ -74,7 +74,9 @@ def unknown_outcome_called_certain(patch: Patch) -> None:
     patch.attribute(outcome, "has_no_effect", lambda call: True)
 
 
-@mutant("a search lists the members that answer, not those that exist", scenarios.searching)
+@mutant(
+    "a search lists the members that answer, not those that exist", scenarios.frequent_discovery
+)
 def members_missed_by_a_search_forgotten(patch: Patch) -> None:
     """A client forgets a member that was down during a search, and never connects to it again."""
     patch.edit(

@@ -26,7 +26,7 @@ def snapshot_leaves_the_old_log(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 7, figure 13", scenarios.long_tails_and_small_logs)
+@mutant("Raft paper, section 7, figure 13", scenarios.uncommitted_tails_and_small_logs)
 def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
     """Entries after the snapshot's last one stay in memory, though they conflict with it."""
     patch.edit(
@@ -40,7 +40,7 @@ def snapshot_leaves_the_old_log_in_memory(patch: Patch) -> None:
     )
 
 
-@mutant("Raft paper, section 7: the snapshot carries the configuration", scenarios.churning)
+@mutant("Raft paper, section 7: the snapshot carries the configuration", scenarios.membership_churn)
 def configuration_left_out_of_the_snapshot(patch: Patch) -> None:
     """A replica that installs a snapshot keeps its old configuration."""
     patch.edit(
@@ -50,13 +50,13 @@ def configuration_left_out_of_the_snapshot(patch: Patch) -> None:
     )
 
 
-@mutant("a snapshot already includes the older entries", scenarios.snapshots_without_end)
+@mutant("a snapshot already includes the older entries", scenarios.frequent_snapshots)
 def snapshot_installed_over_queued_entries(patch: Patch) -> None:
     """Entries that were waiting are applied to the newer state of a snapshot."""
     patch.edit(Applier.snapshot_installed, "self.waiting.clear()", "pass")
 
 
-@mutant("Raft paper, figure 13: the offset of a chunk", scenarios.small_logs_in_a_storm)
+@mutant("Raft paper, figure 13: the offset of a chunk", scenarios.small_logs_on_a_lossy_network)
 def piece_out_of_turn_accepted(patch: Patch) -> None:
     """A repeated piece counts as the next one."""
     patch.edit(
@@ -66,7 +66,7 @@ def piece_out_of_turn_accepted(patch: Patch) -> None:
     )
 
 
-@mutant("pieces of different snapshots never mix", scenarios.snapshots_without_end)
+@mutant("pieces of different snapshots never mix", scenarios.frequent_snapshots)
 def pieces_of_two_snapshots_mixed(patch: Patch) -> None:
     """A piece of a newer snapshot is added to those of an older one."""
     patch.edit(

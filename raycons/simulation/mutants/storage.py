@@ -19,7 +19,7 @@ from raycons.simulation.scenario import Scenario
 from raycons.store import wal
 
 
-@mutant("redisraft 2020: applied again without end", scenarios.crashing)
+@mutant("redisraft 2020: applied again without end", scenarios.frequent_crashes)
 def state_written_without_its_index(patch: Patch) -> None:
     """A crash may leave the applied state with an outdated index."""
     patch.edit(
@@ -30,7 +30,7 @@ def state_written_without_its_index(patch: Patch) -> None:
     )
 
 
-@mutant("etcd 14370: applied before the log is saved", scenarios.crashing)
+@mutant("etcd 14370: applied before the log is saved", scenarios.frequent_crashes)
 def state_written_before_the_log(patch: Patch) -> None:
     """Entries reach the store one write late, after their effects on the state."""
     patch.edit(
@@ -41,7 +41,7 @@ def state_written_before_the_log(patch: Patch) -> None:
     )
 
 
-@mutant("NATS 7549; RocksDB's default recovery stops at a bad record", scenarios.crashing)
+@mutant("NATS 7549; RocksDB's default recovery stops at a bad record", scenarios.frequent_crashes)
 def log_end_dropped_at_recovery(patch: Patch) -> None:
     """A restart silently drops the last entries of the log."""
     patch.edit(
@@ -51,7 +51,7 @@ def log_end_dropped_at_recovery(patch: Patch) -> None:
     )
 
 
-@mutant("etcd 14370", scenarios.long_tails)
+@mutant("etcd 14370", scenarios.uncommitted_tails)
 def cut_entries_stay_on_disk(patch: Patch) -> None:
     """Truncated entries reappear after a restart."""
     patch.edit(
@@ -61,7 +61,7 @@ def cut_entries_stay_on_disk(patch: Patch) -> None:
     )
 
 
-@mutant("only the durable state can replace log entries", scenarios.crashing)
+@mutant("only the durable state can replace log entries", scenarios.frequent_crashes)
 def log_cut_above_the_durable_state(patch: Patch) -> None:
     """Log entries are deleted before their effects are in the durable state."""
     patch.edit(
@@ -72,7 +72,9 @@ def log_cut_above_the_durable_state(patch: Patch) -> None:
     )
 
 
-@mutant("an incomplete snapshot must never become the state", scenarios.small_logs_in_a_storm)
+@mutant(
+    "an incomplete snapshot must never become the state", scenarios.small_logs_on_a_lossy_network
+)
 def staged_state_not_swept(patch: Patch) -> None:
     """The pieces of an interrupted snapshot are still there when the next one begins."""
     patch.edit(
@@ -83,7 +85,7 @@ def staged_state_not_swept(patch: Patch) -> None:
     patch.attribute(ReplicaStorage, "unstage", lambda ledger: setattr(ledger, "staging", None))
 
 
-@mutant("a batch is on disk as a whole, or not at all", scenarios.crashing)
+@mutant("a batch is on disk as a whole, or not at all", scenarios.frequent_crashes)
 def torn_batch_taken_for_whole(patch: Patch) -> None:
     """The log's reader ignores the checksums of records."""
     patch.edit(

@@ -13,13 +13,13 @@ from typing import NamedTuple
 from raycons.consensus.paxos.synod import Acceptor, Proposer
 from raycons.consensus.quorum import Flexible
 from raycons.errors import BadArgument
-from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod import SynodStateSpace
 from raycons.simulation.mutants.patch import Patch
 
 PAPER = "Paxos Made Simple, section 2.2"
 
 
-class Mistake(NamedTuple):
+class SynodMutant(NamedTuple):
     """A mistake that can be planted into the shipped roles."""
 
     name: str
@@ -30,21 +30,21 @@ class Mistake(NamedTuple):
     plant: Callable[[Patch], None]
 
     @contextmanager
-    def planted(self) -> Iterator[None]:
+    def applied(self) -> Iterator[None]:
         """Plant the mistake into the shipped code of this process, until the context ends."""
         with Patch() as patch:
             self.plant(patch)
             yield
 
-    def scope(self) -> SynodScope:
+    def state_space(self) -> SynodStateSpace:
         """The scope that shows it; create and explore it while the mistake is planted."""
-        return SynodScope(2, self.acceptors, self.rounds, refusals=False)
+        return SynodStateSpace(2, self.acceptors, self.rounds, refusals=False)
 
 
-_mistakes: dict[str, Mistake] = {}
+_synod_mutants: dict[str, SynodMutant] = {}
 
 
-def mistake(
+def synod_mutant(
     source: str = PAPER, acceptors: int = 3, rounds: tuple[int, int] = (1, 1)
 ) -> Callable[[Callable[[Patch], None]], Callable[[Patch], None]]:
     """Register the decorated function, whose docstring describes the mistake, under its name."""
@@ -52,28 +52,28 @@ def mistake(
     def register(plant: Callable[[Patch], None]) -> Callable[[Patch], None]:
         name = plant.__name__.replace("_", "-")
         description = (plant.__doc__ or "").partition("\n")[0]
-        _mistakes[name] = Mistake(name, description, source, acceptors, rounds, plant)
+        _synod_mutants[name] = SynodMutant(name, description, source, acceptors, rounds, plant)
         return plant
 
     return register
 
 
-def all_mistakes() -> list[Mistake]:
+def all_synod_mutants() -> list[SynodMutant]:
     """Every mistake, in the order of this file."""
-    return list(_mistakes.values())
+    return list(_synod_mutants.values())
 
 
-def mistake_named(name: str) -> Mistake:
+def find_synod_mutant(name: str) -> SynodMutant:
     """The mistake of that name. Raises BadArgument if there is none."""
-    if name not in _mistakes:
-        raise BadArgument(f"there is no mistake {name!r}; choose from: {', '.join(_mistakes)}")
-    return _mistakes[name]
+    if name not in _synod_mutants:
+        raise BadArgument(f"there is no mistake {name!r}; choose from: {', '.join(_synod_mutants)}")
+    return _synod_mutants[name]
 
 
 # --- acceptors ------------------------------------------------------------------------------------
 
 
-@mistake()
+@synod_mutant()
 def promise_forgotten(patch: Patch) -> None:
     """An acceptor does not remember its promises."""
     patch.edit(
@@ -83,19 +83,19 @@ def promise_forgotten(patch: Patch) -> None:
     )
 
 
-@mistake()
+@synod_mutant()
 def accepted_below_the_promise(patch: Patch) -> None:
     """An acceptor accepts every proposal, even below its promise."""
     patch.edit(Acceptor._accept, "proposal.ballot < state.promised", "False")
 
 
-@mistake(acceptors=2)
+@synod_mutant(acceptors=2)
 def promise_without_what_was_accepted(patch: Patch) -> None:
     """An acceptor's promise omits the value that it has accepted."""
     patch.edit(Acceptor._prepare, "Promise(ballot, state.accepted)", "Promise(ballot, None)")
 
 
-@mistake(acceptors=2)
+@synod_mutant(acceptors=2)
 def accepted_forgotten_with_a_promise(patch: Patch) -> None:
     """An acceptor forgets its accepted value when it makes a new promise."""
     patch.edit(
@@ -103,13 +103,15 @@ def accepted_forgotten_with_a_promise(patch: Patch) -> None:
     )
 
 
-@mistake(source="Paxos Made Simple, section 2.5: stable storage before the response")
+@synod_mutant(source="Paxos Made Simple, section 2.5: stable storage before the response")
 def promise_sent_before_it_is_on_disk(patch: Patch) -> None:
     """An acceptor sends a promise before it is on disk, and forgets it in a crash."""
     patch.edit(Acceptor._prepare, ", after=keep.number", "")
 
 
-@mistake(source="Paxos Made Simple, section 2.5: stable storage before the response", acceptors=2)
+@synod_mutant(
+    source="Paxos Made Simple, section 2.5: stable storage before the response", acceptors=2
+)
 def accepted_sent_before_it_is_on_disk(patch: Patch) -> None:
     """An acceptor reports that it has accepted a value before that is on disk."""
     patch.edit(Acceptor._accept, ", after=keep.number", "")
@@ -118,7 +120,7 @@ def accepted_sent_before_it_is_on_disk(patch: Patch) -> None:
 # --- proposers ------------------------------------------------------------------------------------
 
 
-@mistake(acceptors=2)
+@synod_mutant(acceptors=2)
 def own_value_though_one_was_accepted(patch: Patch) -> None:
     """A proposer proposes its own value even if the promises contain one."""
     patch.edit(
@@ -126,13 +128,13 @@ def own_value_though_one_was_accepted(patch: Patch) -> None:
     )
 
 
-@mistake(rounds=(2, 1))
+@synod_mutant(rounds=(2, 1))
 def value_of_the_lowest_ballot(patch: Patch) -> None:
     """Of several accepted values, a proposer takes that of the lowest ballot."""
     patch.edit(Proposer._promised, "max(accepted)", "min(accepted)")
 
 
-@mistake()
+@synod_mutant()
 def one_promise_is_enough(patch: Patch) -> None:
     """A proposer sends its value before a quorum has promised."""
     patch.edit(
@@ -142,31 +144,31 @@ def one_promise_is_enough(patch: Patch) -> None:
     )
 
 
-@mistake()
+@synod_mutant()
 def one_acceptance_is_enough(patch: Patch) -> None:
     """A proposer considers a value chosen once a single acceptor has accepted it."""
     patch.edit(Proposer._accepted, "self._quorums.chooses(accepted)", "len(accepted) >= 1")
 
 
-@mistake(acceptors=2, rounds=(2, 1))
+@synod_mutant(acceptors=2, rounds=(2, 1))
 def promises_of_another_ballot_counted(patch: Patch) -> None:
     """A proposer counts late promises for one of its earlier ballots."""
     patch.edit(Proposer._promised, "message.ballot != state.ballot or ", "")
 
 
-@mistake(acceptors=2, rounds=(2, 1))
+@synod_mutant(acceptors=2, rounds=(2, 1))
 def acceptances_of_another_proposal_counted(patch: Patch) -> None:
     """A proposer counts late acceptances of one of its earlier ballots."""
     patch.edit(Proposer._accepted, "proposal != state.proposal", "state.proposal is None")
 
 
-@mistake(source="Paxos Made Simple, section 2.5: no two proposals with the same number")
+@synod_mutant(source="Paxos Made Simple, section 2.5: no two proposals with the same number")
 def one_ballot_for_two_proposers(patch: Patch) -> None:
     """Two proposers can use the same ballot, because it does not include the proposer's id."""
     patch.edit(Proposer._prepare, "self.id, self._nonce", "1, 1")
 
 
-@mistake(source="Flexible Paxos, section 3: quorums of the two phases meet")
+@synod_mutant(source="Flexible Paxos, section 3: quorums of the two phases meet")
 def quorums_that_do_not_meet(patch: Patch) -> None:
     """A single acceptor is a quorum of phase 1, while phase 2 needs a majority."""
     patch.attribute(Flexible, "prepares", lambda self, granted: len(granted) >= 1)

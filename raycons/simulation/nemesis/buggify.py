@@ -38,14 +38,14 @@ POINTS: dict[str, float] = {
     "late-sync": 0.2,
     "early-answer": 0.5,
 }
-SLOT_POINTS: dict[str, float] = {"needless-snapshot": 0.1}  # of MultiPaxos alone
+MULTIPAXOS_POINTS: dict[str, float] = {"needless-snapshot": 0.1}  # of MultiPaxos alone
 SHARE_OF_POINTS = 0.25  # the probability that a seed bends a given point, as in FoundationDB
 LATE_SYNC_S = 0.05
 # Before the first strike of "minimal-quorum": when it ends, and the followers that it favours.
-NOT_YET: tuple[float, frozenset[ReplicaId]] = (0.0, frozenset())
+NO_FAVOURED_QUORUM: tuple[float, frozenset[ReplicaId]] = (0.0, frozenset())
 
 
-class Provocations:
+class Buggifier:
     """Bends the members of one run, while `active`: until the faults end."""
 
     def __init__(self, random: Random, rates: dict[str, float]) -> None:
@@ -55,19 +55,19 @@ class Provocations:
         self.counts: Counter[str] = Counter()
         self._marks: dict[type, list[tuple[str, str]]] = {}  # class -> its points to bend
 
-    def bend(self, engine: Engine) -> None:
+    def instrument(self, engine: Engine) -> None:
         """Wrap the marked methods of a newly opened member with the bends."""
-        for part in parts(engine):
-            for point, name in self._bent(type(part)):
-                setattr(part, name, partial(BENDS[point], self, part, getattr(part, name)))
+        for part in instrumented_parts(engine):
+            for point, name in self._enabled_points(type(part)):
+                setattr(part, name, partial(WRAPPERS[point], self, part, getattr(part, name)))
 
-    def _bent(self, kind: type) -> list[tuple[str, str]]:
+    def _enabled_points(self, kind: type) -> list[tuple[str, str]]:
         """The points that this run bends in a class, each with the name of its method."""
         if kind not in self._marks:
             self._marks[kind] = [mark for mark in buggify_points(kind) if mark[0] in self._rates]
         return self._marks[kind]
 
-    def strikes(self, point: str) -> bool:
+    def should_fire(self, point: str) -> bool:
         """Whether to bend `point` this time."""
         struck = self.active and self._random.random() < self._rates[point]
         if struck:
@@ -76,7 +76,7 @@ class Provocations:
 
     def sync_lateness_s(self) -> float:
         """Draw an additional delay for a sync."""
-        if "late-sync" not in self._rates or not self.strikes("late-sync"):
+        if "late-sync" not in self._rates or not self.should_fire("late-sync"):
             return 0.0
         return self._random.uniform(0.0, LATE_SYNC_S)
 
@@ -86,7 +86,7 @@ class Provocations:
         self, log: Any, slice: Callable[..., Any], first: int, last: int, max_bytes: int
     ) -> Any:
         """Return one entry at a time, even if more would fit."""
-        return slice(first, last, 1 if self.strikes("smallest-batch") else max_bytes)
+        return slice(first, last, 1 if self.should_fire("smallest-batch") else max_bytes)
 
     def early_compaction(
         self,
@@ -96,7 +96,7 @@ class Provocations:
         needed_after: int,
     ) -> LogTruncation | None:
         """Cut all entries that the state holds, even if a follower needs them."""
-        if not self.strikes("early-compaction"):
+        if not self.should_fire("early-compaction"):
             return cut(durable_state, needed_after)
         limit, size._limit = size._limit, 0
         try:
@@ -114,7 +114,7 @@ class Provocations:
     ) -> bool:
         """Send a snapshot to a follower that the log could still bring up to date."""
         behind = progress.next <= replica.log.last_index and progress.mode is not Mode.SNAPSHOT
-        if behind and self.strikes("early-snapshot"):
+        if behind and self.should_fire("early-snapshot"):
             replica.begin_snapshot(peer, progress, now)
             return False
         return send(peer, progress, now)
@@ -128,11 +128,11 @@ class Provocations:
         now: float,
     ) -> bool:
         """For a while, send entries only to the smallest quorum."""
-        until, favoured = getattr(replica, "_favoured", NOT_YET)
+        until, favoured = getattr(replica, "_favoured", NO_FAVOURED_QUORUM)
         if now < until:
             return peer in favoured and send(peer, progress, now)
-        if self.strikes("minimal-quorum"):
-            favoured = self._fewest(replica)
+        if self.should_fire("minimal-quorum"):
+            favoured = self._smallest_quorum(replica)
             until = now + self._random.uniform(0.05, 1.0)
             setattr(replica, "_favoured", (until, favoured))  # noqa: B010  the simulator's own
         return send(peer, progress, now)
@@ -146,12 +146,12 @@ class Provocations:
         now: float,
     ) -> None:
         """Send a snapshot to a replica that the log could still bring up to date."""
-        if self.strikes("needless-snapshot"):
+        if self.should_fire("needless-snapshot"):
             replica.begin_snapshot(to, now)
         else:
             tell(to, first, now)
 
-    def _fewest(self, replica: Replica) -> frozenset[ReplicaId]:
+    def _smallest_quorum(self, replica: Replica) -> frozenset[ReplicaId]:
         configuration = replica.configuration
         if configuration.shape != Majorities():
             fewest = set(configuration.voters)
@@ -168,19 +168,19 @@ class Provocations:
 
     def late_apply(self, applier: Applier, apply: Callable[[float], None], now: float) -> None:
         """Apply committed entries, and answer their clients, in a later turn."""
-        if not self.strikes("late-apply"):
+        if not self.should_fire("late-apply"):
             apply(now)
 
     def early_answer(
         self, applier: Applier, goes_ahead: Callable[[Command], bool], command: Command
     ) -> bool:
         """Answer a short command as soon as its answer is certain, before the others."""
-        return self.strikes("early-answer") or goes_ahead(command)
+        return self.should_fire("early-answer") or goes_ahead(command)
 
-    def impatient_election(self, replica: Any, reset: Callable[[float], None], now: float) -> None:
+    def early_election(self, replica: Any, reset: Callable[[float], None], now: float) -> None:
         """Make a follower's election timeout much too short."""
         reset(now)
-        if self.strikes("impatient-election"):
+        if self.should_fire("impatient-election"):
             replica.election_deadline = now + self._random.random() * (
                 replica.settings.election_timeout_s / 4
             )
@@ -195,11 +195,11 @@ class Provocations:
     ) -> None:
         """Write the state of a single entry to the store."""
         end(index, term, time_us)
-        if len(state._open) and self.strikes("smallest-chunk"):
+        if len(state._open) and self.should_fire("smallest-chunk"):
             state._seal()
 
 
-def parts(engine: Engine) -> tuple[object, ...]:
+def instrumented_parts(engine: Engine) -> tuple[object, ...]:
     """The objects of a member that have marked methods; some are private."""
     replica, ledger = engine.replica, engine._ledger
     return replica, replica.log, ledger._size, ledger.state, engine._applier
@@ -214,14 +214,14 @@ def draw_rates(random: Random, points: Mapping[str, float] = POINTS) -> dict[str
     }
 
 
-BENDS: dict[str, Callable[..., Any]] = {
-    "smallest-batch": Provocations.smallest_batch,
-    "early-compaction": Provocations.early_compaction,
-    "early-snapshot": Provocations.early_snapshot,
-    "minimal-quorum": Provocations.minimal_quorum,
-    "late-apply": Provocations.late_apply,
-    "impatient-election": Provocations.impatient_election,
-    "smallest-chunk": Provocations.smallest_chunk,
-    "early-answer": Provocations.early_answer,
-    "needless-snapshot": Provocations.needless_snapshot,
+WRAPPERS: dict[str, Callable[..., Any]] = {
+    "smallest-batch": Buggifier.smallest_batch,
+    "early-compaction": Buggifier.early_compaction,
+    "early-snapshot": Buggifier.early_snapshot,
+    "minimal-quorum": Buggifier.minimal_quorum,
+    "late-apply": Buggifier.late_apply,
+    "impatient-election": Buggifier.early_election,
+    "smallest-chunk": Buggifier.smallest_chunk,
+    "early-answer": Buggifier.early_answer,
+    "needless-snapshot": Buggifier.needless_snapshot,
 }

@@ -12,10 +12,10 @@ from random import Random
 
 from raycons.consensus.configuration import Configuration, Duty, Role
 from raycons.consensus.quorum import ReplicaId
-from raycons.simulation.checks.quorums import decides
+from raycons.simulation.checks.quorums import is_quorum_of_both_phases
 
 
-def choose_core(
+def choose_quorum_to_heal(
     random: Random, configurations: Collection[Configuration], sound: Iterable[ReplicaId]
 ) -> frozenset[ReplicaId] | None:
     """A random smallest set of `sound` replicas that is a quorum of each configuration.
@@ -42,7 +42,8 @@ def choose_core(
 def _can_progress(replicas: Collection[ReplicaId], configurations: Iterable[Configuration]) -> bool:
     present = set(replicas)
     return all(
-        decides(each, present) and (not each.has_separate_roles or _plays_all_roles(present, each))
+        is_quorum_of_both_phases(each, present)
+        and (not each.has_separate_roles or _plays_all_roles(present, each))
         for each in configurations
     )
 

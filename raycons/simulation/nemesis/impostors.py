@@ -21,12 +21,12 @@ from typing import Protocol
 
 from raycons.consensus.configuration import Configuration
 from raycons.consensus.quorum import ReplicaId
-from raycons.simulation.environment.network import IMPOSTORS, EndpointId, Network
-from raycons.simulation.processes.member_process import Process
+from raycons.simulation.environment.network import IMPOSTOR_ID_OFFSET, EndpointId, Network
+from raycons.simulation.processes.member_process import MemberProcess
 from raycons.simulation.world import World
 from raycons.store.contract import Batch
 
-MakeProcess = Callable[[ReplicaId, EndpointId], Process]
+MakeProcess = Callable[[ReplicaId, EndpointId], MemberProcess]
 
 
 class Original(Protocol):
@@ -36,11 +36,11 @@ class Original(Protocol):
     nonce: int
     earlier: deque[tuple[int, Batch]]  # copies of its store from earlier incarnations
 
-    def remembers(self, peer: ReplicaId, incarnation: int) -> bool:
+    def has_recorded_incarnation(self, peer: ReplicaId, incarnation: int) -> bool:
         """Whether its disk durably records this incarnation of the peer, or a later one."""
 
 
-class Impostors:
+class ImpostorInjector:
     """Starts impostors and ends them. `counts` counts each kind."""
 
     def __init__(self, world: World, network: Network, make: MakeProcess) -> None:
@@ -49,11 +49,11 @@ class Impostors:
         self._network = network
         self._make = make
         self._random: Random = world.random("impostors")
-        self._living: Process | None = None
+        self._living: MemberProcess | None = None
         self.active = True  # False: impostors no longer restart
         self.counts: Counter[str] = Counter()
 
-    def appear(
+    def start_impostor(
         self, member: Original, others: Iterable[Original], configuration: Configuration
     ) -> None:
         """Start an impostor of `member` for a while, unless there is one already."""
@@ -63,9 +63,9 @@ class Impostors:
         images = [
             image
             for incarnation, image in member.earlier
-            if all(other.remembers(member.id, incarnation + 1) for other in others)
+            if all(other.has_recorded_incarnation(member.id, incarnation + 1) for other in others)
         ]
-        address = IMPOSTORS * (1 + self.counts.total()) + member.id
+        address = IMPOSTOR_ID_OFFSET * (1 + self.counts.total()) + member.id
         impostor = self._make(member.id, address)
         if images and self._random.random() < 0.7:
             kind = "copy"
@@ -76,7 +76,7 @@ class Impostors:
             kind = "stranger"
             impostor.bootstrap(configuration)
         self.counts[kind] += 1
-        self._world.tell("impostor", kind, f"of {member}")
+        self._world.log_event("impostor", kind, f"of {member}")
         self._living = impostor
         self._network.add(impostor)
         impostor.start()
@@ -89,13 +89,13 @@ class Impostors:
         if self._living is not None:
             self._end(self._living)
 
-    def _open_again(self, impostor: Process) -> None:
+    def _open_again(self, impostor: MemberProcess) -> None:
         """Restart the impostor: opening an old store again must not make it count as new."""
         if self._living is impostor and self.active:
             impostor.crash()
             impostor.restart()
 
-    def _end(self, impostor: Process) -> None:
+    def _end(self, impostor: MemberProcess) -> None:
         if self._living is impostor:
             self._living = None
             impostor.destroyed = True

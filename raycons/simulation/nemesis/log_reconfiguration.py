@@ -1,4 +1,6 @@
-"""The caretaker of a group with a leader, which also transfers leadership and loses synced data."""
+"""The reconfigurer of a group with a leader, which also transfers leadership and loses synced
+data.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +9,16 @@ from typing import Any
 from raycons.consensus.configuration import Configuration, Duty
 from raycons.consensus.quorum import Index, ReplicaId
 from raycons.member.protocol import AddLearner, MembershipChanged, ReserveId, TransferLeadership
-from raycons.simulation.environment.disk import MAX_FORGOTTEN
-from raycons.simulation.nemesis.reconfiguration import Caretaker
+from raycons.simulation.environment.disk import MAX_LOST_BATCHES
+from raycons.simulation.nemesis.reconfiguration import Reconfigurer
 from raycons.simulation.processes.members import VirtualMember
 from raycons.simulation.processes.proxies import VirtualProxy
 
 
-class Operator(Caretaker[VirtualMember | VirtualProxy]):
+class LogReconfigurer(Reconfigurer[VirtualMember | VirtualProxy]):
     """Its orders refer to a configuration by its index in the log."""
 
-    def latest(self) -> tuple[Index, Configuration]:
+    def latest_configuration(self) -> tuple[Index, Configuration]:
         """The newest configuration that any running member uses; it may be uncommitted."""
         found: tuple[Index, Configuration] = (-1, Configuration((), 1))
         newest = (-1, -1)
@@ -31,10 +33,10 @@ class Operator(Caretaker[VirtualMember | VirtualProxy]):
     def _may_change(self, index: Index, configuration: Configuration) -> bool:
         return index >= 0
 
-    def _based_on(self, reserved: MembershipChanged, index: Index) -> Index:
+    def _base_configuration(self, reserved: MembershipChanged, index: Index) -> Index:
         return reserved.configuration_index
 
-    def _is_listed(self, id: ReplicaId) -> bool:
+    def _is_still_member(self, id: ReplicaId) -> bool:
         return any(
             other.replica is not None and id in other.replica.listed.ids
             for other in self._members.values()
@@ -43,15 +45,15 @@ class Operator(Caretaker[VirtualMember | VirtualProxy]):
 
     def transfer(self) -> None:
         """Transfer leadership to a random member."""
-        _, configuration = self.latest()
+        _, configuration = self.latest_configuration()
         targets = [0, *sorted(configuration.proposers)]
         self.transfer_to(self.random.choice(targets))
 
     def transfer_to(self, id: ReplicaId) -> None:
         """Transfer leadership to a member; 0: to the most caught-up one."""
-        self._order(TransferLeadership(id), 0, self._finished)
+        self._send_request(TransferLeadership(id), 0, self._ignore_result)
 
-    def lie_about_disk(self) -> VirtualMember | None:
+    def lose_synced_writes(self) -> VirtualMember | None:
         """Crash a voter, and remove data from its disk that it had reported as durable.
 
         Do nothing if a quorum could depend on the lost data: all other voters, in the newest
@@ -62,50 +64,50 @@ class Operator(Caretaker[VirtualMember | VirtualProxy]):
         member = self._choose_victim()
         if not isinstance(member, VirtualMember):
             return None
-        _, configuration = self.latest()
+        _, configuration = self.latest_configuration()
         voting = configuration.electors | member.configuration.electors
         others = [
             other
             for other in map(self._members.__getitem__, sorted(voting - {member.id}))
             if isinstance(other, VirtualMember)
         ]
-        if not all(other.holds_durably(member.vouches_for) for other in others):
+        if not all(other.holds_durably(member.reported_durable) for other in others):
             return None
-        forgotten = member.forget(self.random.randint(1, MAX_FORGOTTEN))
+        forgotten = member.crash_and_lose_writes(self.random.randint(1, MAX_LOST_BATCHES))
         self.counts["batches forgotten"] += forgotten
-        self.world.tell("forgotten", f"{member}", f"{forgotten} durable batches")
+        self.world.log_event("forgotten", f"{member}", f"{forgotten} durable batches")
         return member
 
 
-class Successions(Operator):
-    """The caretaker of a group with separate roles: each new member replaces one in its role."""
+class RoleReconfigurer(LogReconfigurer):
+    """The reconfigurer of a group with separate roles: each new member replaces one in its role."""
 
-    def change(self) -> None:
+    def change_members(self) -> None:
         """Replace a lost member, or a random one if none is lost."""
-        index, configuration = self.latest()
+        index, configuration = self.latest_configuration()
         if not self._busy and self._may_change(index, configuration):
-            self._order(ReserveId(), index, self._reserved)
+            self._send_request(ReserveId(), index, self._on_reserved)
 
-    def _reserved(self, result: Any) -> None:
+    def _on_reserved(self, result: Any) -> None:
         if not isinstance(result, MembershipChanged):
             return
-        _, configuration = self.latest()
-        before = self._lost(configuration) or self.random.choice(sorted(configuration.ids))
+        _, configuration = self.latest_configuration()
+        before = self._lost_voter(configuration) or self.random.choice(sorted(configuration.ids))
         successor = self._build_joiner(result.value, self._members[before].duty)
         successor.start()
         host = f"host-{successor.id}"
         add = AddLearner(successor.id, successor.nonce, host, replaces=before)
         self.counts[f"{successor.duty.name.lower()} succeeded"] += 1
-        self._order(add, result.configuration_index, self._finished)
+        self._send_request(add, result.configuration_index, self._ignore_result)
 
-    def _lost(self, configuration: Configuration) -> ReplicaId:
-        unsound = (id for id in sorted(configuration.ids) if not self._members[id].sound)
+    def _lost_voter(self, configuration: Configuration) -> ReplicaId:
+        unsound = (id for id in sorted(configuration.ids) if not self._members[id].is_healthy)
         return next(unsound, 0)
 
     def _choose_victim(self) -> VirtualMember | VirtualProxy | None:
         """See Caretaker; a role keeps at least one member, and two if its members hold data."""
-        _, configuration = self.latest()
-        if self._busy or not all(self._members[id].sound for id in configuration.ids):
+        _, configuration = self.latest_configuration()
+        if self._busy or not all(self._members[id].is_healthy for id in configuration.ids):
             return None
         duty = self.random.choice([duty for duty in Duty if duty != Duty.ALL])
         playing = sorted(configuration.playing(duty))

@@ -30,10 +30,10 @@ def draw_shape(
     """A shape's name, and the links that it blocks between `members` and `clients`."""
     order = random.sample(members, len(members))
     shape = random.choice(SHAPES)
-    return shape, _links(shape, random, order, clients)
+    return shape, _blocked_links(shape, random, order, clients)
 
 
-def _links(
+def _blocked_links(
     shape: str, random: Random, order: list[EndpointId], clients: list[EndpointId]
 ) -> list[Link]:
     one, everyone = order[0], order + clients

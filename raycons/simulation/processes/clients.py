@@ -50,9 +50,9 @@ from raycons.machines.kv.commands import (
 from raycons.machines.kv.coordination import DeferredWrite, GetDeletedCount
 from raycons.member.protocol import ReadLevel
 from raycons.simulation.environment.clock import Clock
-from raycons.simulation.environment.discovery import Listed, look_up
+from raycons.simulation.environment.discovery import ListedProcess, discover_members
 from raycons.simulation.environment.network import EndpointId, Network
-from raycons.simulation.processes.read_levels import Expectations, draw_level
+from raycons.simulation.processes.read_levels import SessionExpectations, draw_level
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.transport.contract import Address, Greeting
@@ -69,7 +69,7 @@ class ClientProcess:
         world: World,
         network: Network,
         scenario: Scenario,
-        members: Mapping[ReplicaId, Listed],
+        members: Mapping[ReplicaId, ListedProcess],
     ) -> None:
         """`members` are all that ever existed, because Ray may list any of them."""
         self.id = self.address = id
@@ -105,18 +105,18 @@ class ClientProcess:
         self._timer_at = float("inf")
         self.core = self._new_core()
         self._known, self._searching, self.ever_known = {}, False, set()
-        self._search()
-        self._network.started(self.id)
+        self._discover_members()
+        self._network.on_started(self.id)
 
     def crash(self) -> None:
         """Crash the process; its operations never end."""
         self.running = False
-        self.world.tell("crash", f"client {self.id}")
-        self._network.died(self.id)
+        self.world.log_event("crash", f"client {self.id}")
+        self._network.on_died(self.id)
 
-    def arrived(self, source: EndpointId, message: Any) -> None:
+    def on_message(self, source: EndpointId, message: Any) -> None:
         """See Endpoint."""
-        self.world.tell("deliver", source, "->", self.id, message)
+        self.world.log_event("deliver", source, "->", self.id, message)
         self.core.received(source, message, self.now)
         self.end_turn()
 
@@ -145,11 +145,11 @@ class ClientProcess:
                 self._known = output.addresses
                 self.ever_known |= output.addresses.keys()
             elif isinstance(output, DiscoverMembers):
-                self._search()
+                self._discover_members()
         deadline = self.core.next_deadline()
         if deadline == float("inf"):
             return
-        at = self._clock.when(deadline)
+        at = self._clock.virtual_time_of(deadline)
         if at < self._timer_at:
             self._timer_at = at
             self.world.at(at, self._timer_fired, (self.incarnation, at))
@@ -161,24 +161,24 @@ class ClientProcess:
             self.core.tick(self.now)
             self.end_turn()
 
-    def _search(self) -> None:
+    def _discover_members(self) -> None:
         """Search for the members, unless a search is in progress."""
         if not self._searching:
             self._searching = True
-            found, wait_s = look_up(self.id, self._listed.values(), self._network)
-            self.world.after(wait_s, self._found, (self.incarnation, found))
+            found, wait_s = discover_members(self.id, self._listed.values(), self._network)
+            self.world.after(wait_s, self._on_members_found, (self.incarnation, found))
 
-    def _found(self, answer: tuple[int, dict[ReplicaId, Address]]) -> None:
+    def _on_members_found(self, answer: tuple[int, dict[ReplicaId, Address]]) -> None:
         incarnation, found = answer
         if incarnation == self.incarnation and self.running:
             self._searching = False
-            self.world.tell("found", f"client {self.id}", [*found])
+            self.world.log_event("found", f"client {self.id}", [*found])
             if found:
                 self.core.update_addresses(found, self.now)
                 self.end_turn()
 
 
-class Worker(ClientProcess):
+class WorkloadClient(ClientProcess):
     """A client that begins one operation after the other, until it is told to stop."""
 
     busy = 0  # how many operations are in progress
@@ -186,22 +186,22 @@ class Worker(ClientProcess):
     last_write_began = -1.0  # the latest start of a successful write; virtual seconds
 
 
-class Judge(Protocol):
+class ResultChecker(Protocol):
     """Checks how each operation ended."""
 
     outcomes: Counter[str]
 
-    def failed(self, operation: Operation, error: Exception) -> None:
+    def on_failure(self, operation: Operation, error: Exception) -> None:
         """A client was told that `operation` ended with `error`."""
 
-    def succeeded(self, operation: Operation, result: object, floor: int) -> None:
+    def on_success(self, operation: Operation, result: object, floor: int) -> None:
         """A client was told `result`; `floor` is the earliest place that the operation may have."""
 
-    def erased(self, erasure: int, result: object) -> None:
+    def on_erased(self, erasure: int, result: object) -> None:
         """A client was told how many keys an erasure has deleted."""
 
 
-class Scan:
+class RangeScan:
     """Reads a range in parts, as `AsyncKv.range` does, and passes the whole result to `done`."""
 
     def __init__(
@@ -221,9 +221,9 @@ class Scan:
     def begin(self) -> PendingOperation:
         """Ask for the next part."""
         assert self._first.query is not None
-        return self._core.read(self._first.query, self._level, self._deadline, self._part_arrived)
+        return self._core.read(self._first.query, self._level, self._deadline, self._on_page)
 
-    def _part_arrived(self, told: Any) -> None:
+    def _on_page(self, told: Any) -> None:
         part = told.result if isinstance(told, StaleResult) else told
         if isinstance(part, Failed) and part.reason is FailureCode.COMPACTED:
             told = errors.Unavailable("the revision of the first part was compacted")
@@ -242,7 +242,7 @@ class Scan:
         self._done(StaleResult(whole, told.lag_s) if isinstance(told, StaleResult) else whole)
 
 
-class Caller(Worker):
+class KvClient(WorkloadClient):
     """A client whose callers write and read a few keys, one operation at a time each."""
 
     def __init__(
@@ -251,10 +251,10 @@ class Caller(Worker):
         world: World,
         network: Network,
         scenario: Scenario,
-        members: Mapping[ReplicaId, Listed],
-        history: Judge,
+        members: Mapping[ReplicaId, ListedProcess],
+        history: ResultChecker,
         floor: Callable[[Operation], int],
-        expectations: Callable[[], Expectations] | None = None,
+        expectations: Callable[[], SessionExpectations] | None = None,
     ) -> None:
         """`floor` returns the earliest place in the order for an operation that begins now.
 
@@ -270,7 +270,7 @@ class Caller(Worker):
         self._drawn_levels = world.random(f"levels {id}")
         self._drawn_long = world.random(f"long {id}")
         self._new_expectations = expectations
-        self._expected: Expectations | None = None
+        self._expected: SessionExpectations | None = None
 
     def start(self) -> None:
         """See ClientProcess; its callers begin, too."""
@@ -279,9 +279,9 @@ class Caller(Worker):
         if self._new_expectations is not None:
             self._expected = self._new_expectations()
         for _ in range(self.scenario.concurrency):
-            self._think(self.incarnation)
+            self._schedule_next(self.incarnation)
 
-    def _think(self, incarnation: int) -> None:
+    def _schedule_next(self, incarnation: int) -> None:
         pause_s = self.random.expovariate(1.0) * self.scenario.think_s
         self.world.after(pause_s, self._begin, incarnation)
 
@@ -289,15 +289,15 @@ class Caller(Worker):
         if incarnation != self.incarnation or not self.running or self.stopping:
             return
         is_long = self._drawn_long.random() < self.scenario.long_share
-        operation = self._draw_long() if is_long else self.draw()
+        operation = self._draw_large_transaction() if is_long else self.draw()
         level = self._draw_level() if isinstance(operation, Range) else ReadLevel.LINEARIZABLE
-        least = 0 if self._expected is None else self._expected.least(level, self.world.now)
+        least = 0 if self._expected is None else self._expected.min_revision(level, self.world.now)
         floor = self._floor(operation)
-        done = partial(self._ended, operation, floor, least, self.world.now, incarnation)
+        done = partial(self._on_done, operation, floor, least, self.world.now, incarnation)
         deadline = self.now + self.scenario.timeout_s
         try:
             if isinstance(operation, Range) and operation.end is not None:
-                scan = Scan(self.core, operation, level, deadline, done)
+                scan = RangeScan(self.core, operation, level, deadline, done)
                 pending = scan.begin()
             elif isinstance(operation, Range):
                 pending = self.core.read(operation, level, deadline, done)
@@ -306,11 +306,11 @@ class Caller(Worker):
             else:
                 pending = self.core.submit(operation, deadline, done)
         except errors.Overloaded as error:
-            self._history.failed(operation, error)
-            self._think(incarnation)
+            self._history.on_failure(operation, error)
+            self._schedule_next(incarnation)
             return
         self.busy += 1
-        self.world.tell("begin", f"client {self.id}", operation)
+        self.world.log_event("begin", f"client {self.id}", operation)
         if self.random.random() < 0.03:
             patience_s = self.random.uniform(0.0, self.scenario.timeout_s)
             self.world.after(patience_s, self._cancel, (incarnation, pending))
@@ -329,9 +329,9 @@ class Caller(Worker):
             self.busy -= 1
             self._history.outcomes["cancelled"] += 1
             self.end_turn()
-            self._think(incarnation)
+            self._schedule_next(incarnation)
 
-    def _ended(
+    def _on_done(
         self,
         operation: Operation,
         floor: int,
@@ -343,29 +343,29 @@ class Caller(Worker):
         if incarnation != self.incarnation or not self.running:
             return
         self.busy -= 1
-        self.world.tell("end", f"client {self.id}", operation, "->", result)
+        self.world.log_event("end", f"client {self.id}", operation, "->", result)
         if self._expected is not None:
-            self._expected.ended(result, least, self.world.now)
+            self._expected.on_done(result, least, self.world.now)
         if isinstance(result, Exception):
-            self._history.failed(operation, result)
+            self._history.on_failure(operation, result)
         else:
-            self._history.succeeded(operation, result, floor)
-            self._remember(operation, result)
+            self._history.on_success(operation, result, floor)
+            self._record_result(operation, result)
             if isinstance(result, TxnDone):
-                self._ask_for_numbers(result)
+                self._read_counts(result)
             if not isinstance(operation, Range):
                 self.last_write_began = max(self.last_write_began, began)
-        self._think(incarnation)
+        self._schedule_next(incarnation)
 
-    def _ask_for_numbers(self, result: TxnDone) -> None:
+    def _read_counts(self, result: TxnDone) -> None:
         for step in result.results:
             if isinstance(step, DeleteDeferred):
-                told = partial(self._history.erased, step.erasure)
+                told = partial(self._history.on_erased, step.erasure)
                 self.core.ask(
                     GetDeletedCount(step.erasure), self.now + self.scenario.timeout_s, told
                 )
 
-    def _remember(self, operation: Operation, result: Any) -> None:
+    def _record_result(self, operation: Operation, result: Any) -> None:
         match operation, result:
             case Put(key, value), _:
                 self._seen[key] = value
@@ -382,7 +382,7 @@ class Caller(Worker):
 
     # --- what they do -----------------------------------------------------------------------------
 
-    def _draw_long(self) -> Txn:
+    def _draw_large_transaction(self) -> Txn:
         """A transaction that changes all keys of the callers, and leaves most of it for later."""
         self._count += 1
         value = b"%d.%d" % (-self.id, self._count)

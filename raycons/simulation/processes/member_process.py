@@ -32,17 +32,17 @@ CLUSTER = "simulated"
 
 Event = Callable[[float], None]  # takes the process's time
 MakeMachine = Callable[[State], Machine]
-Counted = Callable[[str, dict[str, Any]], None]
+EventCounter = Callable[[str, dict[str, Any]], None]
 
 
-class Process:
+class MemberProcess:
     """A replica's process, which may be down, and its disk, which stays. Implements `Ports`.
 
     `id` is the replica's id, `address` the process's place in the network. Only impostors have an
     address that differs from the id.
     """
 
-    # As in `raft.core`, a small `__dict__` makes calls faster. An onlooker needs the `__dict__`.
+    # As in `raft.core`, a small `__dict__` makes calls faster. An tracer needs the `__dict__`.
     __slots__ = (
         "__dict__", "_asked_sync", "_book", "_clients", "_counted", "_due_at", "_endpoints",
         "_greeting", "_inbox", "_known_configuration", "_make_machine", "_met", "_network",
@@ -58,7 +58,7 @@ class Process:
         network: Network,
         scenario: Scenario,
         make_machine: MakeMachine,
-        counted: Counted,
+        counted: EventCounter,
         address: EndpointId | None = None,
         duty: Duty = Duty.ALL,
     ) -> None:
@@ -112,20 +112,20 @@ class Process:
         assert not self.running
         self.incarnation += 1
         self.running, self.paused = True, False
-        self._world.tell("start", f"{self}", f"incarnation {self.incarnation}")
+        self._world.log_event("start", f"{self}", f"incarnation {self.incarnation}")
         self._inbox.clear()
         self._timer_at = self._timer_for = float("inf")
         self._asked_sync = 0
         try:
             self._open()
-            self._network.started(self.address)
+            self._network.on_started(self.address)
             self._end_turn(self.now)
         except StoreError as error:
             self._disk_failed(error)
 
     def _open(self) -> None:
         opening = record_opening(self.disk, partial(self._random.getrandbits, 63))
-        self._greeting = self._greet_as(opening)
+        self._greeting = self._make_greeting(opening)
         self._book = PeerTable(self.disk)
         self.engine = self._open_engine(
             self._world.random(f"engine {self.address} {self.incarnation}")
@@ -144,7 +144,7 @@ class Process:
             now=self.now,
         )
 
-    def _greet_as(self, opening: Incarnation) -> Greeting:
+    def _make_greeting(self, opening: Incarnation) -> Greeting:
         return Greeting(
             versions=SUPPORTED_VERSIONS,
             cluster=CLUSTER,
@@ -169,8 +169,8 @@ class Process:
         lost = self.disk.crash()
         durable = self.disk.batches_durable
         self._met = {id: met for id, met in self._met.items() if met[1] <= durable}
-        self._world.tell("crash", f"{self}", f"{lost} batches lost")
-        self._network.died(self.address)
+        self._world.log_event("crash", f"{self}", f"{lost} batches lost")
+        self._network.on_died(self.address)
 
     def _disk_failed(self, error: StoreError) -> None:
         """End the process, as in production: it recovers in a restart, and never repeats a write.
@@ -178,7 +178,7 @@ class Process:
         A replica that finds a damaged record never serves again.
         """
         self._counted(type(error).__name__, {})
-        self._world.tell("disk-failed", f"{self}", error)
+        self._world.log_event("disk-failed", f"{self}", error)
         self.crash()
         if isinstance(error, StoreCorrupt):
             self.destroyed = True
@@ -194,14 +194,14 @@ class Process:
         """Pause the process; its connections stay open and its clock runs on."""
         if self.running and not self.paused:
             self.paused = True
-            self._world.tell("pause", f"{self}")
+            self._world.log_event("pause", f"{self}")
 
     def resume(self) -> None:
         """Resume the process: it handles what has arrived before it looks at its clock."""
         if self.running and self.paused:
             self.paused = False
-            self._world.tell("resume", f"{self}")
-            self._turn(None)
+            self._world.log_event("resume", f"{self}")
+            self._run_turn(None)
 
     # --- time -------------------------------------------------------------------------------------
 
@@ -213,24 +213,24 @@ class Process:
     def change_clock(self, rate: float, forward_s: float) -> None:
         """Let the clock jump ahead, and run at another rate from then on."""
         self.clock.jump(forward_s)
-        self.clock.run_at(rate, self._world.now)
+        self.clock.set_rate(rate, self._world.now)
         self._timer_for = float("inf")
-        self._world.tell("clock", f"{self}", f"+{forward_s:.3f} s, rate {rate:.3f}")
+        self._world.log_event("clock", f"{self}", f"+{forward_s:.3f} s, rate {rate:.3f}")
         if self.running and not self.paused:
             self._timer_at = float("inf")
             assert self.engine is not None
-            self._arm(self.engine.next_deadline())
+            self._set_timer(self.engine.next_deadline())
 
     def draw_rate(self) -> float:
         """Draw a rate for the clock, within the scenario's drift."""
         drift = self._scenario.drift
         return self._random.uniform(1 - drift, 1 + drift)
 
-    def _arm(self, deadline: float) -> None:
+    def _set_timer(self, deadline: float) -> None:
         # As in the shell, an earlier timer stays, and sets the next one when it fires.
         if deadline >= self._timer_for:
             return
-        at = self.clock.when(deadline)
+        at = self.clock.virtual_time_of(deadline)
         if at < self._timer_at:
             self._timer_at, self._timer_for = at, deadline
             self._world.at(at, self._timer_fired, (self.incarnation, at))
@@ -254,7 +254,7 @@ class Process:
             engine.tick(now)
             self._end_turn(now)
         else:
-            self._arm(deadline)
+            self._set_timer(deadline)
 
     # --- connections ------------------------------------------------------------------------------
 
@@ -272,7 +272,7 @@ class Process:
             return False
         reason = rejection_reason(self._greeting, self.engine.configuration, self._book, greeting)
         if reason is not None:
-            self._world.tell("refused", peer, "->", self.address, reason)
+            self._world.log_event("refused", peer, "->", self.address, reason)
             self._counted("peer-refused", {})
         return reason is None
 
@@ -282,10 +282,10 @@ class Process:
             client = self._next_client
             self._next_client += 1
             self._clients[peer], self._endpoints[client] = client, peer
-            self._take(self._greet, client)
+            self._handle_or_defer(self._greet, client)
         else:
             self._peers[greeting.id] = peer
-            self._take(self._meet, greeting)
+            self._handle_or_defer(self._record_peer, greeting)
 
     def disconnected(self, peer: EndpointId) -> None:
         """See Endpoint."""
@@ -293,19 +293,19 @@ class Process:
             id = replica_at(peer)
             if self._peers.get(id) == peer:
                 del self._peers[id]
-            self._take(self._lose, id)
+            self._handle_or_defer(self._on_peer_lost, id)
         else:
             client = self._clients.pop(peer, None)
             if client is not None:
                 del self._endpoints[client]
-                self._take(self._forget, client)
+                self._handle_or_defer(self._on_client_gone, client)
 
     def _greet(self, client: ClientId, now: float) -> None:
         """Tell the client who leads, which needs no end of turn."""
         assert self.engine is not None
         self.engine.client_connected(client)
 
-    def _meet(self, greeting: Greeting, now: float) -> None:
+    def _record_peer(self, greeting: Greeting, now: float) -> None:
         """Record the peer's incarnation; repeating the last sync request makes that durable."""
         before = self._book.addresses.get(greeting.id)
         if self._book.meet(greeting):
@@ -327,41 +327,41 @@ class Process:
             tuple((id, *at) for id, at in sorted(addresses.items()) if id in ids)
         )
 
-    def remembers(self, peer: ReplicaId, incarnation: int) -> bool:
+    def has_recorded_incarnation(self, peer: ReplicaId, incarnation: int) -> bool:
         """Whether its disk durably records this incarnation of the peer, or a later one."""
         met = self._met.get(peer)
         return met is not None and met[0] >= incarnation and met[1] <= self.disk.batches_durable
 
-    def _lose(self, peer: ReplicaId, now: float) -> None:
+    def _on_peer_lost(self, peer: ReplicaId, now: float) -> None:
         assert self.engine is not None
-        self._world.tell("lost", peer, "->", self.address)
+        self._world.log_event("lost", peer, "->", self.address)
         self._turn_owed = True
         self.engine.connection_lost(peer, now)
 
-    def _forget(self, client: ClientId, now: float) -> None:
+    def _on_client_gone(self, client: ClientId, now: float) -> None:
         assert self.engine is not None
         self._turn_owed = True
         self.engine.client_gone(client)
 
     # --- events -----------------------------------------------------------------------------------
 
-    def arrived(self, source: EndpointId, message: Any) -> None:
+    def on_message(self, source: EndpointId, message: Any) -> None:
         """See Endpoint."""
-        self._world.tell("deliver", source, "->", self.address, message)
+        self._world.log_event("deliver", source, "->", self.address, message)
         if source > 0:
-            self._take(self._receive, replica_at(source), message)
+            self._handle_or_defer(self._receive, replica_at(source), message)
         else:
             client = self._clients.get(source)
             if client is not None:
-                self._take(self._serve, client, message)
+                self._handle_or_defer(self._serve, client, message)
 
-    def _take(self, event: Callable[..., None], *arguments: Any) -> None:
+    def _handle_or_defer(self, event: Callable[..., None], *arguments: Any) -> None:
         """Handle the event now, or with others in a later turn."""
         if self.paused or self._scenario.turn_s or self._inbox:
             self._inbox.append(partial(event, *arguments))
             if not self._turn_scheduled and not self.paused:
                 self._turn_scheduled = True
-                self._world.after(self._scenario.turn_s, self._turn)
+                self._world.after(self._scenario.turn_s, self._run_turn)
         else:
             try:
                 now = self.clock.read(self._world.now)
@@ -371,7 +371,7 @@ class Process:
             except StoreError as error:
                 self._disk_failed(error)
 
-    def _turn(self, _: Any) -> None:
+    def _run_turn(self, _: Any) -> None:
         self._turn_scheduled = False
         if not self.running or self.paused:
             return
@@ -401,9 +401,9 @@ class Process:
     def _became_durable(self, incarnation: int, number: int) -> None:
         """The disk has finished a sync, without a crash since it began."""
         if incarnation == self.incarnation and self.running:
-            self._take(self._tell_durable, number)
+            self._handle_or_defer(self._report_durable, number)
 
-    def _tell_durable(self, number: int, now: float) -> None:
+    def _report_durable(self, number: int, now: float) -> None:
         assert self.engine is not None
         if self.engine.durable(number, now):
             self._turn_owed = True
@@ -416,7 +416,7 @@ class Process:
         if engine.configuration is not self._known_configuration:
             self._refresh_addresses()
         self._due_at = engine.next_deadline()
-        self._arm(self._due_at)
+        self._set_timer(self._due_at)
 
     # --- calls from the engine (Ports) ------------------------------------------------------------
 
@@ -449,5 +449,5 @@ class Process:
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
         """See Ports."""
-        self._world.tell(name, f"{self}", fields)
+        self._world.log_event(name, f"{self}", fields)
         self._counted(name, fields)

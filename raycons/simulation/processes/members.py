@@ -22,22 +22,27 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.consensus.raft.messages import Appended, Heartbeat
 from raycons.member.protocol import ChangeMembership
 from raycons.member.storage.layout import GroupKeys
-from raycons.simulation.checks.contract import Watch
-from raycons.simulation.checks.crash_consistency import Image
+from raycons.simulation.checks.contract import ProtocolInvariants
+from raycons.simulation.checks.crash_consistency import DiskChecker
 from raycons.simulation.environment.network import Network
-from raycons.simulation.nemesis.buggify import Provocations
-from raycons.simulation.processes.member_process import GROUP, Counted, MakeMachine, Process
+from raycons.simulation.nemesis.buggify import Buggifier
+from raycons.simulation.processes.member_process import (
+    GROUP,
+    EventCounter,
+    MakeMachine,
+    MemberProcess,
+)
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.store.contract import Batch, Space
 from raycons.transport.contract import ClientId
 
-FREQUENT = frozenset(
+FREQUENT_MESSAGES = frozenset(
     (Apply, Persist, PersistAccepted, Send)
 )  # effects that only `Invariants` checks
 
 
-class VirtualMember(Process):
+class VirtualMember(MemberProcess):
     """A replica's process and disk, which reports its steps to the invariants."""
 
     def __init__(
@@ -45,20 +50,20 @@ class VirtualMember(Process):
         id: ReplicaId,
         world: World,
         network: Network,
-        invariants: Watch,
+        invariants: ProtocolInvariants,
         scenario: Scenario,
         make_machine: MakeMachine,
-        counted: Counted,
-        provocations: Provocations,
+        counted: EventCounter,
+        provocations: Buggifier,
         duty: Duty = Duty.ALL,
     ) -> None:
         super().__init__(id, world, network, scenario, make_machine, counted, duty=duty)
         self._invariants = invariants
-        self._beliefs = invariants.beliefs
+        self._local_checker = invariants.local_checker
         self._provocations = provocations
         self.disk.lateness_s = provocations.sync_lateness_s
         if "lost-fsync" in scenario.rates:
-            self.disk.lie()
+            self.disk.drop_syncs()
         self.doubtful = False  # its disk has lost synced data: no quorum may count on it
         self.slow_heartbeats = 0  # how many it sent at the pace of an idle group
         # Copies of the store as earlier incarnations left it, the newest last.
@@ -69,42 +74,42 @@ class VirtualMember(Process):
     def create(self, configuration: Configuration) -> None:
         """Make the store of a fresh replica, which connects from now on."""
         self.bootstrap(configuration)
-        self._mirror = self._invariants.created(self.id, configuration)
-        self._image = Image(
+        self._mirror = self._invariants.on_store_created(self.id, configuration)
+        self._image = DiskChecker(
             self.id,
             GROUP,
             self.disk.content,
             self._invariants.pieces,
             keeps_later=self._scenario.protocol == "multipaxos",
         )
-        self.disk.written = self._image.written
+        self.disk.written = self._image.on_written
         self._network.add(self)
 
     def _open(self) -> None:
         super()._open()
         assert self.engine is not None
-        self._provocations.bend(self.engine)
+        self._provocations.instrument(self.engine)
         if self._scenario.sharing is not None:
             self.engine._watches.hold_s = self._scenario.sharing.hold_s
-        self._image.started(self.engine)
+        self._image.on_started(self.engine)
         replica = self.engine.replica
         # The invariants get the replica's effects before they are carried out.
         drain = partial(self._drain, replica.drain)
         setattr(replica, "drain", drain)  # noqa: B010  mypy forbids the plain assignment
         setattr(replica, "read", partial(self._read, replica.read))  # noqa: B010
-        self._invariants.started(replica)
-        self._beliefs.started(replica, lambda: self.now)
+        self._invariants.on_started(replica)
+        self._local_checker.on_started(replica, lambda: self.now)
 
     def crash(self) -> None:
         """Crash the process; its disk loses what it had not synced."""
         if not self.running:
             return
-        self._beliefs.stopped(self.id)
+        self._local_checker.on_stopped(self.id)
         super().crash()
         if "impostor" in self._scenario.rates:
-            self.earlier.append((self.greeting.incarnation, self.disk.image()))
+            self.earlier.append((self.greeting.incarnation, self.disk.as_batch()))
 
-    def forget(self, batches: int) -> int:
+    def crash_and_lose_writes(self, batches: int) -> int:
         """Crash the process; its disk also loses batches that it had reported as durable.
 
         The replica keeps its term, vote and configuration. So the disk keeps every batch that
@@ -119,7 +124,7 @@ class VirtualMember(Process):
                 return key == keys.hard_state
             return space is Space.LOG and key <= last_of_configuration
 
-        forgotten = self.disk.forget(batches, must_stay)
+        forgotten = self.disk.lose_synced_batches(batches, must_stay)
         if forgotten:
             self.doubtful = True
             self._mirror.disk_lost_data()
@@ -132,9 +137,9 @@ class VirtualMember(Process):
         return configuration
 
     @property
-    def sound(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the member is in service and its disk undamaged."""
-        return not (self.destroyed or self.disk.rotten or self.doubtful)
+        return not (self.destroyed or self.disk.is_corrupt or self.doubtful)
 
     @property
     def replica(self) -> Replica | None:
@@ -142,34 +147,34 @@ class VirtualMember(Process):
         return self.engine.replica if self.engine is not None else None
 
     @property
-    def leading(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether it considers itself the leader."""
         return self.engine is not None and self.engine.replica.role == "leader"
 
     @property
-    def vouches_for(self) -> Any:
+    def reported_durable(self) -> Any:
         """What its disk has reported as durable, as its mirror describes it."""
-        return self._mirror.vouched
+        return self._mirror.reported_durable
 
     def holds_durably(self, vouched: Any) -> bool:
-        """Whether this disk durably holds what another member's `vouches_for` describes."""
+        """Whether this disk durably holds what another member's `reported_durable` describes."""
         holds: bool = self._mirror.holds(vouched)
         return holds
 
     @property
     def logged_configurations(self) -> list[tuple[Index, Configuration]]:
         """The configurations in the log, as of the last start or write."""
-        return [entry for entry in self._mirror.logged if entry[1].peers]
+        return [entry for entry in self._mirror.logged_configurations if entry[1].peers]
 
     # --- events -----------------------------------------------------------------------------------
 
     def _receive(self, sender: ReplicaId, message: Any, now: float) -> None:
         assert self.engine is not None
         replica: Any = self.engine.replica
-        if type(message) in self._beliefs.checked:
+        if type(message) in self._local_checker.checked:
             before = (replica.role, replica.commit, replica.election_deadline)
             super()._receive(sender, message, now)
-            self._beliefs.received(replica, sender, message, before)
+            self._local_checker.on_received(replica, sender, message, before)
         else:
             super()._receive(sender, message, now)
 
@@ -182,16 +187,16 @@ class VirtualMember(Process):
             isinstance(message, ChangeMembership)
             and self._invariants.last_change(replica) != before
         ):
-            self._invariants.changed(self.id, replaced, message.based_on)
+            self._invariants.on_change(self.id, replaced, message.based_on)
 
     def _became_durable(self, incarnation: int, number: int) -> None:
-        self._mirror.synced(self.disk.batches_durable)
+        self._mirror.on_synced(self.disk.batches_durable)
         super()._became_durable(incarnation, number)
 
-    def _tell_durable(self, number: int, now: float) -> None:
-        super()._tell_durable(number, now)
+    def _report_durable(self, number: int, now: float) -> None:
+        super()._report_durable(number, now)
         assert self.engine is not None
-        self._beliefs.check_itself(self.engine.replica, self._mirror)
+        self._local_checker.check_local_state(self.engine.replica, self._mirror)
 
     # --- actions ----------------------------------------------------------------------------------
 
@@ -200,18 +205,18 @@ class VirtualMember(Process):
         assert self.engine is not None
         base = self.engine.replica.log.base
         if base.index > self._mirror.base.index:
-            self._mirror.compacted(base)
+            self._mirror.on_compacted(base)
 
     def _drain(self, original: Callable[[float], list[Effect]], now: float) -> list[Effect]:
         effects = original(now)
         assert self.engine is not None
         if effects:
-            self._invariants.drained(self.engine.replica, effects, now)
-            self._beliefs.check_itself(self.engine.replica, self._mirror)
-            rare = [effect for effect in effects if type(effect) not in FREQUENT]
+            self._invariants.check_effects(self.engine.replica, effects, now)
+            self._local_checker.check_local_state(self.engine.replica, self._mirror)
+            rare = [effect for effect in effects if type(effect) not in FREQUENT_MESSAGES]
             if rare:
-                self._beliefs.drained(self.engine.replica, rare)
-                self._image.drained(rare)
+                self._local_checker.check_effects(self.engine.replica, rare)
+                self._image.check_effects(rare)
             first = effects[0]
             if type(first) is Persist and first.truncate_from:
                 self._counted("log-truncated", {})
@@ -220,30 +225,30 @@ class VirtualMember(Process):
     def _read(
         self, original: Callable[[ReadContext, float], None], context: ReadContext, now: float
     ) -> None:
-        self._beliefs.read_began(self.id, context, self._invariants.committed_index)
+        self._local_checker.read_began(self.id, context, self._invariants.committed_index)
         original(context, now)
 
     def send(self, to: ReplicaId, message: Any) -> None:
         """See Ports."""
-        self._invariants.sent(self.id, to, message)
+        self._invariants.on_sent(self.id, to, message)
         kind = type(message)
         if kind is Appended:
-            self._beliefs.acknowledged(self.id, message)
+            self._local_checker.on_acknowledged(self.id, message)
         elif kind is SnapshotChunk:
-            self._invariants.pieces.sent(message)
+            self._invariants.pieces.on_sent(message)
         elif kind is Heartbeat and message.pace > 1:
             self.slow_heartbeats += 1
         super().send(to, message)
 
     def sync(self, number: int) -> None:
         """See Ports."""
-        self._mirror.given_to_disk(number, self.disk.batches_written)
+        self._mirror.on_write_submitted(number, self.disk.batches_written)
         super().sync(number)
 
     def event(self, name: str, fields: dict[str, Any]) -> None:
         """See Ports."""
         if name == "snapshot-installed":
-            self._image.installed()
+            self._image.on_installed()
         super().event(name, fields)
         if name == "retired":
             self._world.after(0.0, self._retire)

@@ -10,24 +10,31 @@ from raycons.consensus.quorum import Index, ReplicaId
 from raycons.machines.contract import Machine, State
 from raycons.member.proxy_engine import ProxyEngine
 from raycons.simulation.environment.network import Network
-from raycons.simulation.processes.member_process import GROUP, Counted, Process
+from raycons.simulation.processes.member_process import GROUP, EventCounter, MemberProcess
 from raycons.simulation.scenario import Scenario
 from raycons.simulation.world import World
 from raycons.store.contract import Batch
 
 
-class VirtualProxy(Process):
+class VirtualProxy(MemberProcess):
     """One proxy leader's process and disk."""
 
     engine: ProxyEngine | None  # type: ignore[assignment]  # another one, behind the same ports
-    leading = False
+    is_leader = False
     replica = None
     slow_heartbeats = 0
 
     def __init__(
-        self, id: ReplicaId, world: World, network: Network, scenario: Scenario, counted: Counted
+        self,
+        id: ReplicaId,
+        world: World,
+        network: Network,
+        scenario: Scenario,
+        counted: EventCounter,
     ) -> None:
-        super().__init__(id, world, network, scenario, _no_machine, counted, duty=Duty.PROXY)
+        super().__init__(
+            id, world, network, scenario, _unused_machine_factory, counted, duty=Duty.PROXY
+        )
         self.earlier: deque[tuple[int, Batch]] = deque()
         self.logged_configurations: list[tuple[Index, Configuration]] = []
 
@@ -40,10 +47,10 @@ class VirtualProxy(Process):
         return ProxyEngine(group=GROUP, store=self.disk, ports=self)
 
     @property
-    def sound(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the member is in service and its disk undamaged."""
-        return not (self.destroyed or self.disk.rotten)
+        return not (self.destroyed or self.disk.is_corrupt)
 
 
-def _no_machine(state: State) -> Machine:
+def _unused_machine_factory(state: State) -> Machine:
     raise NotImplementedError

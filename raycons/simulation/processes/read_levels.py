@@ -1,8 +1,8 @@
 """Clients that also read at the levels between linearizable and stale, in some seeds.
 
 What they draw comes from random streams of their own, so that the other seeds replay as they would
-without them. `Expectations` checks what a session promises: its revisions never fall, it reads its
-own writes, and no result is older than `max_lag`, by the virtual clock.
+without them. `SessionExpectations` checks what a session promises: its revisions never fall, it
+reads its own writes, and no result is older than `max_lag`, by the virtual clock.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from raycons.simulation.world import Violation
 SHARE_OF_SEEDS = 0.2
 
 
-class Levels(msgspec.Struct, frozen=True):
+class ReadLevelShares(msgspec.Struct, frozen=True):
     """How often clients read at each level; the other reads are linearizable or stale."""
 
     session_share: float
@@ -32,18 +32,18 @@ class Levels(msgspec.Struct, frozen=True):
     max_lag_s: float
 
 
-def draw_levels(random: Random) -> Levels | None:
+def draw_levels(random: Random) -> ReadLevelShares | None:
     """Draw the levels of a seed; None for most seeds."""
     if random.random() >= SHARE_OF_SEEDS:
         return None
-    return Levels(
+    return ReadLevelShares(
         session_share=random.choice([0.2, 0.5, 0.8]),
         limited_share=random.choice([0.0, 0.2, 0.2]),
         max_lag_s=random.choice([0.005, 0.05, 0.5]),
     )
 
 
-def draw_level(levels: Levels, random: Random) -> StalenessBound | None:
+def draw_level(levels: ReadLevelShares, random: Random) -> StalenessBound | None:
     """Draw the level of one read; None: linearizable or stale, as without these levels."""
     drawn = random.random()
     if drawn < levels.session_share:
@@ -53,25 +53,25 @@ def draw_level(levels: Levels, random: Random) -> StalenessBound | None:
     return None
 
 
-class Timeline:
+class RevisionTimeline:
     """The newest revision that any client knew of, at each moment."""
 
     def __init__(self) -> None:
         self._times = [0.0]
         self._revisions = [0]
 
-    def note(self, time: float, revision: int) -> None:
+    def record(self, time: float, revision: int) -> None:
         """At `time`, a client was told about `revision`."""
         if revision > self._revisions[-1]:
             self._times.append(time)
             self._revisions.append(revision)
 
-    def known(self, time: float) -> int:
+    def known_at(self, time: float) -> int:
         """The newest revision that a client knew of at `time`."""
         return self._revisions[max(0, bisect_right(self._times, time) - 1)]
 
 
-class Expectations:
+class SessionExpectations:
     """What the session of one client must see.
 
     `committed` returns the store's newest revision, and `slowest` is the least rate of a clock.
@@ -79,7 +79,7 @@ class Expectations:
 
     def __init__(
         self,
-        timeline: Timeline,
+        timeline: RevisionTimeline,
         committed: Callable[[], int],
         slowest: float,
         counts: Counter[str],
@@ -90,7 +90,7 @@ class Expectations:
         self._counts = counts
         self._revision = 0  # what later session reads must include
 
-    def least(self, level: ReadLevel | StalenessBound, now: float) -> int:
+    def min_revision(self, level: ReadLevel | StalenessBound, now: float) -> int:
         """The revision that a read which begins now must include; 0: none, or it is not ours."""
         if not isinstance(level, StalenessBound):
             return 0
@@ -99,9 +99,9 @@ class Expectations:
         # A clock that runs slowly makes a state look younger than it is. The members' margin covers
         # clocks that differ by as much as leases allow.
         oldest_s = max(level.max_lag_s, 0.9 * level.max_lag_s / self._slowest)
-        return max(self._revision, self._timeline.known(now - oldest_s))
+        return max(self._revision, self._timeline.known_at(now - oldest_s))
 
-    def ended(self, result: Any, least: int, now: float) -> None:
+    def on_done(self, result: Any, least: int, now: float) -> None:
         """An operation ended, whose result must include revision `least`."""
         if isinstance(result, OutcomeUnknown):
             # The next session read must show whether the write took effect.
@@ -119,4 +119,4 @@ class Expectations:
             behind = revision < self._committed()
             self._counts[f"session read {'behind' if behind else 'current'}"] += 1
         self._revision = max(self._revision, revision)
-        self._timeline.note(now, revision)
+        self._timeline.record(now, revision)

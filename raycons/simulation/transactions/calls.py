@@ -6,7 +6,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Protocol, TypeVar
 
-from raycons.simulation.environment.network import Weather
+from raycons.simulation.environment.network import NetworkConditions
 from raycons.simulation.transactions.tasks import Pause
 from raycons.simulation.world import World
 
@@ -23,22 +23,22 @@ class NotSent(Exception):
     """The request was certainly not carried out."""
 
 
-class Place(Protocol):
+class Server(Protocol):
     """Where requests are carried out."""
 
     away_until: float  # it answers nobody before
 
 
-class Calls:
+class FaultyRpc:
     """The way to all places."""
 
-    def __init__(self, world: World, weather: Weather) -> None:
+    def __init__(self, world: World, weather: NetworkConditions) -> None:
         self.weather = weather
         self.late = 0.0  # the share of requests that are under way for seconds
         self._world = world
         self._random: Random = world.random("calls")
 
-    async def call(self, place: Place, action: Callable[[], T], timeout_s: float) -> T:
+    async def call(self, place: Server, action: Callable[[], T], timeout_s: float) -> T:
         """Carry out `action` at `place`, and return its result.
 
         Raises NotSent or NoAnswer. The action can still happen after that, or after the crash of
@@ -54,14 +54,14 @@ class Calls:
             if self._world.now >= place.away_until:
                 results.append(action())
 
-        way_s = self._way_s()
+        way_s = self._latency_s()
         if random.random() < self.late:
             way_s += random.uniform(0.0, LATE_S)
         if random.random() >= weather.loss:
             self._world.after(way_s, arrive)
             if random.random() < weather.duplication:
-                self._world.after(way_s + self._way_s(), arrive)
-        answered_s = way_s + self._way_s()
+                self._world.after(way_s + self._latency_s(), arrive)
+        answered_s = way_s + self._latency_s()
         if answered_s < timeout_s and random.random() >= weather.loss:
             await Pause(answered_s)
             if results:
@@ -70,5 +70,5 @@ class Calls:
         await Pause(timeout_s)
         raise NoAnswer
 
-    def _way_s(self) -> float:
+    def _latency_s(self) -> float:
         return self.weather.delay_s + self._random.expovariate(1.0) * self.weather.jitter_s

@@ -23,18 +23,18 @@ from raycons.consensus.commitment.coordinator import (
     Vote,
 )
 from raycons.consensus.commitment.names import Name, TransactionId
-from raycons.simulation.transactions.calls import Calls, NoAnswer, NotSent
+from raycons.simulation.transactions.calls import FaultyRpc, NoAnswer, NotSent
 from raycons.simulation.transactions.databases import CLUSTER, Database
-from raycons.simulation.transactions.records import Records
+from raycons.simulation.transactions.records import DecisionStore
 from raycons.simulation.transactions.tasks import Pause, Process
 
 RETRY_S = 0.1
-REFUSALS = 0.1  # the share of prepares, and of deciding entries with conditions
+REFUSAL_SHARE = 0.1  # the share of prepares, and of deciding entries with conditions
 
 T = TypeVar("T")
 
 
-class Told(NamedTuple):
+class ReportedOutcome(NamedTuple):
     """What the user of a transaction was told."""
 
     id: TransactionId
@@ -42,10 +42,10 @@ class Told(NamedTuple):
     outcome: Outcome | None
 
 
-class User(Protocol):
+class TransactionOwner(Protocol):
     """Who began the transaction."""
 
-    def answered(self, answer: Told) -> None:
+    def on_answer(self, answer: ReportedOutcome) -> None:
         """The transaction has ended, as far as its user is concerned."""
 
     def leave(self) -> None:
@@ -63,9 +63,9 @@ class Commit:
         *,
         in_entry: bool,
         process: Process,
-        user: User,
-        calls: Calls,
-        records: Records,
+        user: TransactionOwner,
+        calls: FaultyRpc,
+        records: DecisionStore,
         random: Random,
         timeout_s: float,
     ) -> None:
@@ -86,42 +86,46 @@ class Commit:
         """Write in the databases, and commit."""
         for address in self._writers:
             self._databases[address].write(self._name(address))
-        self._carry_out(self._core.begin())
+        self._execute(self._core.begin())
 
     def _name(self, address: str) -> str:
         return str(Name(CLUSTER, self._id, address))
 
-    def _carry_out(self, requests: Sequence[Request]) -> None:
+    def _execute(self, requests: Sequence[Request]) -> None:
         for request in requests:
-            self._process.start(self._do(request))
+            self._process.start(self._execute_one(request))
 
-    async def _do(self, request: Request) -> None:
+    async def _execute_one(self, request: Request) -> None:
         core = self._core
         match request:
             case End(address):
-                self._carry_out(core.voted(address, await self._vote(address, lambda: Vote.YES)))
+                self._execute(core.voted(address, await self._vote(address, lambda: Vote.YES)))
             case Prepare(address):
                 database, name = self._databases[address], self._name(address)
-                refused = self._random.random() < REFUSALS
+                refused = self._random.random() < REFUSAL_SHARE
                 vote = await self._vote(
                     address, lambda: database.refuse(name) if refused else database.prepare(name)
                 )
-                self._carry_out(core.voted(address, vote))
+                self._execute(core.voted(address, vote))
             case CommitAlone(address):
                 database, name = self._databases[address], self._name(address)
-                alone = await self._until_answered(address, lambda: database.commit_alone(name))
-                self._carry_out(core.committed_alone(alone))
+                alone = await self._retry_until_answered(
+                    address, lambda: database.commit_one_phase(name)
+                )
+                self._execute(core.committed_alone(alone))
             case Decide(outcome):
-                self._carry_out(await self._decide(outcome))
+                self._execute(await self._decide(outcome))
             case Finish(address, ending):
                 database, name = self._databases[address], self._name(address)
                 self._decide_by = 0.0
-                done = await self._until_answered(address, lambda: database.finish(name, ending))
-                self._carry_out(core.finished(address, done=done is not None))
+                done = await self._retry_until_answered(
+                    address, lambda: database.finish(name, ending)
+                )
+                self._execute(core.finished(address, done=done is not None))
             case Leave():
                 self._user.leave()
             case Answer(outcome):
-                self._user.answered(Told(self._id, self._writers, outcome))
+                self._user.on_answer(ReportedOutcome(self._id, self._writers, outcome))
 
     async def _vote(self, address: str, action: Callable[[], Vote]) -> Vote:
         try:
@@ -129,7 +133,7 @@ class Commit:
         except (NoAnswer, NotSent):
             return Vote.LOST
 
-    async def _until_answered(self, address: str, action: Callable[[], T]) -> T | None:
+    async def _retry_until_answered(self, address: str, action: Callable[[], T]) -> T | None:
         """Call a database again until it answers; returns None if it does not."""
         world = self._process.world
         until = world.now + self._timeout_s
@@ -151,7 +155,7 @@ class Commit:
         else:
             return self._core.give_up()
         committing = outcome is Outcome.COMMIT
-        if committing and self._in_entry and self._random.random() < REFUSALS:
+        if committing and self._in_entry and self._random.random() < REFUSAL_SHARE:
             return self._core.refused()
         writers = self._writers if committing else ()
         records, id = self._records, self._id

@@ -8,10 +8,10 @@ from contextlib import suppress
 
 from raycons.consensus.commitment.names import CoordinatorId, TransactionId, new_transaction
 from raycons.simulation.scenario import Scenario
-from raycons.simulation.transactions.calls import Calls, NoAnswer, NotSent
-from raycons.simulation.transactions.commits import Commit, Told
+from raycons.simulation.transactions.calls import FaultyRpc, NoAnswer, NotSent
+from raycons.simulation.transactions.commits import Commit, ReportedOutcome
 from raycons.simulation.transactions.databases import Database
-from raycons.simulation.transactions.records import TTL_S, Records
+from raycons.simulation.transactions.records import TTL_S, DecisionStore
 from raycons.simulation.transactions.tasks import Pause, Process
 from raycons.simulation.world import World
 
@@ -24,13 +24,13 @@ class CoordinatorProcess(Process):
         number: int,
         world: World,
         scenario: Scenario,
-        calls: Calls,
-        records: Records,
+        calls: FaultyRpc,
+        records: DecisionStore,
         databases: Sequence[Database],
         events: Counter[str],
     ) -> None:
         super().__init__(world)
-        self.answers: list[Told] = []
+        self.answers: list[ReportedOutcome] = []
         self.stopping = False
         self.busy = False  # with a transaction
         self._random = world.random(f"coordinator {number}")
@@ -44,16 +44,16 @@ class CoordinatorProcess(Process):
         """Start the process, or another one in its place."""
         self.crash()
         self.busy = False
-        self._become_another()
-        self.start(self._stay())
+        self._restart_with_new_id()
+        self.start(self._keep_lease_alive())
         self.start(self._work())
 
-    def _become_another(self) -> None:
+    def _restart_with_new_id(self) -> None:
         self._id: CoordinatorId = f"{self._random.getrandbits(48):012x}"
         self._last: TransactionId = ""
         self._lease_ends = 0.0
 
-    async def _stay(self) -> None:
+    async def _keep_lease_alive(self) -> None:
         """Renew the lease."""
         while True:
             with suppress(NoAnswer, NotSent):
@@ -93,17 +93,17 @@ class CoordinatorProcess(Process):
 
     # --- as the user of its transactions ----------------------------------------------------------
 
-    def answered(self, answer: Told) -> None:
+    def on_answer(self, answer: ReportedOutcome) -> None:
         """A transaction has ended."""
         self.busy = False
         self.answers.append(answer)
         self._events[f"answer {answer.outcome}"] += 1
-        self.world.tell("answer", *answer)
+        self.world.log_event("answer", *answer)
 
     def leave(self) -> None:
         """Stop counting as alive; later transactions have a new coordinator."""
         id = self._id
-        self._become_another()
+        self._restart_with_new_id()
         self.start(self._end_lease(id))
 
     async def _end_lease(self, id: CoordinatorId) -> None:

@@ -12,14 +12,14 @@ from typing import NamedTuple
 from raycons.consensus.commitment.coordinator import Outcome, Vote
 from raycons.consensus.commitment.names import Name, TransactionId
 from raycons.consensus.commitment.recovery import Prepared
-from raycons.simulation.transactions.records import Records
+from raycons.simulation.transactions.records import DecisionStore
 from raycons.simulation.world import Violation, World
 
 CLUSTER = "6f0c"
 FOREIGN = (str(Name("7a1b", "000000000001-5e1f9c0a", "p1")), "backup-17")
 
 
-class End(NamedTuple):
+class FinishedTransaction(NamedTuple):
     """A prepared transaction that was finished."""
 
     name: str
@@ -30,7 +30,9 @@ class End(NamedTuple):
 class Database:
     """One database, which judges each request that it carries out."""
 
-    def __init__(self, address: str, world: World, records: Records, events: Counter[str]) -> None:
+    def __init__(
+        self, address: str, world: World, records: DecisionStore, events: Counter[str]
+    ) -> None:
         self.address = address
         self.away_until = 0.0
         self.outcomes: dict[TransactionId, Outcome] = {}
@@ -40,7 +42,9 @@ class Database:
         self._events = events
         self._working: set[str] = set()  # the sessions that have written
         self.returned: set[str] = set()  # prepared again after their end
-        self._unsent: list[End] = []  # the last ends, which a standby may not have received
+        self._unsent: list[
+            FinishedTransaction
+        ] = []  # the last ends, which a standby may not have received
 
     # --- the user's transaction -------------------------------------------------------------------
 
@@ -67,7 +71,7 @@ class Database:
         self._working.discard(name)
         return Vote.NO
 
-    def commit_alone(self, name: str) -> Outcome:
+    def commit_one_phase(self, name: str) -> Outcome:
         """Commit without a second phase, or return how that ended."""
         id = self._id(name)
         if name in self._working:
@@ -80,7 +84,7 @@ class Database:
 
     def finish(self, name: str, outcome: Outcome) -> bool:
         """Commit or roll back; returns False if this had already happened."""
-        self._world.tell("finish", self.address, name, outcome)
+        self._world.log_event("finish", self.address, name, outcome)
         if name in FOREIGN:
             raise Violation("own-names-only", f"{self.address}: {outcome} of {name}")
         if name not in self.prepared:
@@ -91,11 +95,11 @@ class Database:
             raise Violation("decided-before-commit", f"{self.address}: {name}, decided: {decision}")
         if outcome is Outcome.ABORT and decision is Outcome.COMMIT:
             raise Violation("all-or-nothing", f"{self.address}: roll back {name}, which committed")
-        self._unsent.append(End(name, self.prepared.pop(name), outcome))
+        self._unsent.append(FinishedTransaction(name, self.prepared.pop(name), outcome))
         self.outcomes[id] = outcome
         return True
 
-    def listed(self) -> list[Prepared]:
+    def list_prepared(self) -> list[Prepared]:
         """All that is prepared."""
         now_s = self._records.wall_s
         return [Prepared(name, now_s - at) for name, at in self.prepared.items()]
@@ -117,11 +121,11 @@ class Database:
 
     def oldest_s(self) -> float:
         """The age of the oldest part that is prepared, or may be prepared again."""
-        times = [self.prepared[name] for name in self.own()]
+        times = [self.prepared[name] for name in self.own_prepared()]
         times += (end.prepared_at for end in self._unsent)
         return self._records.wall_s - min(times, default=self._records.wall_s)
 
-    def own(self) -> list[str]:
+    def own_prepared(self) -> list[str]:
         """What is still prepared, without the names of others."""
         return [name for name in self.prepared if name not in FOREIGN]
 

@@ -23,7 +23,7 @@ DAY_S = 86_400.0
 MARK_EVERY_S = 3600.0
 
 
-class Records:
+class DecisionStore:
     """The cluster's records about transactions."""
 
     def __init__(self, world: World, events: Counter[str]) -> None:
@@ -66,7 +66,7 @@ class Records:
             found = self._decisions[id][0]
             self._events["decided by another"] += found is not outcome
             return found
-        self._world.tell("decide", id, outcome)
+        self._world.log_event("decide", id, outcome)
         self._revision += 1
         self._decisions[id] = outcome, self._revision
         self._ever.setdefault(id, outcome)
@@ -79,7 +79,7 @@ class Records:
         coordinator = coordinator_of(id)
         if (
             id not in self._decisions
-            and coordinator in self.living()
+            and coordinator in self.live_coordinators()
             and self._living_since[coordinator] < began_at(id)
             and self.wall_s - began_at(id) < ABANDONED_S
         ):
@@ -112,7 +112,7 @@ class Records:
 
     def renew(self, id: CoordinatorId) -> None:
         """List a coordinator as living, for a while."""
-        if id not in self.living():
+        if id not in self.live_coordinators():
             self._living_since[id] = self.wall_s
         self._leases[id] = self._world.now + TTL_S
 
@@ -120,6 +120,6 @@ class Records:
         """End a coordinator's lease."""
         self._leases.pop(id, None)
 
-    def living(self) -> set[CoordinatorId]:
+    def live_coordinators(self) -> set[CoordinatorId]:
         """The coordinators whose leases have not ended."""
         return {id for id, end in self._leases.items() if end > self._world.now}

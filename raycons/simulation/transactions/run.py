@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 from raycons.consensus.commitment.coordinator import Outcome
-from raycons.simulation.phases import Life
+from raycons.simulation.phases import PhasedRun
 from raycons.simulation.scenario import Scenario
-from raycons.simulation.transactions.calls import LATE_S, Calls
+from raycons.simulation.transactions.calls import LATE_S, FaultyRpc
 from raycons.simulation.transactions.coordinators import CoordinatorProcess
 from raycons.simulation.transactions.databases import Database
 from raycons.simulation.transactions.faults import Nemesis
-from raycons.simulation.transactions.records import Records
+from raycons.simulation.transactions.records import DecisionStore
 from raycons.simulation.transactions.resolvers import ResolverProcess
 from raycons.simulation.transactions.scenario import FAULTS
 from raycons.simulation.world import Violation, World
@@ -20,7 +20,7 @@ from raycons.simulation.world import Violation, World
 DATABASES = ("orders", "stock", "bank")
 RESOLVERS = 2  # one that Ray restarts, and one that an operator starts beside it
 # What must have happened in a campaign.
-LISTED = (
+EXPECTED_EVENTS = (
     *(f"fault {kind}" for kind in FAULTS),
     "answer commit",
     "answer abort",
@@ -35,14 +35,14 @@ LISTED = (
 )
 
 
-class TransactionRun(Life):
+class TransactionRun(PhasedRun):
     """The simulation of one seed."""
 
     def __init__(self, seed: int, scenario: Scenario) -> None:
         self.world = world = World(seed)
         self.events = events = Counter[str]()
-        self._calls = Calls(world, scenario.weather)
-        self._records = records = Records(world, events)
+        self._calls = FaultyRpc(world, scenario.weather)
+        self._records = records = DecisionStore(world, events)
         self._databases = [Database(address, world, records, events) for address in DATABASES]
         self._coordinators = [
             CoordinatorProcess(
@@ -65,20 +65,20 @@ class TransactionRun(Life):
             events,
         )
 
-    def _live(self, seconds: float) -> None:
+    def _run_with_faults(self, seconds: float) -> None:
         for coordinator in self._coordinators:
             coordinator.begin()
         for resolver in self._resolvers:
             resolver.begin()
         self._nemesis.begin()
         self.world.run(seconds)
-        self._nemesis.calm()
+        self._nemesis.stop_faults()
         for coordinator in self._coordinators:
             coordinator.stopping = True
         self.world.run(self.world.now + LATE_S)  # until the last late request has arrived
-        self._await_end(lambda database: {*database.own()} - database.returned)
+        self._await_end(lambda database: {*database.own_prepared()} - database.returned)
         self._records.days += 1
-        self._await_end(Database.own)
+        self._await_end(Database.own_prepared)
         self._check_answers()
 
     def _await_end(self, awaited: Callable[[Database], Iterable[str]]) -> None:
@@ -101,8 +101,8 @@ class TransactionRun(Life):
                     ended = f"{id} in {', '.join(writers)}: {sorted(found)}"
                     raise Violation("answers-are-true", f"told {outcome}, but {ended}")
 
-    def _situation(self) -> str:
-        return f"living: {sorted(self._records.living())}"
+    def _describe_state(self) -> str:
+        return f"living: {sorted(self._records.live_coordinators())}"
 
     def _coverage(self) -> dict[str, int]:
         return dict(sorted(self.events.items()))

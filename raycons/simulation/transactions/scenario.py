@@ -22,7 +22,7 @@ FAULTS: dict[str, float] = {
 }
 
 
-def draw_transactions(seed: int) -> Scenario:
+def draw_transaction_scenario(seed: int) -> Scenario:
     """The scenario of the seed; most of its fields concern the groups of other protocols."""
     world = World(seed)
     random = world.random("transactions")

@@ -15,14 +15,14 @@ from raycons.verify.models.contract import IMPOSSIBLE, SEVERAL, Model
 _canonical = msgspec.json.Encoder(order="sorted").encode
 
 
-class Unseen(enum.Enum):
+class Unobserved(enum.Enum):
     """The type of `UNSEEN`."""
 
     UNSEEN = enum.auto()
 
 
 # Any value that no operation asks about; see `simplified`.
-UNSEEN: Final = Unseen.UNSEEN
+UNSEEN: Final = Unobserved.UNSEEN
 
 
 class KeyValue(Model):
@@ -42,9 +42,9 @@ class KeyValue(Model):
             case "put":
                 return op.value
             case "cas":
-                return _swapped(state, op)
+                return _apply_cas(state, op)
             case "append":
-                return _appended(state, op.value)
+                return _apply_append(state, op.value)
             case _:  # delete
                 told = op.out is not None
                 return IMPOSSIBLE if told and op.out != (state is not None) else None
@@ -70,7 +70,7 @@ class KeyValue(Model):
             )
             for op in ops
         ]
-        asked = _asked(frozen)
+        asked = _observed_values(frozen)
         if any(op.op == "append" for op in frozen):
             return _without_unseen_parts(frozen, asked)
         return [
@@ -86,7 +86,7 @@ class KeyValue(Model):
         ends = [op.value for op in ops if op.op == "append"]
         if not ends or not all(isinstance(end, str) or end is UNSEEN for end in ends):
             return self.step
-        texts = sorted(text for text in _asked(ops) if isinstance(text, str))
+        texts = sorted(text for text in _observed_values(ops) if isinstance(text, str))
 
         def step(state: Any, op: Operation) -> Any:
             after = self.step(state, op)
@@ -115,11 +115,11 @@ class KeyValue(Model):
     def states(self, ops: Sequence[Operation]) -> Collection[Any] | None:
         """All observed values, those that appends can extend to one, and one for all the others."""
         ends = {op.value for op in ops if op.op == "append"}
-        found = _asked(ops)
+        found = _observed_values(ops)
         ahead = list(found)
         while ahead:
             value = ahead.pop()
-            shorter = {_without_end(value, end) for end in ends} - found
+            shorter = {_remove_suffix(value, end) for end in ends} - found
             found |= shorter
             ahead += shorter
         return {*found, UNSEEN}
@@ -152,7 +152,7 @@ def _as_json(state: Any) -> str:
     return _canonical(state).decode()
 
 
-def _asked(ops: Sequence[Operation]) -> set[Any]:
+def _observed_values(ops: Sequence[Operation]) -> set[Any]:
     asked = {op.out for op in ops if op.op == "get" and not op.unknown}
     return asked | {op.old for op in ops if op.op == "cas"} | {None}
 
@@ -161,7 +161,7 @@ def _frozen_answer(op: Operation) -> Any:
     return freeze(op.out) if op.op == "get" else op.out
 
 
-def _swapped(state: Any, op: Operation) -> Any:
+def _apply_cas(state: Any, op: Operation) -> Any:
     if op.out is False:
         return state if state != op.old else IMPOSSIBLE
     # The answer is true or unknown. An unknown swap that found another value changed nothing, so
@@ -169,7 +169,7 @@ def _swapped(state: Any, op: Operation) -> Any:
     return op.value if state == op.old else IMPOSSIBLE
 
 
-def _appended(state: Any, value: Any) -> Any:
+def _apply_append(state: Any, value: Any) -> Any:
     if state is UNSEEN or value is UNSEEN:
         return UNSEEN
     if state is None:
@@ -181,10 +181,10 @@ def _appended(state: Any, value: Any) -> Any:
     return IMPOSSIBLE
 
 
-def _without_end(value: Any, end: Any) -> Any:
+def _remove_suffix(value: Any, end: Any) -> Any:
     """The value that became `value` when `end` was appended; `value` itself if there is none.
 
-    >>> _without_end("abc", "c"), _without_end((b"1", b"2"), b"2"), _without_end("abc", "b")
+    >>> _remove_suffix("abc", "c"), _remove_suffix((b"1", b"2"), b"2"), _remove_suffix("abc", "b")
     ('ab', (b'1',), 'abc')
     """
     if isinstance(value, str) and isinstance(end, str):

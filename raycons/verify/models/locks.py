@@ -16,7 +16,7 @@ class State(NamedTuple):
     token: int = 0
 
 
-class _Holding(Model):
+class _LockModel(Model):
     """`value` is the holder's name, and `out` is false for a failed operation."""
 
     def initial(self) -> State:
@@ -53,7 +53,7 @@ class _Holding(Model):
         return op.out is False
 
 
-class FencedLock(_Holding):
+class FencedLock(_LockModel):
     """A lock with `acquire`, whose answers are increasing tokens, and `release`."""
 
     operations = frozenset({"acquire", "release"})
@@ -65,7 +65,7 @@ class FencedLock(_Holding):
         return state._replace(writer=None) if state.writer == op.value else None
 
 
-class ReadWriteLock(_Holding):
+class ReadWriteLock(_LockModel):
     """A lock with `read` for many holders, `write` for a single one, and `release`."""
 
     operations = frozenset({"read", "write", "release"})
@@ -84,7 +84,7 @@ class ReadWriteLock(_Holding):
         return state._replace(readers=state.readers - {op.value}) if held else None
 
 
-class Semaphore(_Holding):
+class Semaphore(_LockModel):
     """A semaphore with `acquire`, whose `old` is the capacity, and `release`."""
 
     operations = frozenset({"acquire", "release"})

@@ -18,12 +18,12 @@ from raycons.verify.models.contract import IMPOSSIBLE, SEVERAL
 from raycons.verify.models.kv import KeyValue
 
 
-class Moment:
+class Version:
     """The value after a write; `before` is the moment before that write."""
 
     __slots__ = ("_hash", "before", "index", "value")
 
-    def __init__(self, value: Any, before: Moment | None) -> None:
+    def __init__(self, value: Any, before: Version | None) -> None:
         self.value = value
         self.before = before
         self.index: int = 0 if before is None else before.index + 1
@@ -34,8 +34,8 @@ class Moment:
 
     def __eq__(self, other: object) -> bool:
         """Whether the same values led to both, in the same order."""
-        mine: Moment | None = self
-        yours = other if isinstance(other, Moment) else None
+        mine: Version | None = self
+        yours = other if isinstance(other, Version) else None
         while mine is not yours:
             if mine is None or yours is None or mine._hash != yours._hash:
                 return False
@@ -47,7 +47,7 @@ class Moment:
     def first_with(self, value: Any, least: int) -> int | None:
         """The first moment from `least` on that has this value; None: there is none."""
         found = None
-        moment: Moment | None = self
+        moment: Version | None = self
         while moment is not None and moment.index >= least:
             if moment.value == value:
                 found = moment.index
@@ -56,7 +56,7 @@ class Moment:
 
 
 Seen = tuple[tuple[int, int], ...]  # clients, each with the last moment that it has seen
-State = tuple[Moment, Seen]
+State = tuple[Version, Seen]
 
 
 class Sessions(KeyValue):
@@ -64,20 +64,20 @@ class Sessions(KeyValue):
 
     def initial(self) -> State:
         """Absent, and no client has seen anything."""
-        return Moment(None, None), ()
+        return Version(None, None), ()
 
     def step(self, state: State, op: Operation) -> Any:
         """See the head of the file."""
         now, seen = state
         if op.op == "get":
             moment = now.first_with(op.out, dict(seen).get(op.client, 0))
-            return IMPOSSIBLE if moment is None else (now, _with(seen, op.client, moment))
+            return IMPOSSIBLE if moment is None else (now, _with_seen(seen, op.client, moment))
         after = super().step(now.value, op)
         if after is IMPOSSIBLE:
             return IMPOSSIBLE
         if op.out is not False:
-            now = Moment(after, now)
-        return now, seen if op.unknown else _with(seen, op.client, now.index)
+            now = Version(after, now)
+        return now, seen if op.unknown else _with_seen(seen, op.client, now.index)
 
     def only_reads(self, op: Operation) -> bool:
         """A get. Later it would find the same moment, because later writes do not remove it."""
@@ -106,5 +106,5 @@ class Sessions(KeyValue):
         return f"{value} after {now.index} writes{told and f'; {told}'}"
 
 
-def _with(seen: Seen, client: int, moment: int) -> Seen:
+def _with_seen(seen: Seen, client: int, moment: int) -> Seen:
     return tuple(sorted({**dict(seen), client: moment}.items()))

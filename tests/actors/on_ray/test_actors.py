@@ -25,20 +25,22 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cli.main import run
 from raycons.serialization.pickles import loads
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 
 @pytest.fixture(scope="module")
-def yard(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Yard]:
+def cluster_factory(
+    ray_session: None, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[ClusterFactory]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("actors"))
-    yield yard
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("actors"))
+    yield cluster_factory
+    cluster_factory.clear()
 
 
 @pytest.fixture(scope="module")
-def cluster(yard: Yard) -> Cluster:
-    return yard.start(replicas=3)
+def cluster(cluster_factory: ClusterFactory) -> Cluster:
+    return cluster_factory.start(replicas=3)
 
 
 @pytest.fixture(autouse=True)
@@ -437,13 +439,13 @@ def test_classes_that_cannot_be_durable_are_refused() -> None:
 
 
 def test_actors_come_back_with_their_cluster_and_are_deleted(
-    yard: Yard, cluster: Cluster, capsys: pytest.CaptureFixture[str]
+    cluster_factory: ClusterFactory, cluster: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
     actor = accounts().options(name="a/b", cluster=cluster.name).remote()
     assert ray.get(actor.spend.remote(1)) == 99
-    raycons.stop(cluster.name, path=yard.root)
+    raycons.stop(cluster.name, path=cluster_factory.root)
     assert not _running(cluster, "a/b")
-    cluster = yard.start()
+    cluster = cluster_factory.start()
     eventually(lambda: _running(cluster, "a/b"), within_s=30, what="the actor is brought back")
     found = accounts().options(name="a/b", cluster=cluster.name).remote()
     assert ray.get(found.spend.remote(1)) == 98

@@ -17,7 +17,7 @@ import ray
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.cli.main import run
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 SOON_S = 60.0
 
@@ -25,9 +25,9 @@ SOON_S = 60.0
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("hanging"))
-    yield yard.start(storage="memory", replicas=1)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("hanging"))
+    yield cluster_factory.start(storage="memory", replicas=1)
+    cluster_factory.clear()
 
 
 def clerk(cluster: Cluster, name: str) -> Any:

@@ -22,7 +22,7 @@ import raycons
 from raycons.actors import listing
 from raycons.api.blocking import Cluster
 from raycons.verify import Recorder, check, read_history
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 CALLS_BETWEEN_KILLS = 200
 
@@ -104,8 +104,10 @@ def leader_pid(cluster: Cluster) -> int | None:
 
 
 @pytest.mark.long
-def test_calls_are_linearizable_and_count_once(yard: Yard, tmp_path: Path) -> None:
-    cluster = yard.start(replicas=3)
+def test_calls_are_linearizable_and_count_once(
+    cluster_factory: ClusterFactory, tmp_path: Path
+) -> None:
+    cluster = cluster_factory.start(replicas=3)
     actor = dictionary().options(name="dictionary", cluster=cluster.name).remote()
     ray.get(actor.get.remote("x"))
     calls: list[int] = []

@@ -12,7 +12,7 @@ import pytest
 import ray
 
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 JOBS = """
 import enum, os, signal, sys, ray, raycons
@@ -75,9 +75,9 @@ IMPORTED = ("-c", "import sys, jobs; jobs.main(*sys.argv[1:])")
 
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    yard = Yard(tmp_path_factory.mktemp("same"))
-    yield yard.start(storage="memory", replicas=1)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("same"))
+    yield cluster_factory.start(storage="memory", replicas=1)
+    cluster_factory.clear()
 
 
 @pytest.mark.parametrize(

@@ -21,15 +21,15 @@ from raycons.actors.host import Host
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, kill_program, ray_name, running_programs
 from raycons.serialization.pickles import dumps, loads
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("upgrades"))
-    yield yard.start(storage="memory", replicas=1)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("upgrades"))
+    yield cluster_factory.start(storage="memory", replicas=1)
+    cluster_factory.clear()
 
 
 def test_new_code_meets_old_state(cluster: Cluster) -> None:

@@ -15,7 +15,7 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import PAUSED, ROOT, running_programs
 from raycons.errors import QueueEmpty, Unsupported
 from raycons.machines.restored import SKIPPED_REVISIONS
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 from tests.cluster.test_interrupted_starts import found_until
 
 # Made by the release that introduced backups. Later ones must read it: never replace it.
@@ -23,19 +23,19 @@ FIRST_BACKUP = Path(__file__).parent / "first.backup"
 
 
 @pytest.fixture
-def copies(yard: Yard) -> Iterator[Yard]:
+def copies(cluster_factory: ClusterFactory) -> Iterator[ClusterFactory]:
     """A place for the cluster that is made of a backup."""
-    copies = Yard(yard.root)
+    copies = ClusterFactory(cluster_factory.root)
     yield copies
     copies.clear()
 
 
-def restored(copies: Yard, file: Path) -> Cluster:
+def restored(copies: ClusterFactory, file: Path) -> Cluster:
     return raycons.restore(file, copies.name, path=copies.root)
 
 
 def test_a_cluster_is_restored_with_everything_as_of_one_moment(
-    yard: Yard, copies: Yard, tmp_path: Path
+    cluster_factory: ClusterFactory, copies: ClusterFactory, tmp_path: Path
 ) -> None:
     @raycons.durable(num_cpus=0)
     class Budget:  # here, because workers cannot import this module
@@ -46,7 +46,7 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
             self.left -= amount
             return self.left
 
-    cluster = yard.start()
+    cluster = cluster_factory.start()
     kv, queue = cluster.kv(), cluster.queue("jobs")
     kv.put("for an hour", b"1", ttl=3600)
     assert cluster.once("step", lambda: 42) == 42
@@ -54,7 +54,7 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
     taken = queue.take()
     later = cluster.queue("later").put("mail", priority=1, after=3600)
     cluster.queue("later").every("0 0 1 1 *", "new year")
-    budget = Budget.options(name="budget", cluster=yard.name).remote()
+    budget = Budget.options(name="budget", cluster=cluster_factory.name).remote()
     assert ray.get(budget.spend.remote(3)) == 97
 
     over = threading.Event()
@@ -105,7 +105,7 @@ def test_a_cluster_is_restored_with_everything_as_of_one_moment(
 
 @pytest.mark.timeout(180)
 def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
-    yard: Yard, copies: Yard, tmp_path: Path
+    cluster_factory: ClusterFactory, copies: ClusterFactory, tmp_path: Path
 ) -> None:
     gate = tmp_path / "gate"
 
@@ -118,23 +118,25 @@ def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
             time.sleep(0.05)
         return -number
 
-    cluster = yard.start(replicas=1)
-    ray.get(Idle.options(name="idle", cluster=yard.name).remote().ping.remote())
+    cluster = cluster_factory.start(replicas=1)
+    ray.get(Idle.options(name="idle", cluster=cluster_factory.name).remote().ping.remote())
     cluster.queue("reports").every(3600, "report", name="hourly")
     cluster.map("numbers", work, range(3), parallel=1)
     cluster.backup(tmp_path / "prod.backup")
-    raycons.stop(yard.name, destroy=True, path=yard.root)
+    raycons.stop(cluster_factory.name, destroy=True, path=cluster_factory.root)
     gate.touch()
 
     copy = restored(copies, tmp_path / "prod.backup")
-    same = restored(yard, tmp_path / "prod.backup")
+    same = restored(cluster_factory, tmp_path / "prod.backup")
     assert [*same.batch("numbers")] == [0, -1, -2]
     assert [each.paused for each in same.schedules()] == [False]
-    eventually(lambda: "idle" in running_programs(yard.name), within_s=60, what="it is revived")
+    eventually(
+        lambda: "idle" in running_programs(cluster_factory.name), within_s=60, what="it is revived"
+    )
 
     assert running_programs(copies.name) == {}
     progress = copy.batch("numbers").progress()
-    assert progress.done == 0 and f"backup of cluster {yard.name!r}" in progress.trouble
+    assert progress.done == 0 and f"backup of cluster {cluster_factory.name!r}" in progress.trouble
     assert [each.paused for each in copy.schedules()] == [True]
     copy.queue("reports").resume("hourly")
     assert [each.paused for each in copy.schedules()] == [False]
@@ -143,21 +145,21 @@ def test_only_a_cluster_of_the_old_name_goes_on_by_itself(
     assert not any(each.value.endswith(PAUSED) for each in copy.kv().range(prefix=ROOT))
 
 
-def test_a_name_that_exists_is_refused(yard: Yard, tmp_path: Path) -> None:
+def test_a_name_that_exists_is_refused(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
     file = tmp_path / "prod.backup"
-    yard.start(replicas=1).backup(file)
+    cluster_factory.start(replicas=1).backup(file)
     with pytest.raises(raycons.ClusterExists, match="is running"):
-        restored(yard, file)
-    raycons.stop(yard.name)
+        restored(cluster_factory, file)
+    raycons.stop(cluster_factory.name)
     with pytest.raises(raycons.ClusterExists, match="was stopped"):
-        restored(yard, file)
-    assert yard.start().kv().get("x") is None  # it is as it was
+        restored(cluster_factory, file)
+    assert cluster_factory.start().kv().get("x") is None  # it is as it was
 
 
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("actors_live", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_what_an_interrupted_restore_left_is_replaced(
-    copies: Yard, monkeypatch: pytest.MonkeyPatch, actors_live: bool
+    copies: ClusterFactory, monkeypatch: pytest.MonkeyPatch, actors_live: bool
 ) -> None:
     found_until("make", copies, "disk", monkeypatch)
     if not actors_live:
@@ -165,7 +167,7 @@ def test_what_an_interrupted_restore_left_is_replaced(
     assert restored(copies, FIRST_BACKUP).kv().get("a") == b"2"
 
 
-def test_the_first_backup_can_still_be_restored(copies: Yard) -> None:
+def test_the_first_backup_can_still_be_restored(copies: ClusterFactory) -> None:
     cluster = restored(copies, FIRST_BACKUP)
     kv = cluster.kv()
     assert (kv.get("a"), kv.get("b"), kv.get("for a year")) == (b"2", None, b"3")
@@ -174,8 +176,8 @@ def test_the_first_backup_can_still_be_restored(copies: Yard) -> None:
         assert item.value == {"to": "ada"}
 
 
-def test_registers_have_no_common_moment(yard: Yard, tmp_path: Path) -> None:
-    cluster = yard.start(protocol="caspaxos", storage="memory")
+def test_registers_have_no_common_moment(cluster_factory: ClusterFactory, tmp_path: Path) -> None:
+    cluster = cluster_factory.start(protocol="caspaxos", storage="memory")
     with pytest.raises(Unsupported, match="copy the keys one by one"):
         cluster.backup(tmp_path / "prod.backup")
 
@@ -183,9 +185,12 @@ def test_registers_have_no_common_moment(yard: Yard, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("roles", [None, raycons.Roles(proposers=2, acceptors=3, replicas=2)])
 def test_multipaxos_is_restored_too(
-    yard: Yard, copies: Yard, tmp_path: Path, roles: raycons.Roles | None
+    cluster_factory: ClusterFactory,
+    copies: ClusterFactory,
+    tmp_path: Path,
+    roles: raycons.Roles | None,
 ) -> None:
-    cluster = yard.start(protocol="multipaxos", roles=roles)
+    cluster = cluster_factory.start(protocol="multipaxos", roles=roles)
     cluster.kv().put("a", b"1")
     cluster.backup(tmp_path / "prod.backup")
     copy = restored(copies, tmp_path / "prod.backup")

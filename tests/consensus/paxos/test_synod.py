@@ -29,9 +29,9 @@ from raycons.consensus.paxos.synod import (
 from raycons.consensus.quorum import Majority, Weighted
 from raycons.errors import BadArgument
 from raycons.simulation.model_checking.explorer import explore
-from raycons.simulation.model_checking.synod import SynodScope
+from raycons.simulation.model_checking.synod import SynodStateSpace
 from raycons.simulation.model_checking.synod_chart import chart_of
-from raycons.simulation.mutants.synod import Mistake, all_mistakes, mistake_named
+from raycons.simulation.mutants.synod import SynodMutant, all_synod_mutants, find_synod_mutant
 
 THREE = Majority({1, 2, 3})
 LOW, HIGH = Ballot(1, 11, 7), Ballot(2, 12, 7)
@@ -194,7 +194,7 @@ def test_a_learner_counts_acceptors_of_one_proposal() -> None:
 @pytest.mark.long
 def test_no_order_of_events_chooses_two_values() -> None:
     """2 proposers, 3 acceptors, every fate of every message."""
-    found = explore(SynodScope(proposers=2, acceptors=3))
+    found = explore(SynodStateSpace(proposers=2, acceptors=3))
     assert found.broken is None
     assert (found.states, found.depth) == (313_763, 32)
 
@@ -202,13 +202,13 @@ def test_no_order_of_events_chooses_two_values() -> None:
 @pytest.mark.parametrize(
     ("scope", "states"),
     [
-        pytest.param(SynodScope(2, 2), 2_852, id="two-acceptors"),
-        pytest.param(SynodScope(2, 3, refusals=False), 32_218, id="refusals-lost"),
-        pytest.param(SynodScope(2, 2, (2, 1), refusals=False), 8_043, id="one-tries-again"),
-        pytest.param(SynodScope(3, 1), 6_980, id="three-proposers"),
+        pytest.param(SynodStateSpace(2, 2), 2_852, id="two-acceptors"),
+        pytest.param(SynodStateSpace(2, 3, refusals=False), 32_218, id="refusals-lost"),
+        pytest.param(SynodStateSpace(2, 2, (2, 1), refusals=False), 8_043, id="one-tries-again"),
+        pytest.param(SynodStateSpace(3, 1), 6_980, id="three-proposers"),
     ],
 )
-def test_no_order_of_events_of_a_smaller_scope_does(scope: SynodScope, states: int) -> None:
+def test_no_order_of_events_of_a_smaller_scope_does(scope: SynodStateSpace, states: int) -> None:
     found = explore(scope)
     assert found.broken is None
     assert found.states == states
@@ -216,21 +216,21 @@ def test_no_order_of_events_of_a_smaller_scope_does(scope: SynodScope, states: i
 
 def test_states_that_differ_in_names_alone_are_one() -> None:
     """Nothing else is merged: for quorums in which acceptors are not alike nothing is."""
-    merged = explore(SynodScope(2, 2, refusals=False))
-    apart = explore(SynodScope(2, 2, quorums=Weighted({1: 1, 2: 1}), refusals=False))
+    merged = explore(SynodStateSpace(2, 2, refusals=False))
+    apart = explore(SynodStateSpace(2, 2, quorums=Weighted({1: 1, 2: 1}), refusals=False))
     assert apart.broken is None
     assert merged.states < apart.states <= 2 * merged.states
 
 
 def test_a_scope_that_is_too_large_is_refused() -> None:
     with pytest.raises(BadArgument, match="more than 1,000 states"):
-        explore(SynodScope(), most=1000)
+        explore(SynodStateSpace(), most=1000)
 
 
 @pytest.mark.parametrize("arguments", [(0, 3), (2, 0), (2, 11), (2, 3, (1,)), (2, 3, -1)], ids=str)
 def test_a_scope_that_makes_no_sense_is_refused(arguments: Any) -> None:
     with pytest.raises(BadArgument, match="expected"):
-        SynodScope(*arguments)
+        SynodStateSpace(*arguments)
 
 
 SLOW = {"value-of-the-lowest-ballot"}
@@ -240,12 +240,12 @@ SLOW = {"value-of-the-lowest-ballot"}
     "mistake",
     [
         pytest.param(each, id=each.name, marks=[pytest.mark.long] if each.name in SLOW else [])
-        for each in all_mistakes()
+        for each in all_synod_mutants()
     ],
 )
-def test_planted_mistakes_are_found(mistake: Mistake) -> None:
-    with mistake.planted():
-        scope = mistake.scope()
+def test_planted_mistakes_are_found(mistake: SynodMutant) -> None:
+    with mistake.applied():
+        scope = mistake.state_space()
         found = explore(scope)
         chart = chart_of(found, scope)
     assert found.broken is not None
@@ -255,11 +255,11 @@ def test_planted_mistakes_are_found(mistake: Mistake) -> None:
 
 
 def test_a_scope_that_shows_a_mistake_is_whole_without_it() -> None:
-    for mistake in all_mistakes():
+    for mistake in all_synod_mutants():
         if mistake.acceptors == 2:
-            assert explore(mistake.scope()).broken is None
+            assert explore(mistake.state_space()).broken is None
 
 
 def test_a_mistake_that_is_not_there() -> None:
     with pytest.raises(BadArgument, match="promise-forgotten"):
-        mistake_named("nothing")
+        find_synod_mutant("nothing")

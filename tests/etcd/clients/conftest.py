@@ -8,18 +8,18 @@ import pytest
 
 from raycons.etcd.gateway import Gateway
 from tests.etcd.clients.programs import Etcdctl
-from tests.etcd.gateway_cluster import Site, site
+from tests.etcd.gateway_cluster import GatewayCluster, gateway_cluster
 
 
 @pytest.fixture(scope="package")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with site(tmp_path_factory.mktemp("site")) as made:
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GatewayCluster]:
+    with gateway_cluster(tmp_path_factory.mktemp("gateway_cluster")) as made:
         made.gateway()
         yield made
 
 
 @pytest.fixture
-def gateway(shared: Site) -> Gateway:
+def gateway(shared: GatewayCluster) -> Gateway:
     return shared.gateways[0]
 
 

@@ -12,7 +12,7 @@ import aetcd
 import pytest
 
 from raycons.etcd.gateway import Gateway
-from tests.etcd.gateway_cluster import Site
+from tests.etcd.gateway_cluster import GatewayCluster
 from tests.safety.local_cluster import DEADLINE_S
 
 
@@ -84,10 +84,10 @@ def test_a_lock_guards_a_counter(gateway: Gateway) -> None:
     run(gateway, use)
 
 
-def test_the_cluster_is_described(shared: Site, gateway: Gateway) -> None:
+def test_the_cluster_is_described(shared: GatewayCluster, gateway: Gateway) -> None:
     async def use(client: aetcd.Client) -> None:
-        assert (await client.status()).leader.id == shared.town.leader()
-        assert {member.id async for member in client.members()} == set(shared.town.members)
+        assert (await client.status()).leader.id == shared.local_cluster.leader()
+        assert {member.id async for member in client.members()} == set(shared.local_cluster.members)
         assert [alarm async for alarm in client.list_alarms()] == []
         before = await client.hash()
         await client.put(b"hashed", b"")
@@ -99,7 +99,7 @@ def test_the_cluster_is_described(shared: Site, gateway: Gateway) -> None:
     run(gateway, use)
 
 
-def test_a_user_writes_and_watches(shared: Site, tmp_path: Path) -> None:
+def test_a_user_writes_and_watches(shared: GatewayCluster, tmp_path: Path) -> None:
     async def use(client: aetcd.Client) -> None:
         watch = await client.watch(b"theirs")
         await client.put(b"theirs", b"1", lease=await client.lease(600))

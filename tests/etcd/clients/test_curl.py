@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from raycons.etcd.gateway import Gateway
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import find, running
-from tests.etcd.gateway_cluster import Site
+from tests.etcd.gateway_cluster import GatewayCluster
 from tests.safety.local_cluster import DEADLINE_S
 
 
@@ -76,7 +76,9 @@ def test_a_watch_prints_a_line_for_each_change(gateway: Gateway) -> None:
     assert (put["kv"]["value"], "type" in put, deleted["type"]) == (b64("1"), False, "DELETE")
 
 
-def test_a_token_opens_the_keys_and_probes_need_none(shared: Site, tmp_path: Path) -> None:
+def test_a_token_opens_the_keys_and_probes_need_none(
+    shared: GatewayCluster, tmp_path: Path
+) -> None:
     (tmp_path / "users").write_text("root:secret")
     authority = Authority(tmp_path)
     gateway = shared.gateway(users=str(tmp_path / "users"), **authority.issue("gateway")._asdict())

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import bare_environment
-from tests.etcd.gateway_cluster import Site
+from tests.etcd.gateway_cluster import GatewayCluster
 
 
 def use(port: str, leader: str, authority: str, certificate: str, key: str) -> None:
@@ -54,7 +54,9 @@ def use(port: str, leader: str, authority: str, certificate: str, key: str) -> N
     assert error.compacted_revision == seen[3].mod_revision
 
 
-def test_keys_watches_leases_and_locks_for_a_user_over_tls(shared: Site, tmp_path: Path) -> None:
+def test_keys_watches_leases_and_locks_for_a_user_over_tls(
+    shared: GatewayCluster, tmp_path: Path
+) -> None:
     (tmp_path / "users").write_text("ann:secret")
     authority = Authority(tmp_path)
     gateway = shared.gateway(
@@ -63,7 +65,12 @@ def test_keys_watches_leases_and_locks_for_a_user_over_tls(shared: Site, tmp_pat
         **authority.issue("gateway")._asdict(),
     )
     program = f"import sys\n{inspect.getsource(use)}\nuse(*sys.argv[1:])"
-    arguments = gateway.port, shared.town.leader(), authority.certificate, *authority.issue("app")
+    arguments = (
+        gateway.port,
+        shared.local_cluster.leader(),
+        authority.certificate,
+        *authority.issue("app"),
+    )
     subprocess.run(
         [sys.executable, "-c", program, *map(str, arguments)],
         env=bare_environment() | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"},

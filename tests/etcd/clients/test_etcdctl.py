@@ -9,7 +9,7 @@ import pytest
 
 from tests.etcd.certificates import Authority
 from tests.etcd.clients.programs import Etcdctl, until
-from tests.etcd.gateway_cluster import Site
+from tests.etcd.gateway_cluster import GatewayCluster
 from tests.safety.local_cluster import DEADLINE_S
 
 # --- keys -----------------------------------------------------------------------------------------
@@ -54,7 +54,9 @@ def test_compaction_forgets_the_revisions_before_it(ctl: Etcdctl) -> None:
     assert ctl("defrag") == [f"Finished defragmenting etcd member[{ctl.url}]"]
 
 
-def test_watch_shows_the_past_and_goes_on_under_the_next_leader(ctl: Etcdctl, shared: Site) -> None:
+def test_watch_shows_the_past_and_goes_on_under_the_next_leader(
+    ctl: Etcdctl, shared: GatewayCluster
+) -> None:
     first = ctl.put("w/a", "1")
     with ctl.start("watch", "w/", "--prefix", "--prev-kv", f"--rev={first}") as watch:
         assert watch.lines(3) == ["PUT", "w/a", "1"]
@@ -144,20 +146,25 @@ def test_elect_shows_each_leader_to_an_observer(ctl: Etcdctl) -> None:
 # --- the cluster ----------------------------------------------------------------------------------
 
 
-def test_members_and_endpoints_are_described(ctl: Etcdctl, shared: Site) -> None:
+def test_members_and_endpoints_are_described(ctl: Etcdctl, shared: GatewayCluster) -> None:
     members = ctl.json("member", "list")["members"]
-    assert sorted(member["ID"] for member in members) == sorted(shared.town.members)
+    assert sorted(member["ID"] for member in members) == sorted(shared.local_cluster.members)
     assert {url for member in members for url in member["clientURLs"]} == {ctl.url}
     assert all(", started, member-" in line for line in ctl("member", "list"))
 
     revision = ctl.put("e", "1")
     (status,) = (each["Status"] for each in ctl.json("endpoint", "status"))
-    assert (status["leader"], status["header"]["revision"]) == (shared.town.leader(), revision)
+    assert (status["leader"], status["header"]["revision"]) == (
+        shared.local_cluster.leader(),
+        revision,
+    )
     assert {each["health"] for each in ctl.json("endpoint", "health", "--cluster")} == {True}
     assert ctl("alarm", "list") == ctl("alarm", "disarm") == []
 
 
-def test_hashkv_depends_on_the_revision_and_not_on_the_gateway(ctl: Etcdctl, shared: Site) -> None:
+def test_hashkv_depends_on_the_revision_and_not_on_the_gateway(
+    ctl: Etcdctl, shared: GatewayCluster
+) -> None:
     def checksum(at: Etcdctl, revision: int) -> int:
         return at.json("endpoint", "hashkv", f"--rev={revision}")[0]["HashKV"]["hash"]
 
@@ -166,10 +173,10 @@ def test_hashkv_depends_on_the_revision_and_not_on_the_gateway(ctl: Etcdctl, sha
     assert checksum(ctl, one) == checksum(other, one) != checksum(ctl, two)
 
 
-def test_move_leader_moves_it(ctl: Etcdctl, shared: Site) -> None:
-    heir = next(id for id in shared.town.members if id != shared.town.leader())
+def test_move_leader_moves_it(ctl: Etcdctl, shared: GatewayCluster) -> None:
+    heir = next(id for id in shared.local_cluster.members if id != shared.local_cluster.leader())
     assert "Leadership transferred" in ctl("move-leader", f"{heir:x}")[0]
-    assert shared.town.leader() == heir
+    assert shared.local_cluster.leader() == heir
     assert "bad leader transferee" in ctl.refused("move-leader", "ff")
 
 
@@ -233,7 +240,7 @@ def users(tmp_path: Path) -> str:
     return str(tmp_path / "users")
 
 
-def test_only_users_with_their_password_are_served(shared: Site, users: str) -> None:
+def test_only_users_with_their_password_are_served(shared: GatewayCluster, users: str) -> None:
     nobody = Etcdctl(shared.gateway(users=users).url)
     ann = nobody.using("--user=ann", "--password=a:b")
     revision = ann.put("u", "1")
@@ -253,7 +260,9 @@ def test_a_password_is_ignored_where_there_are_no_users_as_by_etcd(ctl: Etcdctl)
     assert ctl("--user=ann:secret", "put", "anybody", "1") == ["OK"]
 
 
-def test_tls_serves_a_client_that_trusts_the_certificate(shared: Site, tmp_path: Path) -> None:
+def test_tls_serves_a_client_that_trusts_the_certificate(
+    shared: GatewayCluster, tmp_path: Path
+) -> None:
     authority = Authority(tmp_path)
     url = shared.gateway(**authority.issue("gateway")._asdict()).url
     ctl = Etcdctl(url, f"--cacert={authority.certificate}")
@@ -262,7 +271,9 @@ def test_tls_serves_a_client_that_trusts_the_certificate(shared: Site, tmp_path:
     assert ctl("get", "tls") == ["tls", large]
 
 
-def test_a_client_certificate_names_the_user(shared: Site, tmp_path: Path, users: str) -> None:
+def test_a_client_certificate_names_the_user(
+    shared: GatewayCluster, tmp_path: Path, users: str
+) -> None:
     ours, foreign = Authority(tmp_path), Authority(tmp_path, "foreign")
     tls = {**ours.issue("gateway")._asdict(), "client_authority": ours.certificate}
     ctl = Etcdctl(shared.gateway(users=users, **tls).url, f"--cacert={ours.certificate}")

@@ -17,7 +17,7 @@ import psutil
 import psycopg
 import pytest
 
-from raycons.bench.postgres import programs
+from raycons.bench.postgres import find_binaries
 from raycons.bench.suite.peers.processes import free_ports
 from tests.cli.sandbox import Sandbox
 from tests.etcd.clients.deployment import PATIENCE_S, Deployment, deployed, server
@@ -59,7 +59,7 @@ class Node:
             "postgresql": {
                 "listen": address,
                 "connect_address": address,
-                "bin_dir": str(programs()),
+                "bin_dir": str(find_binaries()),
                 "data_dir": str(folder / name),
                 "pgpass": str(folder / f"{name}.pgpass"),
                 "authentication": {"superuser": user, "replication": {"username": "copier"}},

@@ -21,16 +21,18 @@ ECHO, HOLD, CHAT, WHO = "/toy/Echo", "/toy/Hold", "/toy/Chat", "/toy/Who"
 FAIL, CRASH, ZEROS = "/toy/Fail", "/toy/Crash", "/toy/Zeros"
 
 
-class Chat:
+class RecordingStream:
     """Answers each request with `answer` of it, and notes it."""
 
-    def __init__(self, toys: Toys, call: Call, answer: Callable[[bytes], bytes] = bytes) -> None:
-        self.toys, self.call, self.answer = toys, call, answer
+    def __init__(
+        self, fake_handlers: FakeHandlers, call: Call, answer: Callable[[bytes], bytes] = bytes
+    ) -> None:
+        self.fake_handlers, self.call, self.answer = fake_handlers, call, answer
         self.ends_with_requests = True
-        toys.hold(call, b"")
+        fake_handlers.hold(call, b"")
 
     def received(self, message: bytes) -> None:
-        self.toys.seen.append(message)
+        self.fake_handlers.seen.append(message)
         if message == b"pause":
             self.call.pause()
         elif message == b"fail":
@@ -39,12 +41,12 @@ class Chat:
             self.call.send(self.answer(message))
 
     def finished(self) -> None:
-        self.toys.seen.append(b"finished")
+        self.fake_handlers.seen.append(b"finished")
         if self.ends_with_requests:
             self.call.end()
 
 
-class Toys:
+class FakeHandlers:
     """Handlers that note what happens to them."""
 
     def __init__(self) -> None:
@@ -67,8 +69,10 @@ class Toys:
             METHODS["Observe"].path: self.hold,
         }
         streaming = {
-            CHAT: lambda call: Chat(self, call),
-            METHODS["LeaseKeepAlive"].path: lambda call: Chat(self, call, self.keep_alive),
+            CHAT: lambda call: RecordingStream(self, call),
+            METHODS["LeaseKeepAlive"].path: lambda call: RecordingStream(
+                self, call, self.keep_alive
+            ),
             METHODS["Watch"].path: self.watch,
         }
         self.routes = Routes(single, streaming, {"/health": self.health, "/broken": self.broken})
@@ -100,8 +104,8 @@ class Toys:
         lease = message_class("LeaseId").FromString(request).ID
         return message_class("LeaseResponse")(ID=lease, TTL=5).SerializeToString()
 
-    def watch(self, call: Call) -> Chat:
-        chat = Chat(
+    def watch(self, call: Call) -> RecordingStream:
+        chat = RecordingStream(
             self, call, lambda _: message_class("WatchResponse")(created=True).SerializeToString()
         )
         chat.ends_with_requests = False
@@ -114,7 +118,7 @@ class Toys:
         raise RuntimeError("broken")
 
 
-class Running(Toys):
+class RunningServer(FakeHandlers):
     """Toys behind a port."""
 
     server: Server
@@ -140,22 +144,24 @@ LOOPS = {"uvloop": uvloop.new_event_loop, "asyncio": asyncio.SelectorEventLoop}
 
 
 @contextlib.contextmanager
-def running(loop: str = "uvloop", **options: Any) -> Iterator[Running]:
+def running(loop: str = "uvloop", **options: Any) -> Iterator[RunningServer]:
     """A server on loopback. No exception may reach its event loop."""
-    toys, escaped = Running(), list[object]()
-    toys.loop = LOOPS[loop]()
-    toys.loop.set_exception_handler(lambda _, context: escaped.append(context))
-    thread = threading.Thread(target=toys.loop.run_forever, daemon=True)
+    fake_handlers, escaped = RunningServer(), list[object]()
+    fake_handlers.loop = LOOPS[loop]()
+    fake_handlers.loop.set_exception_handler(lambda _, context: escaped.append(context))
+    thread = threading.Thread(target=fake_handlers.loop.run_forever, daemon=True)
     thread.start()
     try:
-        toys.server = toys.wait(listen(toys.routes, "127.0.0.1", 0, **options))
+        fake_handlers.server = fake_handlers.wait(
+            listen(fake_handlers.routes, "127.0.0.1", 0, **options)
+        )
         try:
-            yield toys
+            yield fake_handlers
         finally:
-            toys.wait(toys.server.close())
-        assert toys.server.connections == toys.server._connections.held_bytes == 0
+            fake_handlers.wait(fake_handlers.server.close())
+        assert fake_handlers.server.connections == fake_handlers.server._connections.held_bytes == 0
     finally:
-        toys.loop.call_soon_threadsafe(toys.loop.stop)
+        fake_handlers.loop.call_soon_threadsafe(fake_handlers.loop.stop)
         thread.join(DEADLINE_S)
-        toys.loop.close()
+        fake_handlers.loop.close()
     assert not escaped

@@ -26,7 +26,7 @@ from raycons.etcd.server.http2 import Http2
 from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.routing import route
 
-from .toys import ECHO, Toys
+from .fake_handlers import ECHO, Toys
 
 GREETING = encode_frame(SETTINGS, 0, 0)
 
@@ -64,13 +64,13 @@ def parsed(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
         yield word & 0xFF, flags, stream, data[start:position]
 
 
-def farewell(data: bytes) -> tuple[int, str]:
+def goaway_of(data: bytes) -> tuple[int, str]:
     """The last stream and the reason of the one GOAWAY."""
     (payload,) = [payload for kind, _, _, payload in parsed(data) if kind == frames.GOAWAY]
     return int.from_bytes(payload[:4]), frames.ErrorCode(int.from_bytes(payload[4:8])).name
 
 
-class Wire(Toys):
+class InMemorySession(Toys):
     """Toys behind a session. As in the shell, `take` is called only after `wake`."""
 
     def __init__(self, protocol: Any = Http2, **limits: Any) -> None:
@@ -98,7 +98,7 @@ class Wire(Toys):
         raise AssertionError("the session wakes itself without end")
 
 
-class Client(Wire):
+class Client(InMemorySession):
     """Calls through h2, which raises if the server breaks a rule."""
 
     def __init__(self, **limits: Any) -> None:
@@ -111,7 +111,7 @@ class Client(Wire):
         self.resets: dict[int, str] = {}
         self.events: list[h2.events.Event] = []
         self.stalled: set[int] = set()  # streams whose window the client does not refill
-        self.talk()
+        self.exchange_until_idle()
 
     def open(self, path: str = ECHO, *more: tuple[str, str], **options: Any) -> int:
         stream = self.h2.get_next_available_stream_id()
@@ -126,7 +126,7 @@ class Client(Wire):
                 break
             self.h2.send_data(stream, data[:size], end_stream=end and len(data) <= size)
             data = data[size:]
-            self.talk()
+            self.exchange_until_idle()
         return len(data)
 
     def call(self, path: str, message: bytes = b"", *more: tuple[str, str]) -> int:
@@ -139,7 +139,7 @@ class Client(Wire):
         headers = self.headers[stream]
         return int(headers[b"grpc-status"]), headers.get(b"grpc-message", b"")
 
-    def talk(self) -> None:
+    def exchange_until_idle(self) -> None:
         """Exchange bytes until both sides are silent."""
         while data := self.exchange(self.h2.data_to_send().removeprefix(frames.PREFACE)):
             events = self.h2.receive_data(data)

@@ -23,7 +23,7 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.http2 import Http2
 
-from .toys import CHAT, ECHO, FAIL, HOLD
+from .fake_handlers import CHAT, ECHO, FAIL, HOLD
 from .wires import GREETING, Wire, fields, parsed, prefixed
 
 JSON = {

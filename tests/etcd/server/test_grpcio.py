@@ -15,20 +15,32 @@ from raycons.errors import BadArgument
 from raycons.etcd.server.listening import TlsFiles, listen
 from tests.etcd.certificates import Authority, Pair
 
-from .toys import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, LOOPS, WHO, ZEROS, Running, running
+from .fake_handlers import (
+    CHAT,
+    CRASH,
+    DEADLINE_S,
+    ECHO,
+    FAIL,
+    HOLD,
+    LOOPS,
+    WHO,
+    ZEROS,
+    Running,
+    running,
+)
 
 OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
 
 
 @pytest.fixture(params=LOOPS)
-def toys(request: pytest.FixtureRequest) -> Iterator[Running]:
-    with running(request.param) as toys:
-        yield toys
+def fake_handlers(request: pytest.FixtureRequest) -> Iterator[Running]:
+    with running(request.param) as fake_handlers:
+        yield fake_handlers
 
 
 @pytest.fixture
-def channel(toys: Running) -> Iterator[grpc.Channel]:
-    with grpc.insecure_channel(f"127.0.0.1:{toys.server.port}", OPTIONS) as channel:
+def channel(fake_handlers: Running) -> Iterator[grpc.Channel]:
+    with grpc.insecure_channel(f"127.0.0.1:{fake_handlers.server.port}", OPTIONS) as channel:
         yield channel
 
 
@@ -71,59 +83,63 @@ def test_errors_arrive_with_code_and_text(channel: grpc.Channel) -> None:
     assert channel.unary_unary(ECHO)(b"still", timeout=DEADLINE_S) == b"still"
 
 
-def test_a_handler_sees_metadata_and_cancellation(toys: Running, channel: grpc.Channel) -> None:
+def test_a_handler_sees_metadata_and_cancellation(
+    fake_handlers: Running, channel: grpc.Channel
+) -> None:
     future = channel.unary_unary(HOLD).future(b"", metadata=[("token", "secret")])
-    call = toys.held.get(timeout=DEADLINE_S)
+    call = fake_handlers.held.get(timeout=DEADLINE_S)
     assert call.metadata["token"] == "secret"
     future.cancel()
-    assert toys.cancelled.get(timeout=DEADLINE_S) is call
+    assert fake_handlers.cancelled.get(timeout=DEADLINE_S) is call
 
 
-def test_closing_cancels_calls_and_frees_the_port(toys: Running, channel: grpc.Channel) -> None:
+def test_closing_cancels_calls_and_frees_the_port(
+    fake_handlers: Running, channel: grpc.Channel
+) -> None:
     future = channel.unary_unary(HOLD).future(b"", timeout=DEADLINE_S)
-    call = toys.held.get(timeout=DEADLINE_S)
-    assert toys.server.connections == 1
+    call = fake_handlers.held.get(timeout=DEADLINE_S)
+    assert fake_handlers.server.connections == 1
     with pytest.raises(OSError, match="in use"):
-        toys.wait(listen(toys.routes, *toys.address))
-    toys.wait(toys.server.close())
-    assert toys.cancelled.get_nowait() is call
-    toys.server = toys.wait(listen(toys.routes, *toys.address))
+        fake_handlers.wait(listen(fake_handlers.routes, *fake_handlers.address))
+    fake_handlers.wait(fake_handlers.server.close())
+    assert fake_handlers.cancelled.get_nowait() is call
+    fake_handlers.server = fake_handlers.wait(listen(fake_handlers.routes, *fake_handlers.address))
     assert future.code() == grpc.StatusCode.UNAVAILABLE
-    assert toys.held.empty()
+    assert fake_handlers.held.empty()
 
 
-def secure(toys: Running, authority: Authority, pair: Pair | None = None) -> grpc.Channel:
+def secure(fake_handlers: Running, authority: Authority, pair: Pair | None = None) -> grpc.Channel:
     paths = [authority.certificate, *reversed(pair or ())]
     credentials = grpc.ssl_channel_credentials(*(Path(path).read_bytes() for path in paths))
-    return grpc.secure_channel(f"127.0.0.1:{toys.server.port}", credentials, OPTIONS)
+    return grpc.secure_channel(f"127.0.0.1:{fake_handlers.server.port}", credentials, OPTIONS)
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_tls_serves_both_versions_of_http(tmp_path: Path, loop: str) -> None:
     authority = Authority(tmp_path)
-    with running(loop, tls=TlsFiles(*authority.issue("server"))) as toys:
-        with socket.create_connection(toys.address, DEADLINE_S) as plain:
+    with running(loop, tls=TlsFiles(*authority.issue("server"))) as fake_handlers:
+        with socket.create_connection(fake_handlers.address, DEADLINE_S) as plain:
             plain.sendall(b"GET /health HTTP/1.1\r\nHost: a\r\n\r\n")
             assert b"well" not in plain.makefile("rb").read()
-        with secure(toys, authority) as channel:
+        with secure(fake_handlers, authority) as channel:
             assert channel.unary_unary(WHO)(b"", timeout=DEADLINE_S) == b"None"
             assert channel.unary_unary(ECHO)(bytes(2 << 20), timeout=DEADLINE_S) == bytes(2 << 20)
         context = ssl.create_default_context(cafile=authority.certificate)
         handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
-        url = f"https://127.0.0.1:{toys.server.port}/health?now"
+        url = f"https://127.0.0.1:{fake_handlers.server.port}/health?now"
         with urllib.request.build_opener(*handlers).open(url, timeout=DEADLINE_S) as page:
             assert page.read() == b"well now"
 
 
 def test_only_clients_of_the_authority_are_served(tmp_path: Path) -> None:
     authority, other = Authority(tmp_path), Authority(tmp_path, "other")
-    with running(tls=TlsFiles(*authority.issue("server"), authority.certificate)) as toys:
+    with running(tls=TlsFiles(*authority.issue("server"), authority.certificate)) as fake_handlers:
         for pair in None, other.issue("alice"):
-            with secure(toys, authority, pair) as channel:
+            with secure(fake_handlers, authority, pair) as channel:
                 assert refusal(channel, ECHO, b"a")[0] == "UNAVAILABLE"
-        with secure(toys, authority, authority.issue("alice")) as channel:
+        with secure(fake_handlers, authority, authority.issue("alice")) as channel:
             assert channel.unary_unary(WHO)(b"", timeout=DEADLINE_S) == b"alice"
-        assert not toys.seen
+        assert not fake_handlers.seen
 
 
 def test_unusable_files_are_named(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, e
 from raycons.etcd.server.streams import STREAM_WINDOW
 from tests.work import counted_calls
 
-from .toys import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
+from .fake_handlers import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
 from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
 
 DONE = (0, b"")

@@ -16,7 +16,7 @@ from raycons.etcd.server.contract import Code, Status
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.json_messages import BadJson, from_json
 
-from .toys import DEADLINE_S, LOOPS, Running, running
+from .fake_handlers import DEADLINE_S, LOOPS, Running, running
 from .wires import Client, Wire, fields
 
 Connection = http.client.HTTPConnection
@@ -25,14 +25,14 @@ CHUNKED = b"POST /v3/%b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\
 
 
 @pytest.fixture
-def toys() -> Iterator[Running]:
-    with running() as toys:
-        yield toys
+def fake_handlers() -> Iterator[Running]:
+    with running() as fake_handlers:
+        yield fake_handlers
 
 
 @pytest.fixture
-def web(toys: Running) -> Iterator[Connection]:
-    with contextlib.closing(Connection(*toys.address, timeout=DEADLINE_S)) as connection:
+def web(fake_handlers: Running) -> Iterator[Connection]:
+    with contextlib.closing(Connection(*fake_handlers.address, timeout=DEADLINE_S)) as connection:
         yield connection
 
 
@@ -136,20 +136,22 @@ def test_errors_have_the_statuses_and_the_body_of_etcd(web: Connection) -> None:
     assert ask(web, "POST /v3/lock/lock", Grpc_Timeout="1m")[0] == 504
 
 
-def test_only_some_headers_become_metadata(toys: Running, web: Connection) -> None:
+def test_only_some_headers_become_metadata(fake_handlers: Running, web: Connection) -> None:
     ask(web, "POST /v3/kv/txn", Authorization="t.1", Grpc_Metadata_HasLeader="true", Cookie="c")
-    assert toys.held.get_nowait().metadata == {"authorization": "t.1", "hasleader": "true"}
+    assert fake_handlers.held.get_nowait().metadata == {"authorization": "t.1", "hasleader": "true"}
 
 
-def test_a_web_page_cannot_write(toys: Running, web: Connection) -> None:
+def test_a_web_page_cannot_write(fake_handlers: Running, web: Connection) -> None:
     assert ask(web, "POST /v3/kv/put", Origin="http://example.org")[0] == 403
     assert ask(web, "POST /v3/kv/put", Origin="http://example.org", Host="example.org")[0] == 403
     client = Client()
     stream = client.call("/toy/Echo", b"a", ("origin", "null"))
-    assert (client.headers[stream][b":status"], client.seen, toys.seen) == (b"403", [], [])
+    assert (client.headers[stream][b":status"], client.seen, fake_handlers.seen) == (b"403", [], [])
 
 
-def test_a_client_that_sends_too_much_still_reads_why(toys: Running, web: Connection) -> None:
+def test_a_client_that_sends_too_much_still_reads_why(
+    fake_handlers: Running, web: Connection
+) -> None:
     for size, counted in (3_000_000, 3_000_005), (6_000_000, 8_000_012):
         status, body = ask(
             web, "POST /v3/kv/put", b'{"value":"%b"}' % base64.b64encode(bytes(size))
@@ -158,24 +160,27 @@ def test_a_client_that_sends_too_much_still_reads_why(toys: Running, web: Connec
         assert (status, json.loads(body)["error"]) == (429, text)
     assert ask(web, "POST /v3/kv/txn", b'{"success":[%b{}]}' % (b"{}," * 100_000))[0] == 429
     assert ask(web, "GET /health", Long="x" * 20_000)[0] == 431
-    assert not toys.seen
+    assert not fake_handlers.seen
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_watch_outlasts_its_request_and_ends_with_its_client(loop: str) -> None:
-    with running(loop) as toys, socket.create_connection(toys.address, DEADLINE_S) as client:
+    with (
+        running(loop) as fake_handlers,
+        socket.create_connection(fake_handlers.address, DEADLINE_S) as client,
+    ):
         client.sendall(post(b"watch", WATCH))
         with contextlib.closing(http.client.HTTPResponse(client)) as response:
             response.begin()
             assert response.readline() == b'{"result":{"created":true}}\n'
-            call = toys.held.get_nowait()
-            toys.do(
+            call = fake_handlers.held.get_nowait()
+            fake_handlers.do(
                 lambda: call.send(message_class("WatchResponse")(watch_id=3).SerializeToString())
             )
             assert response.readline() == b'{"result":{"watch_id":"3"}}\n'
-        assert toys.seen[-1] == b"finished"
+        assert fake_handlers.seen[-1] == b"finished"
         client.shutdown(socket.SHUT_WR)
-        assert toys.cancelled.get(timeout=DEADLINE_S) is call
+        assert fake_handlers.cancelled.get(timeout=DEADLINE_S) is call
 
 
 def test_requests_are_read_while_responses_flow() -> None:

@@ -26,7 +26,7 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.listening import ServerLimits, TlsFiles
 from tests.etcd.certificates import Authority
 
-from .toys import CHAT, DEADLINE_S, ECHO, HOLD, LOOPS, ZEROS, Running, running
+from .fake_handlers import CHAT, DEADLINE_S, ECHO, HOLD, LOOPS, ZEROS, Running, running
 from .wires import GREETING, farewell, opening, request
 
 Dial = Callable[..., socket.socket]
@@ -69,18 +69,20 @@ def is_served(client: socket.socket, stream: int = 1) -> None:
     await_text(client, b"served")
 
 
-def held_bytes(toys: Running) -> int:
-    return toys.do(lambda: toys.server._connections.held_bytes)
+def held_bytes(fake_handlers: Running) -> int:
+    return fake_handlers.do(lambda: fake_handlers.server._connections.held_bytes)
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial) -> None:
-    with running(loop, limits=ServerLimits(handshake_s=0.4)) as toys:
-        known = dial(toys.address, HELLO)
+    with running(loop, limits=ServerLimits(handshake_s=0.4)) as fake_handlers:
+        known = dial(fake_handlers.address, HELLO)
         is_served(known)
         for junk in b"\x16\x03\x01\x02\0\1", b"SSH-2.0-scan\r\n\r\n", b"x" * 100_000:
-            assert until_end(dial(toys.address, junk)).startswith(b"HTTP/1.1 4")
-        slow = [dial(toys.address, data) for data in (b"", PREFACE[:12], b"GET / HT", PREFACE)]
+            assert until_end(dial(fake_handlers.address, junk)).startswith(b"HTTP/1.1 4")
+        slow = [
+            dial(fake_handlers.address, data) for data in (b"", PREFACE[:12], b"GET / HT", PREFACE)
+        ]
         *silence, goodbye = map(until_end, slow)
         assert (silence, farewell(goodbye)) == ([b""] * 3, (0, "NO_ERROR"))
         is_served(known, 3)
@@ -88,48 +90,51 @@ def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial)
 
 def test_half_a_handshake_of_tls_is_dismissed(tmp_path: Path, dial: Dial) -> None:
     tls = TlsFiles(*Authority(tmp_path).issue("server"))
-    with running(tls=tls, limits=ServerLimits(handshake_s=0.1)) as toys:
-        for client in dial(toys.address), dial(toys.address, b"\x16\x03\x01\x02\0\1"):
+    with running(tls=tls, limits=ServerLimits(handshake_s=0.1)) as fake_handlers:
+        for client in (
+            dial(fake_handlers.address),
+            dial(fake_handlers.address, b"\x16\x03\x01\x02\0\1"),
+        ):
             until_end(client)
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_new_connection_replaces_an_idle_one_and_never_a_busy_one(loop: str, dial: Dial) -> None:
-    with running(loop, limits=ServerLimits(connections=3)) as toys:
-        busy = dial(toys.address, HELLO + request(1, HOLD))
-        toys.held.get(timeout=DEADLINE_S)
-        slow = dial(toys.address, HELLO + opening(1))
+    with running(loop, limits=ServerLimits(connections=3)) as fake_handlers:
+        busy = dial(fake_handlers.address, HELLO + request(1, HOLD))
+        fake_handlers.held.get(timeout=DEADLINE_S)
+        slow = dial(fake_handlers.address, HELLO + opening(1))
         is_served(slow, 3)
-        recent = dial(toys.address, HELLO)
+        recent = dial(fake_handlers.address, HELLO)
         is_served(recent)
-        new = dial(toys.address, HELLO)
+        new = dial(fake_handlers.address, HELLO)
         is_served(new)
         assert farewell(until_end(slow)[-17:]) == (3, "NO_ERROR")
         for client in recent, new:
             client.sendall(request(3, HOLD))
-            toys.held.get(timeout=DEADLINE_S)
-        assert until_end(dial(toys.address)) == b""
+            fake_handlers.held.get(timeout=DEADLINE_S)
+        assert until_end(dial(fake_handlers.address)) == b""
         is_served(busy, 3)
-        assert toys.cancelled.empty()
+        assert fake_handlers.cancelled.empty()
 
 
 def test_a_flood_of_strangers_displaces_only_strangers(dial: Dial) -> None:
-    with running(limits=ServerLimits(connections=16)) as toys:
-        known = dial(toys.address, HELLO)
+    with running(limits=ServerLimits(connections=16)) as fake_handlers:
+        known = dial(fake_handlers.address, HELLO)
         is_served(known)
         for _ in range(100):
-            dial(toys.address)
-        is_served(dial(toys.address, HELLO))
+            dial(fake_handlers.address)
+        is_served(dial(fake_handlers.address, HELLO))
         is_served(known, 3)
-        assert toys.server.connections == 16
+        assert fake_handlers.server.connections == 16
 
 
 SERVER = """
 import resource, sys
 resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
 from tests.etcd.server.fake_routes import running
-with running(sys.argv[1]) as toys:
-    print(toys.server.port, flush=True)
+with running(sys.argv[1]) as fake_handlers:
+    print(fake_handlers.server.port, flush=True)
     sys.stdin.read()
 """
 
@@ -157,70 +162,75 @@ def test_unfinished_requests_of_all_connections_are_bounded(loop: str, dial: Dia
         encode_frame(DATA, 0, 1, (2 * MIB).to_bytes(5))
         + encode_frame(DATA, 0, 1, bytes(16384)) * 60
     )
-    with running(loop, limits=ServerLimits(buffered_bytes=4 * MIB)) as toys:
-        modest = dial(toys.address, HELLO + request(1, HOLD))
+    with running(loop, limits=ServerLimits(buffered_bytes=4 * MIB)) as fake_handlers:
+        modest = dial(fake_handlers.address, HELLO + request(1, HOLD))
         for _ in range(12):
-            is_served(dial(toys.address, HELLO + opening(1) + start), 3)
-            assert MIB // 2 < held_bytes(toys) <= 4 * MIB
+            is_served(dial(fake_handlers.address, HELLO + opening(1) + start), 3)
+            assert MIB // 2 < held_bytes(fake_handlers) <= 4 * MIB
         is_served(modest, 3)
-        assert toys.cancelled.empty()
+        assert fake_handlers.cancelled.empty()
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_unread_responses_end_their_own_calls(loop: str, dial: Dial) -> None:
-    with running(loop, limits=ServerLimits(buffered_bytes=8 * MIB)) as toys:
-        client = dial(toys.address, HELLO + WIDE_OPEN + opening(1, CHAT) + opening(3, CHAT))
-        flooded, _ = (toys.held.get(timeout=DEADLINE_S) for _ in range(2))
+    with running(loop, limits=ServerLimits(buffered_bytes=8 * MIB)) as fake_handlers:
+        client = dial(
+            fake_handlers.address, HELLO + WIDE_OPEN + opening(1, CHAT) + opening(3, CHAT)
+        )
+        flooded, _ = (fake_handlers.held.get(timeout=DEADLINE_S) for _ in range(2))
         for _ in range(100):
-            toys.do(lambda: flooded.send(bytes(MIB)))
-            assert held_bytes(toys) <= 8 * MIB
-            if not toys.cancelled.empty():
+            fake_handlers.do(lambda: flooded.send(bytes(MIB)))
+            assert held_bytes(fake_handlers) <= 8 * MIB
+            if not fake_handlers.cancelled.empty():
                 break
-        assert list(toys.cancelled.queue) == [flooded]
+        assert list(fake_handlers.cancelled.queue) == [flooded]
         is_served(client, 5)
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_slow_reader_of_json_congests_its_call(loop: str, dial: Dial) -> None:
-    with running(loop) as toys:
-        client = dial(toys.address, b"POST /v3/watch HTTP/1.1\r\nHost: a\r\n\r\n")
-        call = toys.held.get(timeout=DEADLINE_S)
+    with running(loop) as fake_handlers:
+        client = dial(fake_handlers.address, b"POST /v3/watch HTTP/1.1\r\nHost: a\r\n\r\n")
+        call = fake_handlers.held.get(timeout=DEADLINE_S)
         large = b"\x32\x80\x80\x04" + b"r" * 65536  # a reason for a cancellation
 
         def send() -> bool:
             call.send(large)
             return call.congested
 
-        assert any(toys.do(send) for _ in range(1000))
-        toys.do(lambda: call.send(b"\x32\x04last"))
+        assert any(fake_handlers.do(send) for _ in range(1000))
+        fake_handlers.do(lambda: call.send(b"\x32\x04last"))
         await_text(client, b"last")
-        toys.wait(call.drained())
-        assert toys.cancelled.empty()
+        fake_handlers.wait(call.drained())
+        assert fake_handlers.cancelled.empty()
 
 
 def test_one_reply_may_exceed_the_limit() -> None:
     options = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0)]
     with (
-        running(limits=ServerLimits(buffered_bytes=MIB)) as toys,
-        grpc.insecure_channel(f"127.0.0.1:{toys.server.port}", options) as channel,
+        running(limits=ServerLimits(buffered_bytes=MIB)) as fake_handlers,
+        grpc.insecure_channel(f"127.0.0.1:{fake_handlers.server.port}", options) as channel,
     ):
         assert len(channel.unary_unary(ZEROS)(b"9000000", timeout=DEADLINE_S)) == 9_000_000
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 def test_a_flood_from_a_client_that_never_reads_ends(loop: str, dial: Dial) -> None:
-    with running(loop) as toys:
-        flooder = dial(toys.address, HELLO)
+    with running(loop) as fake_handlers:
+        flooder = dial(fake_handlers.address, HELLO)
         with pytest.raises(ConnectionError):
             flooder.sendall(encode_frame(PING, 0, 0, bytes(8)) * 3_000_000)
-        is_served(dial(toys.address, HELLO))
+        is_served(dial(fake_handlers.address, HELLO))
 
 
 def test_closing_does_not_wait_for_a_client_that_never_reads(dial: Dial) -> None:
-    with running() as toys:
-        dial(toys.address, HELLO + WIDE_OPEN + request(1, ZEROS, b"30000000") + request(3, HOLD))
-        toys.held.get(timeout=DEADLINE_S)
-    assert toys.cancelled.qsize() == 1
+    with running() as fake_handlers:
+        dial(
+            fake_handlers.address,
+            HELLO + WIDE_OPEN + request(1, ZEROS, b"30000000") + request(3, HOLD),
+        )
+        fake_handlers.held.get(timeout=DEADLINE_S)
+    assert fake_handlers.cancelled.qsize() == 1
 
 
 def test_a_limit_must_be_positive() -> None:

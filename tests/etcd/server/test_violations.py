@@ -27,7 +27,7 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.http2 import IDLE_FRAMES
 from raycons.etcd.server.limits import ServerLimits
 
-from .toys import CHAT, ECHO, FAIL, HOLD
+from .fake_handlers import CHAT, ECHO, FAIL, HOLD
 from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
 
 A_PING = encode_frame(PING, 0, 0, bytes(8))

@@ -15,11 +15,11 @@ import ray
 
 import raycons
 import raycons.aio
-from raycons.bench.limiters import most_in_a_window
+from raycons.bench.limiters import max_in_window
 from raycons.cluster.settings import Protocol
 from raycons.limiters.handles import AsyncLimiter, Limiter
 from raycons.member.clock import boottime
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 HOUR = 3600.0
 SOON_S = 30.0
@@ -46,8 +46,8 @@ def take_forever(limiter: Limiter, notes: Path) -> None:
 
 
 @pytest.mark.long
-def test_tasks_actors_and_programs_share_a_quota(yard: Yard) -> None:
-    cluster = yard.start(storage="memory", replicas=1)
+def test_tasks_actors_and_programs_share_a_quota(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     program = (
         f"import raycons; limiter = raycons.connect({cluster.name!r}).limiter('a', 400, per=3600)\n"
         "for _ in range(100): limiter.take()"
@@ -96,8 +96,8 @@ ray.get(ray.remote(num_cpus=0)(work).remote("task"))
 """
 
 
-def test_processes_that_end_normally_lose_no_permit(yard: Yard) -> None:
-    cluster = yard.start(storage="memory", replicas=1)
+def test_processes_that_end_normally_lose_no_permit(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     address = {"RAY_ADDRESS": ray.get_runtime_context().gcs_address}
     command = [sys.executable, "-c", ENDS_NORMALLY, cluster.name]
     subprocess.run(command, env=os.environ | address, check=True, timeout=120)
@@ -107,8 +107,8 @@ def test_processes_that_end_normally_lose_no_permit(yard: Yard) -> None:
         assert not limiter.take(blocking=False), name
 
 
-def test_the_instances_of_a_map_lose_no_permit(yard: Yard) -> None:
-    cluster = yard.start(storage="memory", replicas=1)
+def test_the_instances_of_a_map_lose_no_permit(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     limiter = cluster.limiter("a", 1000, per=HOUR)
 
     class Ask:
@@ -120,12 +120,14 @@ def test_the_instances_of_a_map_lose_no_permit(yard: Yard) -> None:
 
 
 @pytest.mark.long
-def test_a_restored_cluster_counts_the_permits_of_its_backup(yard: Yard, tmp_path: Path) -> None:
-    cluster = yard.start(storage="memory", replicas=1)
+def test_a_restored_cluster_counts_the_permits_of_its_backup(
+    cluster_factory: ClusterFactory, tmp_path: Path
+) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1)
     assert cluster.limiter("a", 5, per=HOUR).take(3)
     cluster.backup(tmp_path / "backup")
-    yard.clear()
-    with raycons.restore(tmp_path / "backup", path=yard.root) as restored:
+    cluster_factory.clear()
+    with raycons.restore(tmp_path / "backup", path=cluster_factory.root) as restored:
         limiter = restored.limiter("a", 5, per=HOUR)
         assert not limiter.take(3, blocking=False)
         assert limiter.take(2, blocking=False)
@@ -134,9 +136,9 @@ def test_a_restored_cluster_counts_the_permits_of_its_backup(yard: Yard, tmp_pat
 @pytest.mark.long
 @pytest.mark.parametrize("protocol", ["raft", "multipaxos"])
 def test_no_window_has_more_when_the_leader_and_a_taker_are_killed(
-    yard: Yard, tmp_path: Path, protocol: Protocol
+    cluster_factory: ClusterFactory, tmp_path: Path, protocol: Protocol
 ) -> None:
-    cluster = yard.start(storage="memory", replicas=3, protocol=protocol)
+    cluster = cluster_factory.start(storage="memory", replicas=3, protocol=protocol)
     limit, per_s, notes = 50, 0.25, tmp_path / "notes"
     notes.mkdir()
 
@@ -160,4 +162,4 @@ def test_no_window_has_more_when_the_leader_and_a_taker_are_killed(
     finally:
         for task in tasks:
             ray.cancel(task, force=True)
-    assert limit // 2 < most_in_a_window(times(), per_s) <= limit
+    assert limit // 2 < max_in_window(times(), per_s) <= limit

@@ -19,7 +19,7 @@ import ray
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard, eventually
+from tests.cluster.cluster_factory import ClusterFactory, eventually
 
 SOON_S = 8.0  # less than the time to live of what a process holds
 
@@ -27,9 +27,9 @@ SOON_S = 8.0  # less than the time to live of what a process holds
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("coordination"))
-    yield yard.start(storage="memory", replicas=3)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("coordination"))
+    yield cluster_factory.start(storage="memory", replicas=3)
+    cluster_factory.clear()
 
 
 def test_a_held_claim_guards_writes(cluster: Cluster) -> None:
@@ -132,8 +132,8 @@ def test_a_program_in_c_code_is_not_dead(cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_work_counts_that_was_finished_without_a_network(yard: Yard) -> None:
-    cluster = yard.start(storage="memory", replicas=1, fault_injection=True)
+def test_work_counts_that_was_finished_without_a_network(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1, fault_injection=True)
     queue = cluster.queue("jobs")
     queue.put("a")
     runs: list[int] = []
@@ -279,8 +279,10 @@ def test_misuse_is_named(cluster: Cluster, misuse: object, reason: str) -> None:
         misuse(cluster)  # type: ignore[operator]
 
 
-def test_a_lock_guards_writes_to_its_own_cluster_only(cluster: Cluster, yard: Yard) -> None:
-    other = yard.start(storage="memory", replicas=1)
+def test_a_lock_guards_writes_to_its_own_cluster_only(
+    cluster: Cluster, cluster_factory: ClusterFactory
+) -> None:
+    other = cluster_factory.start(storage="memory", replicas=1)
     with cluster.lock("here") as lock, other.lock("there"):
         with pytest.raises(raycons.BadArgument, match="'here' is held in another cluster"):
             other.kv().put("a", b"1", holding=lock)
@@ -296,8 +298,8 @@ def test_a_semaphore_has_one_capacity(cluster: Cluster) -> None:
         cluster.semaphore("llm", 5).acquire()
 
 
-def test_a_cluster_of_registers_has_none_of_it(yard: Yard) -> None:
-    cluster = yard.start(storage="memory", replicas=1, protocol="caspaxos")
+def test_a_cluster_of_registers_has_none_of_it(cluster_factory: ClusterFactory) -> None:
+    cluster = cluster_factory.start(storage="memory", replicas=1, protocol="caspaxos")
     with pytest.raises(errors.Unsupported, match="CASPaxos has no log"):
         cluster.lock("a").acquire()
     with pytest.raises(errors.Unsupported, match="CASPaxos has no log"):

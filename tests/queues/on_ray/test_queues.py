@@ -22,7 +22,7 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
 from raycons.queues import Length
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 SOON_S = 8.0  # less than the time to live of what a process holds
 
@@ -30,9 +30,9 @@ SOON_S = 8.0  # less than the time to live of what a process holds
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("queues"))
-    yield yard.start(storage="memory", replicas=3)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("queues"))
+    yield cluster_factory.start(storage="memory", replicas=3)
+    cluster_factory.clear()
 
 
 def test_items_come_in_order_and_back_where_the_work_raises(cluster: Cluster) -> None:

@@ -16,10 +16,10 @@ from raycons.config import MemberSettings, RaftSettings
 from raycons.machines.kv.commands import Put, Range, RangeDone
 from raycons.member.protocol import Action, AddLearner, MembershipChanged, ReadLevel, ReserveId
 from raycons.simulation.environment import network as shapes
-from raycons.simulation.environment.network import Block, Weather
+from raycons.simulation.environment.network import BlockMode, NetworkConditions
 from raycons.simulation.processes.clients import ClientProcess
 from raycons.simulation.processes.members import VirtualMember
-from raycons.simulation.run import Run
+from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import draw
 from raycons.simulation.world import World
 
@@ -41,14 +41,14 @@ class Group:
             drift=0.0,
             turn_s=0.0,
             sync_s=0.001,
-            weather=Weather(),
+            weather=NetworkConditions(),
             raft=RaftSettings(),
             member=MemberSettings(log_limit_bytes=log_limit_bytes, snapshot_chunk_bytes=2000),
             client=ClientSettings(attempt_timeout_s=0.3),
             rates={},
             bends={},
         )
-        self._run = Run(SEED, scenario)
+        self._run = LogRun(SEED, scenario)
         self.members = self._run.members
         self.client = self._run.callers[0]
         for member in self.members.values():
@@ -79,7 +79,7 @@ class Group:
 
     def replace(self, member: VirtualMember) -> None:
         """Put a fresh replica in a member's place. The member's process goes on."""
-        reserved = self._manage(ReserveId(), self._run.operator.latest()[0])
+        reserved = self._manage(ReserveId(), self._run.operator.latest_configuration()[0])
         joiner = self._run._build_joiner(reserved.value)
         joiner.start()
         add = AddLearner(joiner.id, joiner.nonce, f"host-{joiner.id}", replaces=member.id)
@@ -98,15 +98,15 @@ class Group:
     def isolate(self, member: VirtualMember) -> None:
         """Cut a member off from all others, and from the client."""
         everyone = [*self.members, self.client.id]
-        self._run.network.block(shapes.isolate(member.id, everyone), Block.CUT)
+        self._run.network.block(shapes.isolate(member.id, everyone), BlockMode.CUT)
 
     def isolate_client(self) -> None:
         """Cut the client off from all members. Its connections stay, as they do in short cuts."""
-        self._run.network.block(shapes.isolate(self.client.id, self.members), Block.CUT)
+        self._run.network.block(shapes.isolate(self.client.id, self.members), BlockMode.CUT)
 
     def silence(self, member: VirtualMember) -> None:
         """What a member tells the client is lost, while it hears everything."""
-        self._run.network.block(shapes.one_way([member.id], [self.client.id]), Block.CUT)
+        self._run.network.block(shapes.one_way([member.id], [self.client.id]), BlockMode.CUT)
 
     def heal(self) -> None:
         """Everybody reaches everybody."""
@@ -124,9 +124,9 @@ class Group:
 
         def done(result: Any) -> None:
             if isinstance(result, Exception):
-                self._run.history.failed(operation, result)
+                self._run.history.on_failure(operation, result)
             else:
-                self._run.history.succeeded(operation, result, floor)
+                self._run.history.on_success(operation, result, floor)
             told.append(result)
 
         self.client.core.submit(operation, self.client.now + timeout_s, done)
@@ -141,7 +141,7 @@ class Group:
         self.client.end_turn()
         [result] = self._wait_for(told, PATIENCE_S)
         assert isinstance(result, RangeDone), result
-        self._run.history.succeeded(operation, result, floor)
+        self._run.history.on_success(operation, result, floor)
         return result.pairs[0].value if result.pairs else None
 
     def _ended(self, told: list[Any], timeout_s: float) -> Any:

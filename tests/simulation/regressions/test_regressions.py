@@ -99,7 +99,7 @@ def bit_rot_in_a_minority() -> None:
         assert isinstance(group.put(b"k", b"%d" % number), PutDone)
     leader = group.await_leader()
     rotten, sound = (member for member in group.members.values() if member is not leader)
-    assert rotten.disk.rot(Random(0))[0] == "LOG"
+    assert rotten.disk.corrupt_record(Random(0))[0] == "LOG"
     for member in (rotten, sound):
         member.crash()
         member.restart()
@@ -148,7 +148,7 @@ def give_out_decayed_records(patch: Patch) -> None:
         return ((key, as_it_is(disk, space, key, value)) for key, value in pairs)
 
     patch.attribute(Disk, "get", get)
-    patch.attribute(Disk, "_verified", verified)
+    patch.attribute(Disk, "_verify_each", verified)
 
 
 class Regression(NamedTuple):
@@ -197,7 +197,7 @@ REGRESSIONS = [
 def broken(by: str | Callable[[Patch], None]) -> Iterator[None]:
     """Have a bug in the shipped code for a while."""
     if isinstance(by, str):
-        with find(by).planted():
+        with find(by).applied():
             yield
     else:
         with Patch() as patch:

@@ -20,15 +20,15 @@ from ray.experimental.internal_kv import _internal_kv_list
 import raycons
 from raycons import aio
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import Yard
+from tests.cluster.cluster_factory import ClusterFactory
 
 
 @pytest.fixture(scope="module")
 def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One cluster for all of them; each test uses names of its own."""
-    yard = Yard(tmp_path_factory.mktemp("steps"))
-    yield yard.start(storage="memory", replicas=3)
-    yard.clear()
+    cluster_factory = ClusterFactory(tmp_path_factory.mktemp("steps"))
+    yield cluster_factory.start(storage="memory", replicas=3)
+    cluster_factory.clear()
 
 
 def note(path: Path, answer: object = None) -> object:
@@ -111,11 +111,11 @@ def test_ray_gets_the_function_of_its_tasks_only_once(cluster: Cluster) -> None:
     assert functions() == before > 0
 
 
-def test_tasks_find_the_cluster_that_replaced_another(yard: Yard) -> None:
+def test_tasks_find_the_cluster_that_replaced_another(cluster_factory: ClusterFactory) -> None:
     for _ in range(2):  # the same worker runs both tasks
-        once = yard.start(storage="memory", replicas=1).once.options(num_cpus=0)
+        once = cluster_factory.start(storage="memory", replicas=1).once.options(num_cpus=0)
         assert ray.get(once.remote("zero", int)) == 0
-        yard.clear()
+        cluster_factory.clear()
 
 
 def test_a_large_answer_is_kept_whole(cluster: Cluster) -> None:

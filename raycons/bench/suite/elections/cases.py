@@ -13,12 +13,12 @@ import msgspec
 
 from raycons.bench.arena import Shape, timing
 from raycons.bench.faults import FaultKind
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.records import Case, Family
 from raycons.config import RaftSettings
 
-ON_ONE_NODE: tuple[FaultKind, ...] = ("kill", "pause", "partition", "transfer")
-USUAL = Shape(fault_injection=True)
+SINGLE_NODE_FAULTS: tuple[FaultKind, ...] = ("kill", "pause", "partition", "transfer")
+DEFAULT_SHAPE = Shape(fault_injection=True)
 TIMEOUTS_MS = (12, 25, 50, 100, 300)  # the minimum; the maximum is twice that
 
 # Measured on two cores: the duration of a trial until all replicas serve again, and of the start of
@@ -28,7 +28,7 @@ CLUSTER_START_S = 6.0
 NODES_START_S = 20.0
 
 
-class ElectionCase(Planned, frozen=True, kw_only=True):
+class ElectionCase(PlannedCase, frozen=True, kw_only=True):
     """Faults of leaders, one after the other."""
 
     shape: Shape
@@ -43,13 +43,13 @@ class ElectionCase(Planned, frozen=True, kw_only=True):
     @property
     def round_s(self) -> float:
         """The approximate duration of a round."""
-        start_s = 0.0 if self.shape == USUAL else CLUSTER_START_S
+        start_s = 0.0 if self.shape == DEFAULT_SHAPE else CLUSTER_START_S
         if self.fault == "node":
             start_s = NODES_START_S
         return start_s + self.trials * TRIAL_S[self.fault]
 
 
-class FailoverCase(Planned, frozen=True, kw_only=True):
+class FailoverCase(PlannedCase, frozen=True, kw_only=True):
     """A fault of the leader, and the writes of clients before, during and after it."""
 
     shape: Shape
@@ -68,35 +68,35 @@ class FailoverCase(Planned, frozen=True, kw_only=True):
         return self.before_s + 2 * self.after_s + TRIAL_S[self.fault]
 
 
-def set_up_s(cases: Iterable[Planned]) -> float:
+def setup_time_s(cases: Iterable[PlannedCase]) -> float:
     """The approximate time to start the default cluster, if a case needs it."""
     needed = any(isinstance(case, ElectionCase | FailoverCase) for case in cases)
     return CLUSTER_START_S if needed else 0.0
 
 
-def quick() -> Iterator[Planned]:
+def quick() -> Iterator[PlannedCase]:
     """The faults that are possible on one Ray node."""
-    for fault in ON_ONE_NODE:
-        yield election(fault, trials=2)
-    yield failover("kill")
+    for fault in SINGLE_NODE_FAULTS:
+        yield election_case(fault, trials=2)
+    yield failover_case("kill")
 
 
-def full() -> Iterator[Planned]:
+def full() -> Iterator[PlannedCase]:
     """More trials, the loss of a node, and other election timeouts."""
-    for fault in ON_ONE_NODE:
-        yield election(fault, trials=4)
-    yield election("node", trials=3, most_rounds=2)
+    for fault in SINGLE_NODE_FAULTS:
+        yield election_case(fault, trials=4)
+    yield election_case("node", trials=3, most_rounds=2)
     for least_ms in TIMEOUTS_MS:
-        yield election("pause", trials=3, least_ms=least_ms)
-    yield failover("kill")
-    yield failover("pause")
+        yield election_case("pause", trials=3, least_ms=least_ms)
+    yield failover_case("kill")
+    yield failover_case("pause")
 
 
-def election(
+def election_case(
     fault: FaultKind, *, trials: int, least_ms: int = 0, most_rounds: int = 5
 ) -> ElectionCase:
     """A fault, with election timeouts from `least_ms` on (0: the default)."""
-    shape = Shape(fault_injection=True, raft=timing(least_ms)) if least_ms else USUAL
+    shape = Shape(fault_injection=True, raft=timing(least_ms)) if least_ms else DEFAULT_SHAPE
     return ElectionCase(
         case=_case("election", fault, shape),
         shape=shape,
@@ -106,16 +106,16 @@ def election(
     )
 
 
-def failover(fault: FaultKind, **load: int) -> FailoverCase:
+def failover_case(fault: FaultKind, **load: int) -> FailoverCase:
     """One fault of the default cluster, recorded over time.
 
     Args:
         fault: what happens to the leader.
         load: the parameters of the load, if it is not the usual one.
     """
-    case = _case("failover", fault, USUAL)
+    case = _case("failover", fault, DEFAULT_SHAPE)
     case = msgspec.structs.replace(case, parameters={**case.parameters, **load})
-    return FailoverCase(case=case, shape=USUAL, fault=fault, most_rounds=1)
+    return FailoverCase(case=case, shape=DEFAULT_SHAPE, fault=fault, most_rounds=1)
 
 
 def _case(family: Family, fault: FaultKind, shape: Shape) -> Case:

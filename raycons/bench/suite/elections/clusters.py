@@ -19,18 +19,18 @@ import numpy as np
 
 from raycons.aio import AsyncCluster
 from raycons.bench.arena import Shape, throwaway_cluster
-from raycons.bench.faults import FaultsOnServer
+from raycons.bench.faults import LeaderFaultInjector
 from raycons.bench.node_failures import lose_nodes
-from raycons.bench.runs import FailoverReport, failover_report, writes
-from raycons.bench.suite.elections.cases import USUAL, ElectionCase, FailoverCase
-from raycons.bench.suite.elections.timeline import acknowledgements
+from raycons.bench.runs import FailoverReport, failover_report, write_operation
+from raycons.bench.suite.elections.cases import DEFAULT_SHAPE, ElectionCase, FailoverCase
+from raycons.bench.suite.elections.timeline import record_acknowledgements
 from raycons.bench.suite.runner import Measurement
 from raycons.errors import ClusterError
 
 VALUE_BYTES = 64
 
 
-class Elections:
+class ElectionRunner:
     """The clusters for these cases, in the Ray that this process has joined."""
 
     def __init__(self) -> None:
@@ -48,25 +48,25 @@ class Elections:
     ) -> None:
         await self._running.__aexit__(kind, error, traceback)
 
-    async def elect(self, planned: ElectionCase) -> Measurement:
+    async def measure_elections(self, planned: ElectionCase) -> Measurement:
         """Measure a round of trials.
 
         Raises ClusterError if service did not return, or if the fault is not possible.
         """
         if planned.fault == "node":
-            return summed_up(await _lose_nodes(planned))
+            return summarize_round(await _lose_nodes(planned))
         async with self._cluster(planned.shape) as cluster:
             report = await failover_report(
                 cluster, fault=planned.fault, count=planned.trials, progress=lambda done: None
             )
-        return summed_up(report)
+        return summarize_round(report)
 
-    async def fail_over(self, planned: FailoverCase) -> Measurement:
+    async def measure_failover(self, planned: FailoverCase) -> Measurement:
         """Measure one failover."""
         async with self._cluster(planned.shape) as cluster:
-            faults = FaultsOnServer(cluster, planned.fault, planned.shape.replicas)
-            return await acknowledgements(
-                writes(cluster, VALUE_BYTES),
+            faults = LeaderFaultInjector(cluster, planned.fault, planned.shape.replicas)
+            return await record_acknowledgements(
+                write_operation(cluster, VALUE_BYTES),
                 faults,
                 before_s=planned.before_s,
                 after_s=planned.after_s,
@@ -74,7 +74,7 @@ class Elections:
 
     @contextlib.asynccontextmanager
     async def _cluster(self, shape: Shape) -> AsyncIterator[AsyncCluster]:
-        if shape != USUAL:
+        if shape != DEFAULT_SHAPE:
             async with throwaway_cluster(shape, "suite") as cluster:
                 yield cluster
             return
@@ -96,7 +96,7 @@ async def _lose_nodes(planned: ElectionCase) -> FailoverReport:
         return await asyncio.wrap_future(losing)
 
 
-def summed_up(report: FailoverReport) -> Measurement:
+def summarize_round(report: FailoverReport) -> Measurement:
     """A round's figures: the median of each part, without unknown parts."""
     whole = report.failover_ms
     parts = {

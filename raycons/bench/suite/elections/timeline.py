@@ -7,7 +7,7 @@ import asyncio
 import numpy as np
 
 from raycons.bench.failover import Write
-from raycons.bench.faults import FaultsOnServer
+from raycons.bench.faults import LeaderFaultInjector
 from raycons.bench.suite.records import Samples
 from raycons.bench.suite.runner import Measurement
 from raycons.errors import ClusterError, RayconsError
@@ -18,9 +18,9 @@ PAUSE_S = 0.005  # after a failed write
 STEPS_PER_SECOND = 1 << 16  # the resolution of the recorded times, which improves their compression
 
 
-async def acknowledgements(
+async def record_acknowledgements(
     write: Write,
-    faults: FaultsOnServer,
+    faults: LeaderFaultInjector,
     *,
     before_s: float,
     after_s: float,
@@ -39,7 +39,7 @@ async def acknowledgements(
         ClusterError: no write was acknowledged after the fault, or not all replicas served before
             it, or afterwards.
     """
-    await faults.ready()
+    await faults.wait_until_ready()
     begin = boottime()
     acknowledged: list[float] = []
 
@@ -55,27 +55,29 @@ async def acknowledgements(
     writing = [asyncio.create_task(client(number)) for number in range(clients)]
     try:
         await asyncio.sleep(before_s / 2)
-        fault = faults.make(await faults.ready())
+        fault = faults.make(await faults.wait_until_ready())
         await asyncio.sleep(before_s / 2)  # because a request for the status disturbs the members
         fault_at_s = boottime() - begin
         try:
             await fault.inject()
             await asyncio.sleep(after_s)
         finally:
-            await fault.lift()
+            await fault.heal()
         await asyncio.sleep(after_s)
-        await faults.whole()  # on a busy host, the return of service may take longer than that
+        await (
+            faults.wait_until_healthy()
+        )  # on a busy host, the return of service may take longer than that
     finally:
         for task in writing:
             task.cancel()
         await asyncio.gather(*writing, return_exceptions=True)
-    return watched(np.array(acknowledged), fault_at_s)
+    return failover_measurement(np.array(acknowledged), fault_at_s)
 
 
-def watched(acknowledged_s: Samples, fault_at_s: float) -> Measurement:
+def failover_measurement(acknowledged_s: Samples, fault_at_s: float) -> Measurement:
     """The figures of one failover.
 
-    >>> watched(np.array([0.9, 1.0, 1.3, 1.35]), fault_at_s=1.1).figures
+    >>> failover_measurement(np.array([0.9, 1.0, 1.3, 1.35]), fault_at_s=1.1).figures
     {'fault_at_s': 1.1, 'silence_ms': 300.0}
     """
     after = int(np.searchsorted(acknowledged_s, fault_at_s))

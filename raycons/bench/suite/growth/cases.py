@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.records import Case
 
 FEW_KEYS = 1000  # for a long log with repeated writes of the same keys
@@ -15,7 +15,7 @@ ROUND_OVERHEAD_S = 20.0
 WRITES_PER_SECOND = 40_000
 
 
-class GrowthCase(Planned, frozen=True, kw_only=True):
+class GrowthCase(PlannedCase, frozen=True, kw_only=True):
     """A cluster after a given number of writes."""
 
     keys: int
@@ -30,12 +30,12 @@ class GrowthCase(Planned, frozen=True, kw_only=True):
 def full() -> Iterator[GrowthCase]:
     """Cases with as many keys as writes, and with many writes of a few keys."""
     for keys in (1_000, 10_000, 100_000, 1_000_000):
-        yield grown("keys", keys=keys, entries=keys)
+        yield growth_case("keys", keys=keys, entries=keys)
     for entries in (10_000, 100_000, 1_000_000):
-        yield grown("entries", keys=FEW_KEYS, entries=entries)
+        yield growth_case("entries", keys=FEW_KEYS, entries=entries)
 
 
-def grown(along: str, *, keys: int, entries: int) -> GrowthCase:
+def growth_case(along: str, *, keys: int, entries: int) -> GrowthCase:
     """A case with the name of the number that grows: "keys" or "entries"."""
     number = {"keys": keys, "entries": entries}[along]
     case = Case(

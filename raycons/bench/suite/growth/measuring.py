@@ -13,7 +13,7 @@ from raycons.bench.suite.growth.cases import VALUE_BYTES, GrowthCase
 from raycons.bench.suite.records import Samples
 from raycons.bench.suite.runner import Measurement
 from raycons.bench.workload import closed_loop
-from raycons.chaos.faults import LOOK_S, until_whole
+from raycons.chaos.faults import POLL_INTERVAL_S, wait_until_healthy
 from raycons.cluster.status import ClusterStatus
 from raycons.kv.handle import AsyncKv
 from raycons.member.runtime.naming import NAMESPACE, member_name
@@ -33,12 +33,12 @@ async def measure(planned: GrowthCase) -> Measurement:
     async with throwaway_cluster(Shape(replicas=REPLICAS), "growth") as cluster:
         kv = cluster.kv()
         await _grow(kv, planned)
-        figures = await _idle(cluster)
-        quiet = await _written(kv, QUIET_S)
+        figures = await _measure_idle(cluster)
+        quiet = await _write_latencies(kv, QUIET_S)
         figures["p99_quiet_ms"] = _p99_ms(quiet)
-        joining, catching_up = await _join(cluster, kv)
+        joining, catching_up = await _measure_join(cluster, kv)
         figures |= joining
-        figures["restart_s"] = await _restart(cluster)
+        figures["restart_s"] = await _measure_restart(cluster)
     rounded = {name: round(value, 3) for name, value in figures.items()}
     return Measurement(figures=rounded, samples=catching_up)
 
@@ -54,7 +54,7 @@ async def _grow(kv: AsyncKv[bytes], planned: GrowthCase) -> None:
     await asyncio.gather(*(writer() for _ in range(WRITERS)))
 
 
-async def _idle(cluster: AsyncCluster) -> dict[str, float]:
+async def _measure_idle(cluster: AsyncCluster) -> dict[str, float]:
     """Measure the members' use of memory and processor while no client has requests."""
     await asyncio.sleep(SETTLE_S)
     before = await cluster.status()
@@ -67,14 +67,16 @@ async def _idle(cluster: AsyncCluster) -> dict[str, float]:
     }
 
 
-async def _join(cluster: AsyncCluster, kv: AsyncKv[bytes]) -> tuple[dict[str, float], Samples]:
+async def _measure_join(
+    cluster: AsyncCluster, kv: AsyncKv[bytes]
+) -> tuple[dict[str, float], Samples]:
     """Add a member, which gets all data, while clients write."""
     clock = asyncio.get_running_loop().time
     began = clock()
     joining = asyncio.create_task(cluster.add_member(timeout=TIMEOUT_S))
-    latencies = [await _written(kv, SLICE_S)]
+    latencies = [await _write_latencies(kv, SLICE_S)]
     while not joining.done():
-        latencies.append(await _written(kv, SLICE_S))
+        latencies.append(await _write_latencies(kv, SLICE_S))
     joined = await joining
     catch_up_s = clock() - began
     status = (await cluster.status()).replica(joined)
@@ -85,11 +87,11 @@ async def _join(cluster: AsyncCluster, kv: AsyncKv[bytes]) -> tuple[dict[str, fl
     return figures, together
 
 
-async def _restart(cluster: AsyncCluster) -> float:
+async def _measure_restart(cluster: AsyncCluster) -> float:
     """Measure the time from a killed follower's restart until it serves again."""
     import ray
 
-    before = await until_whole(cluster.status, REPLICAS + 1)
+    before = await wait_until_healthy(cluster.status, REPLICAS + 1)
     victim = next(id for id in before.voters if id != before.leader)
     ray.kill(ray.get_actor(member_name(cluster.name, victim), NAMESPACE), no_restart=False)
     async with asyncio.timeout(TIMEOUT_S):
@@ -97,10 +99,10 @@ async def _restart(cluster: AsyncCluster) -> float:
             replica = (await cluster.status()).replica(victim)
             if replica is not None and replica.incarnation > _incarnation(before, victim):
                 return replica.opened_in_s
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
 
 
-async def _written(kv: AsyncKv[bytes], seconds: float) -> Samples:
+async def _write_latencies(kv: AsyncKv[bytes], seconds: float) -> Samples:
     value = os.urandom(VALUE_BYTES)
     load = await closed_loop(
         lambda number: kv.put(b"written/%d" % (number % CLIENTS), value),

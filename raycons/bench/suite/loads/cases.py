@@ -11,18 +11,18 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from raycons.bench.arena import Shape
-from raycons.bench.suite.loads.ycsb import CORE, Mix
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.loads.ycsb import CORE_WORKLOADS, OperationMix
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.records import Case, Family
 
-WRITE = Mix(update=1.0, distribution="uniform")
-READ = Mix(read=1.0, distribution="uniform")
-LOCK = Mix(lock=1.0, distribution="uniform")
-SIMPLE = {"write": WRITE, "read": READ, "lock": LOCK}
+WRITE = OperationMix(update=1.0, distribution="uniform")
+READ = OperationMix(read=1.0, distribution="uniform")
+LOCK = OperationMix(lock=1.0, distribution="uniform")
+SIMPLE_MIXES = {"write": WRITE, "read": READ, "lock": LOCK}
 
-USUAL_CLIENTS = 64
-CLIENTS_APART = 256  # in all processes together: enough to keep eight of them busy
-USUAL_VALUE_BYTES = 64
+DEFAULT_CLIENTS = 64
+MULTIPROCESS_CLIENTS = 256  # in all processes together: enough to keep eight of them busy
+DEFAULT_VALUE_BYTES = 64
 RECORD_BYTES = 1000
 PROTOCOL_NAMES = {"raft": "Raft", "multipaxos": "MultiPaxos", "caspaxos": "CASPaxos"}
 
@@ -31,11 +31,11 @@ ROUND_OVERHEAD_S = 0.5
 CLUSTER_START_S = 6.0
 
 
-class LoadCase(Planned, frozen=True, kw_only=True):
+class LoadCase(PlannedCase, frozen=True, kw_only=True):
     """A load on a cluster."""
 
     shape: Shape
-    mix: Mix
+    mix: OperationMix
     value_bytes: int
     clients: int = 0  # of a closed loop; 0: this is an open loop
     processes: int = 0  # that run the clients; 0: they run in the measuring process
@@ -54,12 +54,12 @@ class LoadCase(Planned, frozen=True, kw_only=True):
         return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
 
 
-def lasting(planned: LoadCase, seconds: float, warm_up_s: float) -> LoadCase:
+def with_duration(planned: LoadCase, seconds: float, warm_up_s: float) -> LoadCase:
     """The same load with another duration."""
     return msgspec.structs.replace(planned, seconds=seconds, warm_up_s=warm_up_s)
 
 
-def set_up_s(cases: Iterable[Planned]) -> float:
+def setup_time_s(cases: Iterable[PlannedCase]) -> float:
     """The approximate time to start the clusters for the loads among these cases."""
     shapes = {planned.shape for planned in cases if isinstance(planned, LoadCase)}
     return len(shapes) * CLUSTER_START_S
@@ -67,57 +67,62 @@ def set_up_s(cases: Iterable[Planned]) -> float:
 
 def smoke() -> Iterator[LoadCase]:
     """Loads that only test whether everything works: they are too short for comparisons."""
-    few = (closed("write"), closed("read"), mixed("a", CORE["a"]), at_rate(500))
-    return (lasting(planned, seconds=0.5, warm_up_s=0.1) for planned in few)
+    few = (
+        closed_loop_case("write"),
+        closed_loop_case("read"),
+        ycsb_case("a", CORE_WORKLOADS["a"]),
+        open_loop_case(500),
+    )
+    return (with_duration(planned, seconds=0.5, warm_up_s=0.1) for planned in few)
 
 
 def quick() -> Iterator[LoadCase]:
     """The most important loads, for a few seconds each."""
-    return (lasting(planned, seconds=1.5, warm_up_s=0.5) for planned in _quick())
+    return (with_duration(planned, seconds=1.5, warm_up_s=0.5) for planned in _quick())
 
 
 def full() -> Iterator[LoadCase]:
     """All loads, with enough steps for curves."""
-    return (lasting(planned, seconds=5.0, warm_up_s=1.0) for planned in _full())
+    return (with_duration(planned, seconds=5.0, warm_up_s=1.0) for planned in _full())
 
 
 def _quick() -> Iterator[LoadCase]:
     for clients in (1, 16, 64, 256, 1024):
-        yield closed("write", clients=clients)
+        yield closed_loop_case("write", clients=clients)
     for clients in (1, 64, 1024):
-        yield closed("read", clients=clients)
+        yield closed_loop_case("read", clients=clients)
     for value_bytes in (16, 1024, 65536):
-        yield closed("write", value_bytes=value_bytes)
-    for shape in _others(replicas=(1, 5)):
-        yield closed("write", shape=shape)
-    yield from_processes(2)
-    for letter in CORE:
-        yield mixed(letter, CORE[letter])
+        yield closed_loop_case("write", value_bytes=value_bytes)
+    for shape in _variant_cases(replicas=(1, 5)):
+        yield closed_loop_case("write", shape=shape)
+    yield multiprocess_case(2)
+    for letter in CORE_WORKLOADS:
+        yield ycsb_case(letter, CORE_WORKLOADS[letter])
     for rate in (500, 2000):
-        yield at_rate(rate)
+        yield open_loop_case(rate)
 
 
 def _full() -> Iterator[LoadCase]:
     for operation in ("write", "read"):
         for clients in (1, 4, 16, 64, 256, 1024):
-            yield closed(operation, clients=clients)
+            yield closed_loop_case(operation, clients=clients)
         for value_bytes in (16, 1024, 4096, 16384, 65536):
-            yield closed(operation, value_bytes=value_bytes)
-    for shape in _others(replicas=(1, 5, 7)):
+            yield closed_loop_case(operation, value_bytes=value_bytes)
+    for shape in _variant_cases(replicas=(1, 5, 7)):
         for clients in (1, 64, 256):
-            yield closed("write", shape=shape, clients=clients)
-        yield closed("read", shape=shape)
+            yield closed_loop_case("write", shape=shape, clients=clients)
+        yield closed_loop_case("read", shape=shape)
     for processes in (1, 2, 4, 8):
-        yield from_processes(processes)
-    for letter, mix in CORE.items():
-        yield mixed(letter, mix)
+        yield multiprocess_case(processes)
+    for letter, mix in CORE_WORKLOADS.items():
+        yield ycsb_case(letter, mix)
         if mix.distribution == "zipfian":
-            yield mixed(letter, msgspec.structs.replace(mix, distribution="uniform"))
+            yield ycsb_case(letter, msgspec.structs.replace(mix, distribution="uniform"))
     for rate in (250, 500, 1000, 2000, 4000, 8000):
-        yield at_rate(rate)
+        yield open_loop_case(rate)
 
 
-def _others(replicas: tuple[int, ...]) -> Iterator[Shape]:
+def _variant_cases(replicas: tuple[int, ...]) -> Iterator[Shape]:
     """Clusters that differ from the default in one setting each."""
     for number in replicas:
         yield Shape(replicas=number)
@@ -130,29 +135,31 @@ def _others(replicas: tuple[int, ...]) -> Iterator[Shape]:
 # --- cases ----------------------------------------------------------------------------------------
 
 
-def closed(
+def closed_loop_case(
     operation: str,
     *,
-    clients: int = USUAL_CLIENTS,
-    value_bytes: int = USUAL_VALUE_BYTES,
+    clients: int = DEFAULT_CLIENTS,
+    value_bytes: int = DEFAULT_VALUE_BYTES,
     shape: Shape | None = None,
 ) -> LoadCase:
     """A closed loop of writes, reads or locks."""
     shape = shape or Shape()
-    size = "" if value_bytes == USUAL_VALUE_BYTES else f"-{value_bytes}-bytes"
-    name = f"{operation}-{clients}-clients{size}{_unusual(shape)}"
+    size = "" if value_bytes == DEFAULT_VALUE_BYTES else f"-{value_bytes}-bytes"
+    name = f"{operation}-{clients}-clients{size}{_name_suffix(shape)}"
     return LoadCase(
-        case=_case(name, "throughput", shape, operation, SIMPLE[operation], value_bytes, clients),
+        case=_case(
+            name, "throughput", shape, operation, SIMPLE_MIXES[operation], value_bytes, clients
+        ),
         shape=shape,
-        mix=SIMPLE[operation],
+        mix=SIMPLE_MIXES[operation],
         value_bytes=value_bytes,
         clients=clients,
     )
 
 
-def from_processes(processes: int) -> LoadCase:
+def multiprocess_case(processes: int) -> LoadCase:
     """Writes by clients that are spread evenly over several processes."""
-    usual = closed("write", clients=CLIENTS_APART)
+    usual = closed_loop_case("write", clients=MULTIPROCESS_CLIENTS)
     case = msgspec.structs.replace(
         usual.case,
         name=f"{usual.case.name}-{processes}-processes",
@@ -161,7 +168,7 @@ def from_processes(processes: int) -> LoadCase:
     return msgspec.structs.replace(usual, case=case, processes=processes)
 
 
-def mixed(letter: str, mix: Mix) -> LoadCase:
+def ycsb_case(letter: str, mix: OperationMix) -> LoadCase:
     """The YCSB workload `letter`, with the distribution of keys in `mix`."""
     shape = Shape()
     return LoadCase(
@@ -172,28 +179,28 @@ def mixed(letter: str, mix: Mix) -> LoadCase:
             f"YCSB {letter.upper()}",
             mix,
             RECORD_BYTES,
-            USUAL_CLIENTS,
+            DEFAULT_CLIENTS,
         ),
         shape=shape,
         mix=mix,
         value_bytes=RECORD_BYTES,
-        clients=USUAL_CLIENTS,
+        clients=DEFAULT_CLIENTS,
     )
 
 
-def at_rate(operations_per_second: int) -> LoadCase:
+def open_loop_case(operations_per_second: int) -> LoadCase:
     """Writes at a fixed rate."""
     shape = Shape()
     case = _case(
         f"write-{operations_per_second}-per-second", "rate", shape, "write", WRITE,
-        USUAL_VALUE_BYTES, clients=0,
+        DEFAULT_VALUE_BYTES, clients=0,
     )  # fmt: skip
     asked = {**case.parameters, "offered_per_second": operations_per_second}
     return LoadCase(
         case=msgspec.structs.replace(case, parameters=asked),
         shape=shape,
         mix=WRITE,
-        value_bytes=USUAL_VALUE_BYTES,
+        value_bytes=DEFAULT_VALUE_BYTES,
         operations_per_second=operations_per_second,
     )
 
@@ -203,7 +210,7 @@ def _case(
     family: Family,
     shape: Shape,
     operation: str,
-    mix: Mix,
+    mix: OperationMix,
     value_bytes: int,
     clients: int,
 ) -> Case:
@@ -238,7 +245,7 @@ def _roles(shape: Shape) -> dict[str, int]:
     return msgspec.structs.asdict(shape.roles) if shape.roles is not None else {}
 
 
-def _unusual(shape: Shape) -> str:
+def _name_suffix(shape: Shape) -> str:
     """The suffix of a case's name: the settings that differ from the default cluster."""
     usual = Shape()
     parts = [

@@ -18,9 +18,9 @@ from raycons.aio import AsyncCluster
 from raycons.bench.arena import Shape, throwaway_cluster
 from raycons.bench.suite.latencies import measurement
 from raycons.bench.suite.loads.cases import LoadCase
-from raycons.bench.suite.loads.processes import Processes
-from raycons.bench.suite.loads.table import Table
-from raycons.bench.suite.runner import Measurement, reason
+from raycons.bench.suite.loads.processes import ClientProcessPool
+from raycons.bench.suite.loads.table import RecordTable
+from raycons.bench.suite.runner import Measurement, failure_reason
 from raycons.bench.workload import closed_loop, open_loop
 from raycons.cluster.runtime.connecting import join_or_start_ray
 from raycons.config import KIB, WITH_A_LOG
@@ -31,15 +31,15 @@ from raycons.errors import ClusterError
 LARGE_VALUE_BYTES = 4 * KIB
 
 
-class Clusters:
+class LoadRunner:
     """The clusters of a suite, in the Ray that this process joins; they end with the context."""
 
     def __init__(self) -> None:
         self._running = contextlib.AsyncExitStack()
         self._clusters: dict[Shape, AsyncCluster] = {}
         self._failures: dict[Shape, str] = {}
-        self._tables: dict[tuple[Shape, int], Table] = {}
-        self._processes: dict[Shape, Processes] = {}
+        self._tables: dict[tuple[Shape, int], RecordTable] = {}
+        self._processes: dict[Shape, ClientProcessPool] = {}
 
     async def __aenter__(self) -> Self:
         """Join Ray. Raises ClusterError if Ray does not answer or refuses this process."""
@@ -65,12 +65,14 @@ class Clusters:
             measured = await self._from_processes(planned, number)
         else:
             operations = table.operations(planned.mix, seed=number)  # equal for all cases
-            measured = await (self._closed if planned.clients else self._open)(planned, operations)
+            measured = await (self._closed_loop if planned.clients else self._open_loop)(
+                planned, operations
+            )
         if planned.value_bytes >= LARGE_VALUE_BYTES and planned.shape.protocol in WITH_A_LOG:
-            await table.forget()
+            await table.compact()
         return measured
 
-    async def _closed(
+    async def _closed_loop(
         self, planned: LoadCase, operations: Callable[[int], Awaitable[object]]
     ) -> Measurement:
         load = await closed_loop(
@@ -85,14 +87,16 @@ class Clusters:
         """Run a closed loop with clients in several other processes."""
         if planned.shape not in self._processes:
             cluster = await self.cluster(planned.shape)
-            self._processes[planned.shape] = self._running.enter_context(Processes(cluster.name))
+            self._processes[planned.shape] = self._running.enter_context(
+                ClientProcessPool(cluster.name)
+            )
         loads = await self._processes[planned.shape].load(planned, seed=number)
         return measurement(
             np.concatenate([load.latencies_s for load in loads]),
             operations_per_second=sum(load.operations_per_second for load in loads),
         )
 
-    async def _open(
+    async def _open_loop(
         self, planned: LoadCase, operations: Callable[[int], Awaitable[object]]
     ) -> Measurement:
         load = await open_loop(
@@ -107,10 +111,10 @@ class Clusters:
             unanswered=load.unanswered,
         )
 
-    async def _table(self, shape: Shape, value_bytes: int) -> Table:
+    async def _table(self, shape: Shape, value_bytes: int) -> RecordTable:
         if (shape, value_bytes) not in self._tables:
             cluster = await self.cluster(shape)
-            table = Table(cluster.kv(), value_bytes, cluster.lock)
+            table = RecordTable(cluster.kv(), value_bytes, cluster.lock)
             await table.fill()
             self._tables[shape, value_bytes] = table
         return self._tables[shape, value_bytes]
@@ -124,6 +128,6 @@ class Clusters:
             try:
                 self._clusters[shape] = await self._running.enter_async_context(starting)
             except Exception as error:
-                self._failures[shape] = f"its cluster did not start: {reason(error)}"
+                self._failures[shape] = f"its cluster did not start: {failure_reason(error)}"
                 raise ClusterError(self._failures[shape]) from error
         return self._clusters[shape]

@@ -13,8 +13,8 @@ import ray
 
 from raycons import aio
 from raycons.bench.suite.loads.cases import LoadCase
-from raycons.bench.suite.loads.table import Table
-from raycons.bench.workload import Load, closed_loop
+from raycons.bench.suite.loads.table import RecordTable
+from raycons.bench.workload import ClosedLoopResult, closed_loop
 
 
 class ClientProcess:
@@ -24,10 +24,10 @@ class ClientProcess:
         """Connect to a running cluster."""
         self._cluster = await aio.connect(cluster)
 
-    async def load(self, planned: LoadCase, *, clients: int, seed: int) -> Load:
+    async def load(self, planned: LoadCase, *, clients: int, seed: int) -> ClosedLoopResult:
         """Run the load with this many clients, on existing records."""
-        table = Table(self._cluster.kv(), planned.value_bytes, self._cluster.lock)
-        table.find()
+        table = RecordTable(self._cluster.kv(), planned.value_bytes, self._cluster.lock)
+        table.use_existing()
         return await closed_loop(
             table.operations(planned.mix, seed),
             clients=clients,
@@ -36,7 +36,7 @@ class ClientProcess:
         )
 
 
-class Processes:
+class ClientProcessPool:
     """The client processes of one cluster, which start when a load first needs them."""
 
     def __init__(self, cluster: str) -> None:
@@ -55,11 +55,11 @@ class Processes:
         for actor in self._actors:
             ray.kill(actor)
 
-    async def load(self, planned: LoadCase, *, seed: int) -> list[Load]:
+    async def load(self, planned: LoadCase, *, seed: int) -> list[ClosedLoopResult]:
         """Run the load in all processes at the same time; returns the result of each."""
         await self._start(planned.processes)
         share = planned.clients // planned.processes
-        loads: list[Load] = await asyncio.gather(
+        loads: list[ClosedLoopResult] = await asyncio.gather(
             *(
                 actor.load.remote(
                     planned,

@@ -8,16 +8,16 @@ from collections.abc import Awaitable, Callable
 
 import numpy as np
 
-from raycons.bench.suite.loads.ycsb import KINDS, Mix, draw
+from raycons.bench.suite.loads.ycsb import KINDS, OperationMix, draw
 from raycons.kv.handle import AsyncKv
 from raycons.locks.handles import AsyncLock
 
 RECORDS = 1000
-FILLERS = 64  # how many records are written concurrently before a load
-DRAWS = 1 << 16  # operations drawn before a round; a longer round repeats them
+CONCURRENT_INSERTS = 64  # how many records are written concurrently before a load
+OPERATIONS_PER_ROUND = 1 << 16  # operations drawn before a round; a longer round repeats them
 
 
-class Table:
+class RecordTable:
     """One cluster's records with values of one size."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Table:
         self._keys: list[bytes] = []  # of the existing records, the newest last
         self._begun = 0
 
-    def find(self) -> None:
+    def use_existing(self) -> None:
         """Use the records that another process has inserted."""
         self._keys = [self._key(number) for number in range(RECORDS)]
         self._begun = RECORDS
@@ -43,19 +43,19 @@ class Table:
     async def fill(self) -> None:
         """Insert the records that all loads need."""
         while len(self._keys) < RECORDS:
-            missing = min(FILLERS, RECORDS - len(self._keys))
+            missing = min(CONCURRENT_INSERTS, RECORDS - len(self._keys))
             await asyncio.gather(*(self._insert() for _ in range(missing)))
 
-    def operations(self, mix: Mix, seed: int) -> Callable[[int], Awaitable[object]]:
+    def operations(self, mix: OperationMix, seed: int) -> Callable[[int], Awaitable[object]]:
         """A function that performs operation number n of a load."""
-        draws = draw(np.random.default_rng(seed), mix, records=RECORDS, count=DRAWS)
+        draws = draw(np.random.default_rng(seed), mix, records=RECORDS, count=OPERATIONS_PER_ROUND)
         kinds = [KINDS[kind] for kind in draws.kinds]
         records, scanned = draws.records.tolist(), draws.scanned.tolist()
         newest_first = mix.distribution == "latest"
         kv, keys, value = self._kv, self._keys, self._value
 
         def operation(number: int) -> Awaitable[object]:
-            at = number % DRAWS
+            at = number % OPERATIONS_PER_ROUND
             key = keys[-1 - records[at] if newest_first else records[at]]
             match kinds[at]:
                 case "read":
@@ -67,13 +67,13 @@ class Table:
                 case "insert":
                     return self._insert()
                 case "lock":
-                    return self._hold(number)
+                    return self._lock_and_unlock(number)
                 case _:
                     return self._read_modify_write(key)
 
         return operation
 
-    async def forget(self) -> None:
+    async def compact(self) -> None:
         """Have the cluster drop overwritten revisions."""
         await self._kv.compact(await self._kv.put(self._keys[0], self._value))
 
@@ -86,7 +86,7 @@ class Table:
         await self._kv.put(key, self._value)
         self._keys.append(key)  # only now, so that no client reads it before it exists
 
-    async def _hold(self, number: int) -> None:
+    async def _lock_and_unlock(self, number: int) -> None:
         assert self._lock is not None
         async with self._lock(f"suite/{number % RECORDS}"):
             pass

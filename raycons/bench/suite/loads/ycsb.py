@@ -30,7 +30,7 @@ FNV_OFFSET_BASIS = 0xCBF29CE484222325
 FNV_PRIME = 1099511628211
 
 
-class Mix(msgspec.Struct, frozen=True, kw_only=True):
+class OperationMix(msgspec.Struct, frozen=True, kw_only=True):
     """The shares of the operations, which add up to 1, and the distribution of their keys."""
 
     read: float = 0.0
@@ -43,13 +43,13 @@ class Mix(msgspec.Struct, frozen=True, kw_only=True):
 
 
 # Table 2 of the paper, and workload F of the published program.
-CORE = {
-    "a": Mix(read=0.5, update=0.5),
-    "b": Mix(read=0.95, update=0.05),
-    "c": Mix(read=1.0),
-    "d": Mix(read=0.95, insert=0.05, distribution="latest"),
-    "e": Mix(scan=0.95, insert=0.05),
-    "f": Mix(read=0.5, read_modify_write=0.5),
+CORE_WORKLOADS = {
+    "a": OperationMix(read=0.5, update=0.5),
+    "b": OperationMix(read=0.95, update=0.05),
+    "c": OperationMix(read=1.0),
+    "d": OperationMix(read=0.95, insert=0.05, distribution="latest"),
+    "e": OperationMix(scan=0.95, insert=0.05),
+    "f": OperationMix(read=0.5, read_modify_write=0.5),
 }
 KINDS = (
     "read",
@@ -58,10 +58,10 @@ KINDS = (
     "scan",
     "read_modify_write",
     "lock",
-)  # `Draws.kinds` has indices of these
+)  # `OperationSequence.kinds` has indices of these
 
 
-class Draws(NamedTuple):
+class OperationSequence(NamedTuple):
     """Drawn operations, in order: three arrays of the same length."""
 
     kinds: Integers  # indices of `KINDS`
@@ -70,10 +70,12 @@ class Draws(NamedTuple):
     scanned: Integers  # how many records a scan reads
 
 
-def draw(random: np.random.Generator, mix: Mix, *, records: int, count: int) -> Draws:
+def draw(
+    random: np.random.Generator, mix: OperationMix, *, records: int, count: int
+) -> OperationSequence:
     """Draw `count` operations on `records` records."""
     shares = [getattr(mix, kind) for kind in KINDS]
-    return Draws(
+    return OperationSequence(
         random.choice(len(KINDS), size=count, p=shares),
         _DISTRIBUTIONS[mix.distribution](random, records, count),
         random.integers(1, MAX_SCAN_RECORDS, size=count, endpoint=True),
@@ -108,7 +110,7 @@ def zipfian(
     return ranks.clip(max=items - 1)
 
 
-def scrambled(random: np.random.Generator, records: int, count: int) -> Integers:
+def scrambled_zipfian(random: np.random.Generator, records: int, count: int) -> Integers:
     """Record numbers by Zipf's law, with the popular ones spread over all records."""
     ranks = zipfian(random, SCRAMBLED_ITEMS, count, SCRAMBLED_ZETA)
     return (fnv(ranks) % np.uint64(records)).astype(np.int64)
@@ -130,6 +132,6 @@ def _uniform(random: np.random.Generator, records: int, count: int) -> Integers:
 
 _DISTRIBUTIONS: dict[Distribution, Callable[[np.random.Generator, int, int], Integers]] = {
     "uniform": _uniform,
-    "zipfian": scrambled,
+    "zipfian": scrambled_zipfian,
     "latest": zipfian,
 }

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raycons.bench.arena import Shape
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.records import Case
 
 # What a host with two cores takes.
@@ -14,7 +14,7 @@ UNITS_PER_SECOND = 20_000
 SLOTS = 2
 
 
-class MapCase(Planned, frozen=True, kw_only=True):
+class MapCase(PlannedCase, frozen=True, kw_only=True):
     """A batch, and plain Ray tasks of the same function."""
 
     shape: Shape
@@ -30,17 +30,17 @@ class MapCase(Planned, frozen=True, kw_only=True):
 
 def quick() -> Iterator[MapCase]:
     """Units that do nothing."""
-    yield mapped(10_000)
+    yield map_case(10_000)
 
 
 def full() -> Iterator[MapCase]:
     """Up to a million units that do nothing, and units that keep all slots busy."""
     for units in (10_000, 100_000, 1_000_000):
-        yield mapped(units)
-    yield mapped(1000, unit_ms=20)
+        yield map_case(units)
+    yield map_case(1000, unit_ms=20)
 
 
-def mapped(units: int, unit_ms: int = 0) -> MapCase:
+def map_case(units: int, unit_ms: int = 0) -> MapCase:
     """A case with so many units, each of which sleeps for this time."""
     case = Case(
         name=f"map-{units}-units-{unit_ms}-ms",

@@ -8,11 +8,11 @@ import msgspec
 
 from raycons.bench.arena import Shape
 from raycons.bench.options import PEERS
-from raycons.bench.suite.loads.cases import USUAL_VALUE_BYTES, closed, lasting
-from raycons.bench.suite.peers.catalogue import chosen
+from raycons.bench.suite.loads.cases import DEFAULT_VALUE_BYTES, closed_loop_case, with_duration
+from raycons.bench.suite.peers.catalogue import select_peers
 from raycons.bench.suite.peers.contract import Peer
 from raycons.bench.suite.peers.watching import CONNECTIONS, WATCHES
-from raycons.bench.suite.plan import NotInstalled, Planned
+from raycons.bench.suite.plan import NotInstalled, PlannedCase
 from raycons.bench.suite.records import Case
 
 QUICK = ("etcd", "redis", "actor", "bound")
@@ -20,7 +20,7 @@ ROUND_OVERHEAD_S = 0.2
 PEER_START_S = 2.0  # on two cores: none for an actor, five for Java
 
 
-class PeerCase(Planned, frozen=True, kw_only=True):
+class PeerCase(PlannedCase, frozen=True, kw_only=True):
     """A closed loop of clients on a peer."""
 
     peer: str
@@ -41,46 +41,54 @@ class PeerCase(Planned, frozen=True, kw_only=True):
         return self.warm_up_s + self.seconds + ROUND_OVERHEAD_S
 
 
-def quick() -> Iterator[Planned]:
+def quick() -> Iterator[PlannedCase]:
     """Writes and locks, compared with peers that most hosts have."""
-    yield from beside(QUICK, operations=("write",), clients=(1, 64), seconds=1.0, warm_up_s=0.3)
-    yield from beside(QUICK, operations=("lock",), clients=(1,), seconds=1.0, warm_up_s=0.3)
+    yield from comparison_cases(
+        QUICK, operations=("write",), clients=(1, 64), seconds=1.0, warm_up_s=0.3
+    )
+    yield from comparison_cases(
+        QUICK, operations=("lock",), clients=(1,), seconds=1.0, warm_up_s=0.3
+    )
 
 
-def full() -> Iterator[Planned]:
+def full() -> Iterator[PlannedCase]:
     """Writes, reads and locks, compared with all peers."""
     operations = ("write", "read", "lock")
-    return beside(PEERS, operations=operations, clients=(1, 64, 256), seconds=2.0, warm_up_s=0.5)
+    return comparison_cases(
+        PEERS, operations=operations, clients=(1, 64, 256), seconds=2.0, warm_up_s=0.5
+    )
 
 
-def set_up_s(cases: Iterable[Planned]) -> float:
+def setup_time_s(cases: Iterable[PlannedCase]) -> float:
     """The approximate time to start the peers."""
     return len({case.peer for case in cases if isinstance(case, PeerCase)}) * PEER_START_S
 
 
-def beside(
+def comparison_cases(
     names: Iterable[str],
     *,
     operations: Sequence[str],
     clients: Sequence[int],
     seconds: float,
     warm_up_s: float = 0.5,
-    value_bytes: int = USUAL_VALUE_BYTES,
+    value_bytes: int = DEFAULT_VALUE_BYTES,
     shape: Shape | None = None,
     rounds: int = 5,
-) -> Iterator[Planned]:
+) -> Iterator[PlannedCase]:
     """The cases of raycons and of the named peers. Raises BadArgument for an unknown name."""
-    peers = chosen(names)
+    peers = select_peers(names)
     for operation in operations:
         for number in clients:
             if operation != "watch":  # watches are compared through etcd's protocol alone
-                load = closed(operation, clients=number, value_bytes=value_bytes, shape=shape)
+                load = closed_loop_case(
+                    operation, clients=number, value_bytes=value_bytes, shape=shape
+                )
                 name = f"peer-{load.case.name}"
                 case = msgspec.structs.replace(load.case, name=name, family="peer")
                 load = msgspec.structs.replace(load, case=case, most_rounds=rounds)
-                yield lasting(load, seconds, warm_up_s)
+                yield with_duration(load, seconds, warm_up_s)
             for peer in peers:
-                if _can(peer, operation):
+                if _supports(peer, operation):
                     yield PeerCase(
                         case=_case(peer, operation, value_bytes, number),
                         most_rounds=rounds,
@@ -93,13 +101,13 @@ def beside(
                     )
 
 
-def _can(peer: Peer, operation: str) -> bool:
+def _supports(peer: Peer, operation: str) -> bool:
     able = {"write": True, "read": bool(peer.reads), "lock": peer.locks, "watch": peer.watches}
     return able[operation]
 
 
 def _case(peer: Peer, operation: str, value_bytes: int, clients: int) -> Case:
-    size = "" if value_bytes == USUAL_VALUE_BYTES else f"-{value_bytes}-bytes"
+    size = "" if value_bytes == DEFAULT_VALUE_BYTES else f"-{value_bytes}-bytes"
     watches: dict[str, str | int]
     watches = {"operation": "watched change", "watches": WATCHES, "connections": CONNECTIONS}
     return Case(

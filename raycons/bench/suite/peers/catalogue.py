@@ -20,7 +20,7 @@ CATALOGUE = {
 assert tuple(CATALOGUE) == PEERS
 
 
-def chosen(names: Iterable[str]) -> list[Peer]:
+def select_peers(names: Iterable[str]) -> list[Peer]:
     """The peers with these names, without duplicates. Raises BadArgument for an unknown name."""
     unknown = [name for name in names if name not in CATALOGUE]
     if unknown:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from raycons.bench.suite.peers.processes import Processes
+from raycons.bench.suite.peers.processes import ProcessGroup
 
 Change = Callable[
     [bytes], Awaitable[object]
@@ -40,6 +40,6 @@ class Peer(msgspec.Struct, frozen=True, kw_only=True):
     watches: bool = False  # whether its client has `watched`
     # Returns the version. Raises NotInstalled, with how to install the peer, if it is missing.
     find: Callable[[], str]
-    # Starts the peer for a number of clients, with its data in the folder of `Processes`.
-    serve: Callable[[Processes, int], AbstractAsyncContextManager[Client]]
+    # Starts the peer for a number of clients, with its data in the folder of `ProcessGroup`.
+    serve: Callable[[ProcessGroup, int], AbstractAsyncContextManager[Client]]
     restless: bool = False  # it uses the processor when idle, so it runs only while it is measured

@@ -12,14 +12,14 @@ from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
 from raycons.bench.suite.peers.contract import Change, Client, Peer
-from raycons.bench.suite.peers.grpc_client import UnaryCalls, dial
-from raycons.bench.suite.peers.installed import program, version
-from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
-from raycons.bench.suite.peers.watching import watching
+from raycons.bench.suite.peers.grpc_client import GrpcConnection, dial
+from raycons.bench.suite.peers.installed import find_program, version
+from raycons.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
+from raycons.bench.suite.peers.watching import open_watches
 
 MEMBERS = ("one", "two", "three")
 PACKAGE = "etcd-server"
-ASK_S = 2.0
+REQUEST_TIMEOUT_S = 2.0
 METHODS = (
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Range",
@@ -51,7 +51,7 @@ def _field(number: int, value: bytes | int) -> bytes:
 class _Locks:
     """Locks of etcd's lock service, under one common lease, as in one program."""
 
-    def __init__(self, lock: UnaryCalls, unlock: UnaryCalls) -> None:
+    def __init__(self, lock: GrpcConnection, unlock: GrpcConnection) -> None:
         self._lock = lock
         self._unlock = unlock
 
@@ -65,9 +65,9 @@ class _Locks:
 
 
 @contextlib.asynccontextmanager
-async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
+async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     """Start three members, and connect to their leader."""
-    etcd = program("etcd", PACKAGE)
+    etcd = find_program("etcd", PACKAGE)
     ports = free_ports(2 * len(MEMBERS))
     client_ports, peer_ports = ports[: len(MEMBERS)], ports[len(MEMBERS) :]
     urls = [f"http://{LOOPBACK}:{port}" for port in peer_ports]
@@ -83,13 +83,13 @@ async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
                 *("--initial-cluster", cluster, "--initial-cluster-state", "new"),
             ),
         )
-    port = await processes.ready(lambda: _leaders(client_ports))
-    async with connected(port) as client:
+    port = await processes.wait_until_ready(lambda: _leader_port(client_ports))
+    async with connect_client(port) as client:
         yield client
 
 
 @contextlib.asynccontextmanager
-async def connected(port: int) -> AsyncIterator[Client]:
+async def connect_client(port: int) -> AsyncIterator[Client]:
     """A client of whatever speaks etcd's protocol on this port."""
     calls = [await dial(port, method) for method in METHODS]
     puts, ranges, leases, locks, unlocks = calls
@@ -99,7 +99,7 @@ async def connected(port: int) -> AsyncIterator[Client]:
 
     def watched() -> contextlib.AbstractAsyncContextManager[Change]:
         key = b"watched-" + os.urandom(8).hex().encode()
-        return watching(port, key, _field(1, _field(1, key)), put)
+        return open_watches(port, key, _field(1, _field(1, key)), put)
 
     try:
         await leases.call(_field(1, LEASE_S) + _field(2, LEASE))
@@ -114,7 +114,7 @@ async def connected(port: int) -> AsyncIterator[Client]:
             each.close()
 
 
-async def _leaders(ports: list[int]) -> int | None:
+async def _leader_port(ports: list[int]) -> int | None:
     """The port of the leading member; None while there is none."""
     for port in ports:
         status = await asyncio.to_thread(_status, port)
@@ -124,7 +124,7 @@ async def _leaders(ports: list[int]) -> int | None:
 
 
 def _status(port: int) -> dict[str, Any]:
-    connection = http.client.HTTPConnection(LOOPBACK, port, timeout=ASK_S)
+    connection = http.client.HTTPConnection(LOOPBACK, port, timeout=REQUEST_TIMEOUT_S)
     with contextlib.closing(connection):
         connection.request("POST", "/v3/maintenance/status", body="{}")
         answer: dict[str, Any] = json.load(connection.getresponse())

@@ -9,16 +9,16 @@ import msgspec
 
 from raycons.bench.arena import Shape, throwaway_cluster
 from raycons.bench.suite.peers.contract import Client
-from raycons.bench.suite.peers.etcd import ETCD, connected
-from raycons.bench.suite.peers.processes import Processes, free_ports
+from raycons.bench.suite.peers.etcd import ETCD, connect_client
+from raycons.bench.suite.peers.processes import ProcessGroup, free_ports
 from raycons.version import __version__
 
 
 @contextlib.asynccontextmanager
-async def serve(_: Processes, __: int) -> AsyncIterator[Client]:
+async def serve(_: ProcessGroup, __: int) -> AsyncIterator[Client]:
     """Start three members and a gateway, each in a process of its own, and connect to it."""
     (port,) = free_ports(1)
-    async with throwaway_cluster(Shape(), "gateway", etcd=port), connected(port) as client:
+    async with throwaway_cluster(Shape(), "gateway", etcd=port), connect_client(port) as client:
         yield client
 
 

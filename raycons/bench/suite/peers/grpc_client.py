@@ -30,7 +30,7 @@ PREFIX_BYTES = 5  # before each message: whether it is compressed, and its size
 PREFIX = struct.Struct(">xI")
 
 
-class UnaryCalls(asyncio.Protocol):
+class GrpcConnection(asyncio.Protocol):
     """A connection for calls of one method, which sends those of one turn of the loop together."""
 
     def __init__(self, path: str) -> None:
@@ -77,7 +77,7 @@ class UnaryCalls(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the preface and the settings, which let the server send large answers."""
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.write(greeting())
+        self._transport.write(connection_preface())
 
     def connection_lost(self, error: Exception | None) -> None:
         """Fail all waiting requests."""
@@ -96,14 +96,14 @@ class UnaryCalls(asyncio.Protocol):
             if after > end:
                 break
             if head & 0xFF != HEADERS or flags & END_STREAM:
-                self._take(head & 0xFF, flags, stream, data[start + HEAD_BYTES : after])
+                self._on_frame(head & 0xFF, flags, stream, data[start + HEAD_BYTES : after])
             start = after
         self._unframed = data[start:]
         if self._received > OUR_WINDOW_BYTES // 2:
             self._transport.write(window_update(0, self._received))
             self._received = 0
 
-    def _take(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
+    def _on_frame(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
         if kind == DATA:
             self._received += len(payload)
             self._answers[stream] = self._answers.get(stream, b"") + payload
@@ -121,13 +121,13 @@ class UnaryCalls(asyncio.Protocol):
             if stream == 0:
                 self._may_send += more
             elif stream in self._unsent:
-                self._widen(stream, more)
+                self._widen_window(stream, more)
             self._flush()
         elif kind == SETTINGS and not flags & ACKNOWLEDGED:
             for setting, value in SETTING.iter_unpack(payload):
                 if setting == INITIAL_WINDOW:  # it also applies to open streams
                     for each in self._unsent:
-                        self._widen(each, value - self._stream_window)
+                        self._widen_window(each, value - self._stream_window)
                     self._stream_window = value
             self._transport.write(frame(SETTINGS, ACKNOWLEDGED, 0, b""))
             self._flush()
@@ -136,7 +136,7 @@ class UnaryCalls(asyncio.Protocol):
         elif kind == GO_AWAY:
             self._transport.close()
 
-    def _widen(self, stream: int, more: int) -> None:
+    def _widen_window(self, stream: int, more: int) -> None:
         rest, window = self._unsent[stream]
         self._unsent[stream] = rest, window + more
 
@@ -158,10 +158,10 @@ class UnaryCalls(asyncio.Protocol):
             self._transport.write(b"".join(frames))
 
 
-async def dial(port: int, path: str) -> UnaryCalls:
+async def dial(port: int, path: str) -> GrpcConnection:
     """Connect, for calls of the method at `path`."""
     loop = asyncio.get_running_loop()
-    _, calls = await loop.create_connection(lambda: UnaryCalls(path), LOOPBACK, port)
+    _, calls = await loop.create_connection(lambda: GrpcConnection(path), LOOPBACK, port)
     return calls
 
 
@@ -175,7 +175,7 @@ def window_update(stream: int, size: int) -> bytes:
     return frame(WINDOW_UPDATE, 0, stream, size.to_bytes(4, "big"))
 
 
-def greeting() -> bytes:
+def connection_preface() -> bytes:
     """The first bytes of a connection."""
     ours = SETTING.pack(INITIAL_WINDOW, OUR_WINDOW_BYTES)
     return PREFACE + frame(SETTINGS, 0, 0, ours) + window_update(0, OUR_WINDOW_BYTES)

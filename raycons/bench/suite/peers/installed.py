@@ -11,10 +11,10 @@ import subprocess
 from raycons.bench.suite.plan import NotInstalled
 
 VERSION = re.compile(r"\d+(\.\d+)+")
-VERSION_S = 10.0
+VERSION_TIMEOUT_S = 10.0
 
 
-def program(name: str, package: str) -> str:
+def find_program(name: str, package: str) -> str:
     """The path of a program. Raises NotInstalled if it is not on the PATH."""
     path = shutil.which(name)
     if path is None:
@@ -25,8 +25,10 @@ def program(name: str, package: str) -> str:
 
 
 def version(name: str, package: str) -> str:
-    """The version that a program prints; "" if it prints none. Raises the errors of `program`."""
-    return _version(program(name, package))
+    """The version that a program prints; "" if it prints none. Raises the errors of
+    `find_program`.
+    """
+    return _version(find_program(name, package))
 
 
 @functools.cache
@@ -35,14 +37,14 @@ def _version(path: str) -> str:
         [path, "--version"],
         capture_output=True,
         text=True,
-        timeout=VERSION_S,
+        timeout=VERSION_TIMEOUT_S,
         check=False,
     )
     found = VERSION.search(told.stdout)
     return found[0] if found else ""
 
 
-def library(name: str) -> str:
+def library_version(name: str) -> str:
     """The version of a Python package. Raises NotInstalled if it cannot be imported."""
     try:
         return importlib.metadata.version(name)

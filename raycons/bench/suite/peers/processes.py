@@ -16,14 +16,14 @@ from typing import Self, TypeVar
 from raycons.errors import ClusterError
 
 LOOPBACK = "127.0.0.1"
-READY_S = 60.0  # Java takes ten on a busy laptop
+READY_TIMEOUT_S = 60.0  # Java takes ten on a busy laptop
 POLL_S = 0.05
 LINE_CHARACTERS = 300  # the most that is shown of a line
 
 T = TypeVar("T")
 
 
-class Processes:
+class ProcessGroup:
     """The processes of one peer, and the folder for their data and output."""
 
     def __init__(self, subject: str, folder: Path, niceness: int = 0) -> None:
@@ -52,7 +52,7 @@ class Processes:
         """Start a process whose output goes to a file."""
         with self._log(name).open("wb") as log:
             self._running[name] = subprocess.Popen(
-                [*_prefix(self._niceness), *command],
+                [*_command_prefix(self._niceness), *command],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
@@ -63,12 +63,12 @@ class Processes:
                 process_group=0,
             )
 
-    async def ready(self, look: Callable[[], Awaitable[T | None]]) -> T:
+    async def wait_until_ready(self, look: Callable[[], Awaitable[T | None]]) -> T:
         """Call `look` until it returns a value; it may also fail until then.
 
         Raises ClusterError if a process ends, or if there is no value in time.
         """
-        deadline = time.monotonic() + READY_S
+        deadline = time.monotonic() + READY_TIMEOUT_S
         while time.monotonic() < deadline:
             self.check()
             try:
@@ -80,8 +80,8 @@ class Processes:
             await asyncio.sleep(POLL_S)
         said = "; ".join(f"{name}: {self._last_line(name)}" for name in self._running)
         raise ClusterError(
-            f"{self._subject} did not serve within {READY_S:.0f} s of its start; the last output "
-            f"of its processes: {said}"
+            f"{self._subject} did not serve within {READY_TIMEOUT_S:.0f} s of its start; "
+            f"the last output of its processes: {said}"
         )
 
     def check(self) -> None:
@@ -113,7 +113,7 @@ def free_ports(count: int) -> list[int]:
             one.close()
 
 
-def _prefix(niceness: int) -> list[str]:
+def _command_prefix(niceness: int) -> list[str]:
     """The prefix of a command that lowers its priority, and ends it if this process dies."""
     nice = ["nice", "-n", str(niceness)] if niceness > 0 else []
     bound = ["setpriv", "--pdeathsig", "KILL", "--"] if shutil.which("setpriv") else []

@@ -9,13 +9,13 @@ from typing import Any
 
 import ray
 
-from raycons.bench.bound import Writer, trio
-from raycons.bench.placement import here
+from raycons.bench.bound import Writer, three_replicas
+from raycons.bench.placement import on_this_node
 from raycons.bench.suite.peers.contract import Client, Peer
-from raycons.bench.suite.peers.processes import Processes
+from raycons.bench.suite.peers.processes import ProcessGroup
 
 
-class Holder:
+class DictActor:
     """An actor that stores a program's state in memory."""
 
     def __init__(self) -> None:
@@ -31,8 +31,8 @@ class Holder:
 
 
 @contextlib.asynccontextmanager
-async def _serve_actor(_: Processes, __: int) -> AsyncIterator[Client]:
-    kind: Any = ray.remote(**here())(Holder)
+async def _serve_actor(_: ProcessGroup, __: int) -> AsyncIterator[Client]:
+    kind: Any = ray.remote(**on_this_node())(DictActor)
     actor = kind.remote()
     try:
         yield Client(put=actor.put.remote, get=actor.get.remote)
@@ -41,8 +41,8 @@ async def _serve_actor(_: Processes, __: int) -> AsyncIterator[Client]:
 
 
 @contextlib.asynccontextmanager
-async def _serve_bound(_: Processes, __: int) -> AsyncIterator[Client]:
-    async with trio() as port:
+async def _serve_bound(_: ProcessGroup, __: int) -> AsyncIterator[Client]:
+    async with three_replicas() as port:
         writer = Writer()
         await writer.connect(port)
         try:

@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Any, cast
 
 from raycons.bench.suite.peers.contract import Client, Peer
-from raycons.bench.suite.peers.installed import library, program, version
-from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
+from raycons.bench.suite.peers.installed import find_program, library_version, version
+from raycons.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
 
 if TYPE_CHECKING:
     import hiredis
@@ -22,10 +22,10 @@ PACKAGE = "redis-server"
 REPLICAS = ("one", "two")
 WAIT_MS = b"5000"
 CONNECTIONS = 2  # for writes, which wait for a replica, and as many for reads
-SYNCED_SINCE = (7, 2)  # the first release with WAITAOF
+WAITAOF_VERSION = (7, 2)  # the first release with WAITAOF
 
 LOCK_MS = b"10000"  # after this time, the lock of a dead holder expires
-RELEASE = b"""
+RELEASE_SCRIPT = b"""
 if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) end
 return 0
 """
@@ -46,7 +46,7 @@ class Connection(asyncio.Protocol):
         self._done: asyncio.Future[list[Any]] | None = None
         self._lost = False
 
-    def ask(self, commands: list[Command]) -> asyncio.Future[list[Any]]:
+    def request(self, commands: list[Command]) -> asyncio.Future[list[Any]]:
         """Send commands; the future returns all answers."""
         self._answers, self._expected = [], len(commands)
         self._done = asyncio.get_running_loop().create_future()
@@ -79,7 +79,7 @@ class Connection(asyncio.Protocol):
             self._done.set_result(self._answers)
 
 
-class Turns:
+class PipelinePool:
     """Collects commands until a connection is free, and sends them in one pipeline."""
 
     def __init__(self, connections: list[Connection], ending: Command | None = None) -> None:
@@ -87,7 +87,7 @@ class Turns:
         self._ending = [] if ending is None else [ending]  # the command that waits for a replica
         self._asked: list[tuple[Command, asyncio.Future[Any]]] = []
 
-    def ask(self, command: Command) -> asyncio.Future[Any]:
+    def request(self, command: Command) -> asyncio.Future[Any]:
         """Send a command; its answer comes with those of the whole pipeline."""
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[Any] = loop.create_future()
@@ -106,7 +106,7 @@ class Turns:
             error = pipeline.exception()
             if error is None:
                 answers = pipeline.result()
-                error = _refusal(answers, ended=bool(self._ending))
+                error = _pipeline_error(answers, ended=bool(self._ending))
                 self._free.append(connection)
             for number, (_, answer) in enumerate(asked):
                 if answer.done():
@@ -118,10 +118,10 @@ class Turns:
             self._flush()
 
         commands = [command for command, _ in asked]
-        connection.ask(commands + self._ending).add_done_callback(answered)
+        connection.request(commands + self._ending).add_done_callback(answered)
 
 
-def _refusal(answers: list[Any], *, ended: bool) -> Exception | None:
+def _pipeline_error(answers: list[Any], *, ended: bool) -> Exception | None:
     """The error of a pipeline, if there is one."""
     refused = next((answer for answer in answers if isinstance(answer, Exception)), None)
     if refused is None and ended and answers[-1] in (0, [0, 0], [1, 0]):
@@ -129,17 +129,17 @@ def _refusal(answers: list[Any], *, ended: bool) -> Exception | None:
     return refused
 
 
-def find() -> str:
+def find_version() -> str:
     """The version. Raises NotInstalled if Redis or its client library is missing."""
     found = version("redis-server", PACKAGE)
-    library("hiredis")
+    library_version("hiredis")
     return found
 
 
 @contextlib.asynccontextmanager
-async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
+async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     """Start a primary with two replicas, and connect to it."""
-    find()
+    find_version()
     ports = free_ports(1 + len(REPLICAS))
     for name, port in zip(("primary", *REPLICAS), ports, strict=True):
         data = processes.folder / name
@@ -148,35 +148,35 @@ async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
         processes.start(
             name,
             (
-                *(program("redis-server", PACKAGE), "--port", str(port), "--bind", LOOPBACK),
+                *(find_program("redis-server", PACKAGE), "--port", str(port), "--bind", LOOPBACK),
                 *("--dir", str(data), "--save", "", "--repl-diskless-sync-delay", "0"),
                 *("--appendonly", "yes", "--appendfsync", "always", *follow),
             ),
         )
-    await processes.ready(lambda: _complete(ports[0]))
+    await processes.wait_until_ready(lambda: _replicas_online(ports[0]))
     connections = [await _dial(ports[0]) for _ in range(2 * CONNECTIONS)]
     try:
-        writes = Turns(connections[:CONNECTIONS], ending=_wait())
-        reads = Turns(connections[CONNECTIONS:])
+        writes = PipelinePool(connections[:CONNECTIONS], ending=_wait_command())
+        reads = PipelinePool(connections[CONNECTIONS:])
         yield Client(
-            put=lambda key, value: writes.ask((b"SET", key, value)),
-            get=lambda key: reads.ask((b"GET", key)),
-            lock=lambda name: _hold(writes, name),
+            put=lambda key, value: writes.request((b"SET", key, value)),
+            get=lambda key: reads.request((b"GET", key)),
+            lock=lambda name: _lock_and_unlock(writes, name),
         )
     finally:
         for connection in connections:
             connection.close()
 
 
-async def _hold(writes: Turns, name: bytes) -> None:
+async def _lock_and_unlock(writes: PipelinePool, name: bytes) -> None:
     """Acquire and release a lock, as the documentation of Redis' `SET` shows for one server."""
     token = os.urandom(16)
     key = b"lock/" + name
-    if await writes.ask((b"SET", key, token, b"NX", b"PX", LOCK_MS)) is None:
+    if await writes.request((b"SET", key, token, b"NX", b"PX", LOCK_MS)) is None:
         raise RuntimeError(
             f"another client holds the lock {name!r}, which no other client should use"
         )
-    await writes.ask((b"EVAL", RELEASE, b"1", key, token))
+    await writes.request((b"EVAL", RELEASE_SCRIPT, b"1", key, token))
 
 
 async def _dial(port: int) -> Connection:
@@ -184,20 +184,24 @@ async def _dial(port: int) -> Connection:
     return made
 
 
-async def _complete(port: int) -> bool | None:
+async def _replicas_online(port: int) -> bool | None:
     """Whether both replicas follow the primary."""
     connection = await _dial(port)
     try:
-        answer, followed = await connection.ask([(b"SET", b"ready", b""), (b"WAIT", b"2", b"100")])
+        answer, followed = await connection.request(
+            [(b"SET", b"ready", b""), (b"WAIT", b"2", b"100")]
+        )
         return True if followed == len(REPLICAS) and answer == b"OK" else None
     finally:
         connection.close()
 
 
-def _wait() -> Command:
+def _wait_command() -> Command:
     """The command that waits for one replica, and if this release can, for its sync."""
     known = tuple(map(int, version("redis-server", PACKAGE).split(".")))
-    return (b"WAITAOF", b"1", b"1", WAIT_MS) if known >= SYNCED_SINCE else (b"WAIT", b"1", WAIT_MS)
+    return (
+        (b"WAITAOF", b"1", b"1", WAIT_MS) if known >= WAITAOF_VERSION else (b"WAIT", b"1", WAIT_MS)
+    )
 
 
 REDIS = Peer(
@@ -207,6 +211,6 @@ REDIS = Peer(
     durable="synced to the primary's disk; 1 of 2 replicas has it (from 7.2 on synced)",
     reads="the primary's memory",
     locks=True,
-    find=find,
+    find=find_version,
     serve=serve,
 )

@@ -15,42 +15,42 @@ from typing import Any, NamedTuple, Self
 import numpy as np
 import ray
 
-from raycons.bench.placement import here, refuse_several_machines
+from raycons.bench.placement import on_this_node, require_single_host
 from raycons.bench.scratch import scratch_directory
 from raycons.bench.suite.latencies import measurement
-from raycons.bench.suite.loads.cases import SIMPLE
-from raycons.bench.suite.loads.table import DRAWS, FILLERS, RECORDS
+from raycons.bench.suite.loads.cases import SIMPLE_MIXES
+from raycons.bench.suite.loads.table import CONCURRENT_INSERTS, OPERATIONS_PER_ROUND, RECORDS
 from raycons.bench.suite.loads.ycsb import draw
 from raycons.bench.suite.peers.cases import PeerCase
 from raycons.bench.suite.peers.catalogue import CATALOGUE
 from raycons.bench.suite.peers.contract import Client, Peer
-from raycons.bench.suite.peers.processes import Processes
+from raycons.bench.suite.peers.processes import ProcessGroup
 from raycons.bench.suite.peers.watching import WATCHES
 from raycons.bench.suite.runner import Measurement
-from raycons.bench.workload import Load, closed_loop
+from raycons.bench.workload import ClosedLoopResult, closed_loop
 from raycons.errors import ClusterError, RayconsError
 
-PATIENCE_S = 15.0  # for the last answers of a round, and for writing the records beforehand
+TIMEOUT_S = 15.0  # for the last answers of a round, and for writing the records beforehand
 
-DEATH_S = 0.2  # a process closes its connections shortly before it ends
+EXIT_GRACE_S = 0.2  # a process closes its connections shortly before it ends
 
 Operation = Callable[[int], Awaitable[object]]
 
 
-class Served(NamedTuple):
+class RunningPeer(NamedTuple):
     """A running peer."""
 
     client: Client
-    processes: Processes
+    processes: ProcessGroup
     filled: set[int]  # the sizes of values for which the records exist
 
 
-class Peers:
+class PeerRunner:
     """The peers of a suite, which end with the context."""
 
     def __init__(self) -> None:
         self._running = contextlib.AsyncExitStack()
-        self._served: dict[str, Served] = {}
+        self._served: dict[str, RunningPeer] = {}
         self._failures: dict[str, Exception] = {}
 
     async def __aenter__(self) -> Self:
@@ -80,13 +80,15 @@ class Peers:
         per_second = each * load.operations_per_second
         return measurement(load.latencies_s, operations_per_second=per_second)
 
-    async def _serve(self, peer: Peer, clients: int, until: contextlib.AsyncExitStack) -> Served:
+    async def _serve(
+        self, peer: Peer, clients: int, until: contextlib.AsyncExitStack
+    ) -> RunningPeer:
         if peer.name in self._failures:  # each further attempt would take a minute to fail
             raise self._failures[peer.name]
         if peer.name in self._served:
             return self._served[peer.name]
         try:
-            served = await until.enter_async_context(_started(peer, clients))
+            served = await until.enter_async_context(_start_peer(peer, clients))
         except Exception as error:
             self._failures[peer.name] = error
             raise
@@ -96,27 +98,27 @@ class Peers:
 
 
 @contextlib.asynccontextmanager
-async def _started(peer: Peer, clients: int) -> AsyncIterator[Served]:
-    await refuse_several_machines()
+async def _start_peer(peer: Peer, clients: int) -> AsyncIterator[RunningPeer]:
+    await require_single_host()
     with (
         scratch_directory(peer.name) as folder,
-        Processes(peer.subject, folder, niceness=await _niceness()) as processes,
+        ProcessGroup(peer.subject, folder, niceness=await _niceness()) as processes,
     ):
         async with peer.serve(processes, clients) as client:
-            yield Served(client, processes, set())
+            yield RunningPeer(client, processes, set())
 
 
 async def _niceness() -> int:
     """The niceness of Ray's workers, and so of raycons's members, relative to this process."""
-    ask: Any = ray.remote(**here())(lambda: os.nice(0))
+    ask: Any = ray.remote(**on_this_node())(lambda: os.nice(0))
     return int(await ask.remote()) - os.nice(0)
 
 
-async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
+async def _load(served: RunningPeer, planned: PeerCase, seed: int) -> ClosedLoopResult:
     served.processes.check()
-    patience_s = planned.warm_up_s + planned.seconds + PATIENCE_S
+    patience_s = planned.warm_up_s + planned.seconds + TIMEOUT_S
     try:
-        async with asyncio.timeout(patience_s), _prepared(served, planned, seed) as operation:
+        async with asyncio.timeout(patience_s), _prepare_load(served, planned, seed) as operation:
             return await closed_loop(
                 operation,
                 clients=planned.clients,
@@ -124,7 +126,7 @@ async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
                 warm_up_s=planned.warm_up_s,
             )
     except Exception as error:
-        await asyncio.sleep(DEATH_S)
+        await asyncio.sleep(EXIT_GRACE_S)
         served.processes.check()  # a crash is the better explanation
         if isinstance(error, TimeoutError) and not isinstance(error, RayconsError):
             raise ClusterError.timed_out(
@@ -134,7 +136,9 @@ async def _load(served: Served, planned: PeerCase, seed: int) -> Load:
 
 
 @contextlib.asynccontextmanager
-async def _prepared(served: Served, planned: PeerCase, seed: int) -> AsyncIterator[Operation]:
+async def _prepare_load(
+    served: RunningPeer, planned: PeerCase, seed: int
+) -> AsyncIterator[Operation]:
     if planned.operation == "watch":
         assert served.client.watched is not None
         value = os.urandom(planned.value_bytes)
@@ -145,15 +149,15 @@ async def _prepared(served: Served, planned: PeerCase, seed: int) -> AsyncIterat
         yield _operations(served.client, planned, seed)
 
 
-async def _fill(served: Served, value_bytes: int) -> None:
+async def _fill(served: RunningPeer, value_bytes: int) -> None:
     """Write all records, unless they exist with this size of values."""
     if value_bytes in served.filled:
         return
     value = os.urandom(value_bytes)
     keys = [_key(number, value_bytes) for number in range(RECORDS)]
-    for first in range(0, RECORDS, FILLERS):
+    for first in range(0, RECORDS, CONCURRENT_INSERTS):
         await asyncio.gather(
-            *(served.client.put(key, value) for key in keys[first : first + FILLERS])
+            *(served.client.put(key, value) for key in keys[first : first + CONCURRENT_INSERTS])
         )
     served.filled.add(value_bytes)
 
@@ -161,19 +165,22 @@ async def _fill(served: Served, value_bytes: int) -> None:
 def _operations(client: Client, planned: PeerCase, seed: int) -> Operation:
     """A function that performs operation number n, on the same records as with raycons."""
     draws = draw(
-        np.random.default_rng(seed), SIMPLE[planned.operation], records=RECORDS, count=DRAWS
+        np.random.default_rng(seed),
+        SIMPLE_MIXES[planned.operation],
+        records=RECORDS,
+        count=OPERATIONS_PER_ROUND,
     )
     keys = [_key(number, planned.value_bytes) for number in draws.records.tolist()]
     if planned.operation == "read":
         assert client.get is not None
         get = client.get
-        return lambda number: get(keys[number % DRAWS])
+        return lambda number: get(keys[number % OPERATIONS_PER_ROUND])
     if planned.operation == "lock":
         assert client.lock is not None
         lock = client.lock
         return lambda number: lock(b"suite-%d" % (number % RECORDS))
     put, value = client.put, os.urandom(planned.value_bytes)
-    return lambda number: put(keys[number % DRAWS], value)
+    return lambda number: put(keys[number % OPERATIONS_PER_ROUND], value)
 
 
 def _key(number: int, value_bytes: int) -> bytes:

@@ -16,19 +16,19 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from raycons.bench.suite.peers.contract import Client, Peer
-from raycons.bench.suite.peers.installed import library
-from raycons.bench.suite.peers.processes import Processes, free_ports
-from raycons.bench.suite.peers.threads import Answers
+from raycons.bench.suite.peers.installed import library_version
+from raycons.bench.suite.peers.processes import ProcessGroup, free_ports
+from raycons.bench.suite.peers.threads import ThreadsafeFutures
 from raycons.errors import ClusterError
 
 REPLICAS = ("one", "two")
 MODULE = "raycons.bench.suite.peers.syncobj_replica"
-START = {"connectionRetryTime": 0.2}  # for faster connections at the start
+STARTUP_SETTINGS = {"connectionRetryTime": 0.2}  # for faster connections at the start
 # By default PySyncObj batches commands for up to 0.1 s. With few clients it is best to send each
 # command at once, and with many to batch for 2 ms: 64 clients get 10,000 writes/s instead of 3,500.
-AT_ONCE = {"appendEntriesUseBatch": False}
-GATHERED = {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001}
-FEW = 16
+UNBATCHED_SETTINGS = {"appendEntriesUseBatch": False}
+BATCHED_SETTINGS = {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001}
+FEW_CLIENTS = 16
 
 
 def settings(clients: int, *, tuned: bool) -> dict[str, Any]:
@@ -37,15 +37,17 @@ def settings(clients: int, *, tuned: bool) -> dict[str, Any]:
     >>> settings(64, tuned=False), settings(1, tuned=True)
     ({}, {'appendEntriesUseBatch': False})
     """
-    return {} if not tuned else dict(AT_ONCE if clients < FEW else GATHERED)
+    return (
+        {} if not tuned else dict(UNBATCHED_SETTINGS if clients < FEW_CLIENTS else BATCHED_SETTINGS)
+    )
 
 
 @contextlib.asynccontextmanager
 async def _serve(
-    processes: Processes, clients: int, *, journal: bool, tuned: bool
+    processes: ProcessGroup, clients: int, *, journal: bool, tuned: bool
 ) -> AsyncIterator[Client]:
     """Start two followers in other processes, and the leader in this one."""
-    library("pysyncobj")
+    library_version("pysyncobj")
     from raycons.bench.suite.peers.syncobj_replica import replica
 
     def own(name: str) -> dict[str, Any]:
@@ -54,7 +56,7 @@ async def _serve(
             "fullDumpFile": str(processes.folder / f"{name}.dump"),
             "useFork": False,  # forking is unsafe with the threads of other libraries
         }
-        return START | settings(clients, tuned=tuned) | (files if journal else {})
+        return STARTUP_SETTINGS | settings(clients, tuned=tuned) | (files if journal else {})
 
     ports = free_ports(1 + len(REPLICAS))
     for name, port in zip(REPLICAS, ports[1:], strict=True):
@@ -70,23 +72,23 @@ async def _serve(
         return bool(table._isLeader()) or None
 
     try:
-        await processes.ready(leads)
+        await processes.wait_until_ready(leads)
         yield _client(table)
     finally:
         await asyncio.to_thread(table.destroy_synchronous)
 
 
 def _client(table: Any) -> Client:
-    answers = Answers()
+    answers = ThreadsafeFutures()
 
     def asked(command: Callable[..., None], *arguments: bytes) -> asyncio.Future[Any]:
-        answer = answers.expect()
+        answer = answers.create_future()
 
         def done(value: Any, reason: int) -> None:
             error = (
                 ClusterError(f"PySyncObj refused a command, reason {reason}") if reason else None
             )
-            answers.give(answer, value, error)
+            answers.set_result(answer, value, error)
 
         command(*arguments, callback=done)
         return answer
@@ -103,7 +105,7 @@ def _peer(*, journal: bool, tuned: bool) -> Peer:
         client="a replica itself",
         durable="in files of 2 of 3 replicas, not synced" if journal else "nothing: in memory only",
         reads="linearizable, through the log",
-        find=lambda: library("pysyncobj"),
+        find=lambda: library_version("pysyncobj"),
         serve=functools.partial(_serve, journal=journal, tuned=tuned),
         restless=tuned,
     )

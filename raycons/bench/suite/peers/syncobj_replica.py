@@ -21,7 +21,7 @@ from raycons.bench.suite.peers.processes import LOOPBACK
 socket.inet_ntop = _socket.inet_ntop
 
 # The followers' timeouts are longer than the leader's longest one, so the leader always wins.
-LATE = {"raftMinTimeout": 2.0, "raftMaxTimeout": 3.0}
+FOLLOWER_TIMEOUTS = {"raftMinTimeout": 2.0, "raftMaxTimeout": 3.0}
 
 
 class Table(SyncObj):  # type: ignore[misc]  # it has no types
@@ -51,7 +51,7 @@ def replica(port: int, others: Sequence[int], settings: Mapping[str, Any]) -> Ta
 def main() -> None:
     """Serve until the process ends."""
     settings, port, *others = map(json.loads, sys.argv[1:])
-    replica(port, others, settings | LATE)
+    replica(port, others, settings | FOLLOWER_TIMEOUTS)
     threading.Event().wait()
 
 

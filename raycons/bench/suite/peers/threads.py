@@ -9,7 +9,7 @@ from typing import Any
 Outcome = tuple[asyncio.Future[Any], Any, BaseException | None]
 
 
-class Answers:
+class ThreadsafeFutures:
     """Collects answers, so that many of them wake the loop only once."""
 
     def __init__(self) -> None:
@@ -17,11 +17,11 @@ class Answers:
         self._lock = threading.Lock()
         self._outcomes: list[Outcome] = []
 
-    def expect(self) -> asyncio.Future[Any]:
+    def create_future(self) -> asyncio.Future[Any]:
         """Create the future of an answer."""
         return self._loop.create_future()
 
-    def give(
+    def set_result(
         self, answer: asyncio.Future[Any], value: Any, error: BaseException | None = None
     ) -> None:
         """Set the result of `answer`, from any thread."""

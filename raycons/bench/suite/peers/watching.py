@@ -28,8 +28,8 @@ from raycons.bench.suite.peers.grpc_client import (
     PREFIX_BYTES,
     RESET,
     SETTINGS,
+    connection_preface,
     frame,
-    greeting,
     headers,
     window_update,
 )
@@ -64,7 +64,7 @@ class WatchStream(asyncio.Protocol):
         """Request all watches; they fit into one frame."""
         self._transport = cast(asyncio.Transport, transport)
         call = frame(HEADERS, END_HEADERS, STREAM, headers(METHOD))
-        self._transport.write(greeting() + call + frame(DATA, 0, STREAM, self._requests))
+        self._transport.write(connection_preface() + call + frame(DATA, 0, STREAM, self._requests))
 
     def connection_lost(self, error: Exception | None) -> None:
         """Report it."""
@@ -83,7 +83,7 @@ class WatchStream(asyncio.Protocol):
             if head & 0xFF == DATA:
                 payloads.append(data[start + HEAD_BYTES : after])
             else:
-                self._control(head & 0xFF, flags, data[start + HEAD_BYTES : after])
+                self._on_control_frame(head & 0xFF, flags, data[start + HEAD_BYTES : after])
             start = after
         self._unframed = data[start:]
         responses = b"".join(payloads)
@@ -91,7 +91,7 @@ class WatchStream(asyncio.Protocol):
         self._count(responses)
         self._news()
 
-    def _control(self, kind: int, flags: int, payload: bytes) -> None:
+    def _on_control_frame(self, kind: int, flags: int, payload: bytes) -> None:
         if kind in (SETTINGS, PING) and not flags & ACKNOWLEDGED:
             self._transport.write(frame(kind, ACKNOWLEDGED, 0, payload if kind == PING else b""))
         elif kind in (RESET, GO_AWAY) or (kind == HEADERS and flags & END_STREAM):
@@ -121,7 +121,9 @@ class Watches:
 
     def __init__(self, key: bytes, request: bytes, connections: int, each: int) -> None:
         """Each connection has `each` watches."""
-        self.streams = [WatchStream(key, request, each, self._look) for _ in range(connections)]
+        self.streams = [
+            WatchStream(key, request, each, self._check_delivered) for _ in range(connections)
+        ]
         self._each = each
         self._changes = 0
         self._waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
@@ -134,10 +136,10 @@ class Watches:
         self._changes += more
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.append((self._changes * self._each, done))
-        self._look()
+        self._check_delivered()
         return done
 
-    def _look(self) -> None:
+    def _check_delivered(self) -> None:
         events = [-1 if stream.uncreated else stream.events for stream in self.streams]
         problem = ""
         if any(stream.lost for stream in self.streams):
@@ -155,7 +157,7 @@ class Watches:
 
 
 @contextlib.asynccontextmanager
-async def watching(
+async def open_watches(
     port: int, key: bytes, request: bytes, put: Callable[[bytes, bytes], Awaitable[object]]
 ) -> AsyncIterator[Change]:
     """Open all watches with this request; yields the function that changes their key."""

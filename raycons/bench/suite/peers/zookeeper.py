@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from raycons.bench.suite.peers.contract import Client, Peer
-from raycons.bench.suite.peers.installed import program
-from raycons.bench.suite.peers.processes import LOOPBACK, Processes, free_ports
+from raycons.bench.suite.peers.installed import find_program
+from raycons.bench.suite.peers.processes import LOOPBACK, ProcessGroup, free_ports
 from raycons.bench.suite.peers.zookeeper_client import Session
 from raycons.bench.suite.plan import NotInstalled
 
@@ -47,18 +47,18 @@ def jars() -> tuple[Path, str]:
     return home / "lib", f"{home / 'conf'}:{home / 'lib'}/*"
 
 
-def find() -> str:
+def find_version() -> str:
     """The version, from the name of the library. Raises NotInstalled if something is missing."""
     place, _ = jars()
-    program("java", "default-jre-headless")
+    find_program("java", "default-jre-headless")
     names = [one.stem.removeprefix("zookeeper-") for one in place.glob("zookeeper-[0-9]*.jar")]
     return names[0] if names else ""
 
 
 @contextlib.asynccontextmanager
-async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
+async def serve(processes: ProcessGroup, _: int) -> AsyncIterator[Client]:
     """Start three servers, and a session with their leader."""
-    find()
+    find_version()
     ports = free_ports(3 * len(SERVERS))
     client_ports, quorum = ports[:3], zip(SERVERS, ports[3:6], ports[6:], strict=True)
     ensemble = "".join(f"server.{name}={LOOPBACK}:{one}:{two}\n" for name, one, two in quorum)
@@ -69,7 +69,7 @@ async def serve(processes: Processes, _: int) -> AsyncIterator[Client]:
         settings = data / "zoo.cfg"
         settings.write_text(SETTINGS.format(data=data, port=port, host=LOOPBACK) + ensemble)
         processes.start(name, ("java", HEAP, "-cp", jars()[1], MAIN, str(settings)))
-    port = await processes.ready(lambda: _leader(client_ports))
+    port = await processes.wait_until_ready(lambda: _leader(client_ports))
 
     loop = asyncio.get_running_loop()
     session = (await loop.create_connection(Session, LOOPBACK, port))[1]
@@ -107,6 +107,6 @@ ZOOKEEPER = Peer(
     client="its protocol by our own client, which costs less than kazoo",
     durable="synced to the disks of 2 of 3 servers",
     reads="what the leader had committed (sync, then get)",
-    find=find,
+    find=find_version,
     serve=serve,
 )

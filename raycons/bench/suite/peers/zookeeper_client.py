@@ -36,17 +36,21 @@ class Session(asyncio.Protocol):
 
     def create(self, path: bytes, value: bytes) -> asyncio.Future[bytes]:
         """Create a node."""
-        everybody = OPEN_TO_ALL + _text(b"world") + _text(b"anyone")
-        return self._ask(CREATE, _text(path) + _text(value) + everybody + PERSISTENT)
+        everybody = OPEN_TO_ALL + _encode_buffer(b"world") + _encode_buffer(b"anyone")
+        return self._request(
+            CREATE, _encode_buffer(path) + _encode_buffer(value) + everybody + PERSISTENT
+        )
 
     def set(self, path: bytes, value: bytes) -> asyncio.Future[bytes]:
         """Write to a node."""
-        return self._ask(SET_DATA, _text(path) + _text(value) + ANY_VERSION)
+        return self._request(SET_DATA, _encode_buffer(path) + _encode_buffer(value) + ANY_VERSION)
 
     def get(self, path: bytes) -> asyncio.Future[bytes]:
         """Read a node, after this server has received all commits of the leader."""
-        self._ask(SYNC, _text(path)).cancel()  # the answer has no content, and comes first
-        return self._ask(GET_DATA, _text(path) + b"\0")
+        self._request(
+            SYNC, _encode_buffer(path)
+        ).cancel()  # the answer has no content, and comes first
+        return self._request(GET_DATA, _encode_buffer(path) + b"\0")
 
     def close(self) -> None:
         """Close the connection."""
@@ -57,7 +61,9 @@ class Session(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Ask for a session."""
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.write(_text(GREETING.pack(0, 0, SESSION_MS, 0) + _text(bytes(16)) + b"\0"))
+        self._transport.write(
+            _encode_buffer(GREETING.pack(0, 0, SESSION_MS, 0) + _encode_buffer(bytes(16)) + b"\0")
+        )
 
     def connection_lost(self, error: Exception | None) -> None:
         """Fail all waiting requests."""
@@ -75,11 +81,11 @@ class Session(asyncio.Protocol):
             after = start + 4 + int.from_bytes(buffer[start : start + 4], "big")
             if after > end:
                 break
-            self._take(bytes(buffer[start + 4 : after]))
+            self._on_message(bytes(buffer[start + 4 : after]))
             start = after
         del buffer[:start]
 
-    def _take(self, message: bytes) -> None:
+    def _on_message(self, message: bytes) -> None:
         if not self.opened.done():
             self.opened.set_result(message)
             self._ping()
@@ -95,7 +101,7 @@ class Session(asyncio.Protocol):
         else:
             answer.set_result(message[ANSWER.size :])
 
-    def _ask(self, kind: int, request: bytes) -> asyncio.Future[bytes]:
+    def _request(self, kind: int, request: bytes) -> asyncio.Future[bytes]:
         loop = asyncio.get_running_loop()
         answer: asyncio.Future[bytes] = loop.create_future()
         if self._lost:
@@ -104,7 +110,7 @@ class Session(asyncio.Protocol):
         if not self._outgoing:
             loop.call_soon(self._flush)
         self._number += 1
-        self._outgoing.append(_text(REQUEST.pack(self._number, kind) + request))
+        self._outgoing.append(_encode_buffer(REQUEST.pack(self._number, kind) + request))
         self._waiting.append(answer)
         return answer
 
@@ -115,9 +121,9 @@ class Session(asyncio.Protocol):
     def _ping(self) -> None:
         """Keep the session open while there are no requests."""
         if not self._lost:
-            self._transport.write(_text(REQUEST.pack(PING_ID, PING)))
+            self._transport.write(_encode_buffer(REQUEST.pack(PING_ID, PING)))
             asyncio.get_running_loop().call_later(PING_S, self._ping)
 
 
-def _text(value: bytes) -> bytes:
+def _encode_buffer(value: bytes) -> bytes:
     return len(value).to_bytes(4, "big") + value

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from raycons.bench.arena import Shape
-from raycons.bench.suite.plan import Planned
+from raycons.bench.suite.plan import PlannedCase
 from raycons.bench.suite.records import Case
 
 PROCESSES = 10
@@ -13,7 +13,7 @@ ROUND_OVERHEAD_S = 4.0  # to start and end the processes
 CHANGES_PER_SECOND = 9
 
 
-class WatchCase(Planned, frozen=True, kw_only=True):
+class WatchCase(PlannedCase, frozen=True, kw_only=True):
     """Changes of a key that many clients watch."""
 
     shape: Shape
@@ -34,16 +34,16 @@ class WatchCase(Planned, frozen=True, kw_only=True):
 
 def quick() -> Iterator[WatchCase]:
     """A thousand watchers."""
-    yield watched_by(1000, changes=20)
+    yield watch_case(1000, changes=20)
 
 
 def full() -> Iterator[WatchCase]:
     """From one watcher in each process to a thousand watchers."""
     for watchers in (10, 100, 1000, 10_000):
-        yield watched_by(watchers, changes=50)
+        yield watch_case(watchers, changes=50)
 
 
-def watched_by(watchers: int, changes: int) -> WatchCase:
+def watch_case(watchers: int, changes: int) -> WatchCase:
     """A case with this many watchers, evenly spread over processes."""
     case = Case(
         name=f"watch-{watchers}-watchers",

@@ -6,12 +6,12 @@ from raycons.aio import AsyncCluster
 from raycons.bench.suite.latencies import measurement
 from raycons.bench.suite.runner import Measurement
 from raycons.bench.suite.watches.cases import WatchCase
-from raycons.bench.watchers import deliver
+from raycons.bench.watchers import measure_deliveries
 
 
 async def measure(cluster: AsyncCluster, planned: WatchCase) -> Measurement:
     """Measure the latencies of all deliveries in a round. Raises the errors of `crowd` and puts."""
-    taken = await deliver(
+    taken = await measure_deliveries(
         cluster, watchers=planned.watchers, processes=planned.processes, changes=planned.changes
     )
     return measurement(taken.deliveries_s.ravel())
