@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import re
 import reprlib
+from collections.abc import Iterable
+
+DISPLAY_S = 2.0  # how long a handle waits for the cluster when a notebook shows it
 
 _LAYOUT = re.compile(r"([\n\t])")
 
@@ -54,3 +57,19 @@ def brief(value: object) -> str:
         return _repr.repr(value)
     except Exception:  # noqa: BLE001  its own __repr__ may raise anything, and long ints do
         return f"a value of type {type(value).__name__}"
+
+
+def html_table(caption: str, headings: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
+    """A table for a notebook, which gives it its style. Markup in the cells stays text.
+
+    >>> html_table("<b>", ["n"], [[1000]])
+    '<table><caption>&lt;b&gt;</caption><tr><th>n</th></tr><tr><td>1,000</td></tr></table>'
+    """
+    from html import escape
+
+    def cells(tag: str, values: Iterable[object]) -> str:
+        texts = (f"{each:,}" if type(each) is int else str(each) for each in values)
+        return "".join(f"<{tag}>{escape(printable(text))}</{tag}>" for text in texts)
+
+    lines = (cells("th", headings), *(cells("td", row) for row in rows))
+    return f"<table>{cells('caption', [caption])}<tr>{'</tr><tr>'.join(lines)}</tr></table>"

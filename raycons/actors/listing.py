@@ -9,11 +9,13 @@ from typing import NamedTuple
 import msgspec
 
 from raycons.actors.finding import find_host, running_host
-from raycons.actors.storage import ActorMetadata, actor_prefix, list_metadata
+from raycons.actors.storage import ActorMetadata, actor_prefix, first_heads, list_metadata
 from raycons.api.blocking import Cluster, connect
+from raycons.api.handle import AsyncCluster
 from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cluster.settings import check_seconds
 from raycons.errors import Unavailable
+from raycons.member.runtime.lookup import call_in_thread
 
 REPLY_TIMEOUT_S = 10.0  # how long a process may take to answer before it is killed
 
@@ -45,6 +47,27 @@ def actors(cluster: Cluster) -> list[DurableActorInfo]:
             sum(len(entry.key) + len(entry.value or b"") for entry in kv.scan(actor_prefix(name))),
         )
         for name, head in list_metadata(kv).items()
+    ]
+
+
+class ActorProcess(NamedTuple):
+    """Where a durable actor runs, or last ran."""
+
+    name: str
+    kind: str  # its class
+    running: bool
+    host: str
+    pid: int
+    starts: int
+
+
+async def actor_page(cluster: AsyncCluster, start: str, limit: int) -> list[ActorProcess]:
+    """The first durable actors from the name `start` on. Unlike `actors`, it takes bounded work."""
+    found = await first_heads(cluster.kv(), start, limit)
+    running = await call_in_thread(running_programs, cluster.name) if found else {}
+    return [
+        ActorProcess(name, head.kind, name in running, head.host, head.pid, head.epoch)
+        for name, head in found.items()
     ]
 
 

@@ -232,6 +232,22 @@ def list_metadata(kv: Kv[bytes]) -> Mapping[str, ActorMetadata]:
         start = own + b"0"
 
 
+async def first_heads(kv: AsyncKv[bytes], start: str, limit: int) -> Mapping[str, ActorMetadata]:
+    """As `list_metadata`, for the first actors from the name `start` on; it reads none of their
+    state.
+    """
+    found: dict[str, ActorMetadata] = {}
+    first, end = actor_prefix(start) if start else ROOT.encode(), ROOT.encode()[:-1] + b"0"
+    while len(found) < limit and (
+        page := await kv.range(start=first, end=end, limit=1, keys_only=True, counted=False)
+    ):
+        part = page[0].key[len(ROOT) :].partition(b"/")[0]
+        if entry := await kv.get_entry(ROOT.encode() + part + b"/head"):
+            found[unquoted(part.decode())] = _decode_metadata(entry)
+        first = ROOT.encode() + part + b"0"
+    return found
+
+
 def _decode_metadata(entry: Entry[bytes]) -> ActorMetadata:
     return msgspec.msgpack.decode(entry.value or b"", type=ActorMetadata)
 

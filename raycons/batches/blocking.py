@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import Any, Generic, TypeVar
 
+from raycons.batches.errors import UnitError  # noqa: F401 - see `forward`
 from raycons.batches.handle import (
     SEND_INSTEAD,
     AsyncBatch,
@@ -25,6 +26,8 @@ from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
+from raycons.errors import RayconsError
+from raycons.legible import DISPLAY_S, html_table
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -56,6 +59,20 @@ class Batch(NotPicklable, Generic[R]):
     def __repr__(self) -> str:
         return f"<Batch {self.name!r} of {self.total:,} units>"
 
+    def _repr_html_(self) -> str | None:
+        """Its progress for a notebook, which shows the `repr` if the cluster does not answer."""
+        try:
+            now = self.progress(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        note = "cancelled" if now.cancelled else now.trouble
+        left = f"{now.left_s:,.0f} s" if now.left_s else ""
+        return html_table(
+            f"batch {self.name!r}{note and ': '}{note}",
+            ("done", "failed", "total", "a second", "time left"),
+            [(now.done, now.failed, now.total, f"{now.per_second:,.1f}", left)],
+        )
+
     def __iter__(self) -> Iterator[R]:
         return BlockingResults(self._client, self._wait(_results))
 
@@ -70,6 +87,7 @@ class Batch(NotPicklable, Generic[R]):
         return progress
 
     failed = forward(AsyncBatch[R].failed)
+    errors = forward(AsyncBatch[R].errors)
     retry = forward(AsyncBatch[R].retry)
     cancel = forward(AsyncBatch[R].cancel)
     delete = forward(AsyncBatch[R].delete)

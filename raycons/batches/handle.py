@@ -21,6 +21,7 @@ from typing import Any, Generic, NamedTuple, TypeVar, get_args
 import msgspec
 
 from raycons.batches.bar import LogDisplay, ProgressBar, find_display
+from raycons.batches.errors import UnitError, first_errors
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.liveness import LivenessCheck
 from raycons.batches.progress import Progress, progress_of
@@ -35,6 +36,7 @@ from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.not_picklable import NotPicklable
+from raycons.client.paging import page_limit
 from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
 from raycons.cluster.deadline import with_deadline
@@ -142,6 +144,15 @@ class AsyncBatch(NotPicklable, Generic[R]):
     async def failed(self, *, timeout: float | None = None) -> list[FailedUnit]:
         """The units that have failed, in the order of the inputs."""
         return await retry_until_timeout(self._failed, timeout)
+
+    async def errors(self, limit: int = 100, *, timeout: float | None = None) -> list[UnitError]:
+        """The first `limit` failed units, with their errors as text; it unpickles nothing."""
+        most = page_limit(limit)
+
+        async def read() -> list[UnitError]:
+            return await first_errors(self._records, await self._selection(), most)
+
+        return await retry_until_timeout(read, timeout)
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""

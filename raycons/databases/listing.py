@@ -19,6 +19,7 @@ from raycons.consensus.commitment.recovery import OpenTransaction
 from raycons.databases.records import ABORTED, OPEN
 from raycons.databases.resolver import PROGRAM, RecoveryRounds, check_resolver_access
 from raycons.errors import Unavailable
+from raycons.kv.handle import AsyncKv
 
 RESOLVER_S = 3.0  # for its answer
 
@@ -89,13 +90,24 @@ async def _ask_resolver(cluster: str, pickled: bytes) -> str:
 
 def last_known_transactions(cluster: Cluster) -> tuple[TransactionInfo, ...]:
     """The decided transactions that are open by the records of any one member, without a quorum."""
-    kv = cluster.kv()
-    return tuple(
-        TransactionInfo(id, began_at(id), outcome, tuple(msgspec.msgpack.decode(each.value or b"")))
-        for outcome, prefix in ((Outcome.COMMIT, OPEN), (Outcome.ABORT, ABORTED))
-        for each in kv.range(prefix=prefix, level="stale")
-        for id in [each.key.removeprefix(prefix).decode()]
-    )
+    return cluster._client.run(lambda client: decided(AsyncKv(client, "bytes")))
+
+
+async def decided(
+    kv: AsyncKv[bytes], limit: int = 0, timeout_s: float | None = None
+) -> tuple[TransactionInfo, ...]:
+    """As `last_known_transactions`; `limit` applies to the committed ones and to the aborted ones,
+    0: all.
+    """
+    found = []
+    for outcome, prefix in ((Outcome.COMMIT, OPEN), (Outcome.ABORT, ABORTED)):
+        for each in await kv.range(
+            prefix=prefix, limit=limit, counted=False, level="stale", timeout=timeout_s
+        ):
+            id, databases = each.key.removeprefix(prefix).decode(), each.value or b""
+            waits_for = tuple(msgspec.msgpack.decode(databases))
+            found.append(TransactionInfo(id, began_at(id), outcome, waits_for))
+    return tuple(found)
 
 
 def _info(each: OpenTransaction, owners: Mapping[str, LeaseOwner]) -> TransactionInfo:

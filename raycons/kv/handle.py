@@ -12,7 +12,7 @@ Besides the errors listed at a method, all can raise `NotApplied` (`Unavailable`
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
 from math import inf
 from typing import Any, Generic, Literal, TypeVar, overload
@@ -22,7 +22,7 @@ from raycons.client.requests import outcome
 from raycons.client.requests.follower_reads import StalenessBound
 from raycons.client.requests.recipients import range_result
 from raycons.client.shell import AsyncClient
-from raycons.errors import OutcomeUnknown, Unsupported
+from raycons.errors import BadArgument, OutcomeUnknown, Unsupported
 from raycons.kv.builder import OperationBuilder, check_whole_number, read_level, timeout_seconds
 from raycons.kv.deferred import should_defer, with_deleted_counts
 from raycons.kv.entries import Entries, Entry, Key, Outcome
@@ -33,6 +33,7 @@ from raycons.kv.transactions import KeyOf, Steps, TxnBuilder, merge_step_results
 from raycons.kv.watch import AsyncWatch
 from raycons.machines.kv import commands
 from raycons.machines.kv.coordination import DeferredWrite, Incremented
+from raycons.machines.kv.stats.messages import MAX_ROWS, GetTtls
 from raycons.member.clock import boottime
 from raycons.member.protocol import ReadLevel
 from raycons.serialization.codecs import ValueCodec, codec_named
@@ -326,6 +327,23 @@ class AsyncKv(Generic[V]):
         query = self._builder.get(key, revision)
         done, _ = await self._client.read(query, read_level(level, max_lag), timeout)
         return self._builder.entry(done.pairs[0]) if done.pairs else None
+
+    async def ttls(
+        self, keys: Iterable[Key], *, timeout: float | None = None
+    ) -> list[float | None]:
+        """For each key, the seconds until it or its lease expires, to about a second.
+
+        None stands for a key that does not expire, or does not exist. `timeout` applies to each
+        request, which has up to 200 keys.
+        """
+        if isinstance(keys, str | bytes):
+            raise BadArgument("ttls takes a list of keys; for one key, call ttls([key])")
+        asked = tuple(self._builder.get(key, 0).key for key in keys)
+        found: list[int | None] = []
+        for first in range(0, len(asked), MAX_ROWS):
+            question = GetTtls(asked[first : first + MAX_ROWS])
+            found += (await self._client.ask(question, timeout)).left_us
+        return [None if left_us is None else left_us / 1e6 for left_us in found]
 
     async def range(
         self,

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-import msgspec
-
-from raycons.client.claims.coordinator import LeaseOwner
+from raycons.client.claims.coordinator import owner_of
 from raycons.client.names import decode_name
 from raycons.machines.kv.coordination import ClaimRow as Told
 from raycons.machines.kv.coordination import ClaimsListed
-
-_UNKNOWN = LeaseOwner("", 0, "")
 
 
 class Claimant(NamedTuple):
@@ -40,10 +36,7 @@ def decode_claimants(answer: ClaimsListed) -> tuple[Claimant, ...]:
 
 def _claimant(claim: Told, time_us: int) -> Claimant:
     kind, _, name = decode_name(claim.name).partition("/")
-    try:
-        owner = msgspec.msgpack.decode(claim.owner, type=LeaseOwner)
-    except msgspec.DecodeError:  # written by another release
-        owner = _UNKNOWN
+    owner = owner_of(claim.owner)
     seconds = max(0, time_us - claim.since_us) / 1e6
     return Claimant(
         kind,

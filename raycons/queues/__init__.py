@@ -14,6 +14,7 @@ with `holding=item` are refused once another program has had the item.
     steps      steps of transactions          rules      the ticks of a schedule
     ticking    proposes these ticks           worker     the loop of `work`
     sigterm    stops that loop                cron       the spellings of schedules
+    stats      ages and holders, for monitoring
 """
 
 from raycons.queues.handle import AsyncQueue

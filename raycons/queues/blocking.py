@@ -20,7 +20,9 @@ from raycons.client.forwarding import forward
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
+from raycons.errors import RayconsError
 from raycons.kv.fencing import HeldClaim
+from raycons.legible import DISPLAY_S, html_table
 from raycons.queues import (
     AsyncItem,
     AsyncItems,
@@ -35,6 +37,7 @@ from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of 
 from raycons.queues.calls import Calls
 from raycons.queues.rules import Missed  # noqa: F401
 from raycons.queues.sigterm import Aborted, SigtermStop
+from raycons.queues.stats import Holder, QueueStats  # noqa: F401
 from raycons.queues.steps import QueueSteps
 from raycons.queues.tickets import BaseTicket
 from raycons.queues.worker import QueueWorker
@@ -322,6 +325,8 @@ class Queue(NotPicklable, Generic[V]):
         return worker.done
 
     length = forward(AsyncQueue[V].length)
+    stats = forward(AsyncQueue[V].stats)
+    holders = forward(AsyncQueue[V].holders)
     items = forward(AsyncQueue[V].items)
     failed = forward(AsyncQueue[V].failed)
     aside = forward(AsyncQueue[V].failed)
@@ -332,6 +337,19 @@ class Queue(NotPicklable, Generic[V]):
     schedules = forward(AsyncQueue[V].schedules)
     resume = forward(AsyncQueue[V].resume)
     unschedule = forward(AsyncQueue[V].unschedule)
+
+    def _repr_html_(self) -> str | None:
+        """Its lengths for a notebook, which shows the `repr` if the cluster does not answer."""
+        try:
+            stats = self.stats(timeout=DISPLAY_S)
+        except RayconsError:
+            return None
+        oldest = "" if stats.oldest_s is None else f"{stats.oldest_s:,.0f} s"
+        return html_table(
+            f"queue {self.name!r}{', paused' * stats.paused}",
+            ("free", "taken", "delayed", "failed", "oldest item"),
+            [(stats.free, stats.taken, stats.delayed, stats.failed, oldest)],
+        )
 
     def _wait(self, call: Callable[[AsyncQueue[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncQueue(client, self._builder)))

@@ -7,8 +7,8 @@ from __future__ import annotations
 import asyncio
 import warnings
 from collections.abc import Callable, Iterable
-from contextlib import aclosing
 from datetime import timedelta
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from raycons import errors
@@ -40,12 +40,12 @@ from raycons.machines.kv.queues.messages import (
     SetSchedule,
     Unschedule,
 )
-from raycons.numeric import whole_number
 from raycons.queues import listings
 from raycons.queues.builder import HasItemId, QueueOperationBuilder, item_id_of, key_bytes
 from raycons.queues.items import AsyncItem, AsyncItems, ItemSource, take
 from raycons.queues.listings import FailedItem, Length, Queued
 from raycons.queues.rules import Missed, Schedule, ScheduleRule, default_name
+from raycons.queues.stats import Holder, QueueStats, holders, queue_stats
 from raycons.queues.steps import QueueSteps, first_id
 from raycons.queues.ticker import wall_us
 from raycons.queues.tickets import AsyncTicket
@@ -226,28 +226,41 @@ class AsyncQueue(NotPicklable, Generic[V]):
                 return each
         return Length(self.name, 0, 0, 0)
 
-    async def items(self, limit: int = 100, *, timeout: float | None = None) -> list[Queued[V]]:
-        """The oldest `limit` items in any state, without taking them; 0: all."""
-        most = whole_number(limit)
-        if most is None or most < 0:
-            raise errors.BadArgument(f"limit is {limit!r}; give a number of items, or 0 for all")
-        found: list[Queued[V]] = []
-        items = listings.list_items(
-            self._client, self._builder.label, only_aside=False, timeout=timeout
-        )
-        async with aclosing(items):
-            async for item in items:
-                found.append(listings.decode_queued_item(item, self._builder.codec))
-                if len(found) == most:
-                    break
-        return found
+    async def stats(self, *, timeout: float | None = None) -> QueueStats:
+        """The numbers of items, and the age of the oldest one that is free."""
+        return await queue_stats(self._client, self._builder.label, timeout)
 
-    async def failed(self, *, timeout: float | None = None) -> list[FailedItem[V]]:
-        """The items without attempts left (dead letters), each with its last `error`."""
-        items = listings.list_items(
-            self._client, self._builder.label, only_aside=True, timeout=timeout
+    async def holders(self, limit: int = 100, *, timeout: float | None = None) -> list[Holder]:
+        """The first programs that have taken an item, and then those that wait for one."""
+        return await holders(self._client, self._builder.label, limit, timeout)
+
+    async def items(
+        self, limit: int = 100, *, after: int = 0, timeout: float | None = None
+    ) -> list[Queued[V]]:
+        """The oldest `limit` items in any state, without taking them; 0: all.
+
+        `after`: the id of an item; only later ones are listed.
+        """
+        listed = partial(
+            listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
         )
-        return [listings.decode_failed_item(item, self._builder.codec) async for item in items]
+        items = listed(self._client, self._builder.label, only_aside=False)
+        found = await listings.first_of(items, limit)
+        return [listings.decode_queued_item(item, self._builder.codec) for item in found]
+
+    async def failed(
+        self, limit: int = 0, *, after: int = 0, timeout: float | None = None
+    ) -> list[FailedItem[V]]:
+        """The items without attempts left (dead letters), each with its last `error`.
+
+        `limit` and `after` are as for `items`.
+        """
+        listed = partial(
+            listings.list_items, after=item_id_of(after) if after else 0, timeout=timeout
+        )
+        items = listed(self._client, self._builder.label, only_aside=True)
+        found = await listings.first_of(items, limit)
+        return [listings.decode_failed_item(item, self._builder.codec) for item in found]
 
     aside = failed
     """@private The former name."""

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from raycons import errors
@@ -18,6 +19,7 @@ from raycons.machines.kv.coordination import (
     QueueLengths,
 )
 from raycons.machines.kv.queues.messages import ItemRow, ItemsListed, ItemState, ListItems
+from raycons.numeric import whole_number
 from raycons.serialization.codecs import ValueCodec
 
 V = TypeVar("V")
@@ -104,14 +106,27 @@ async def lengths(
 
 
 async def list_items(
-    client: AsyncClient, label: bytes, *, only_aside: bool, timeout: float | None
+    client: AsyncClient, label: bytes, *, only_aside: bool, timeout: float | None, after: int = 0
 ) -> AsyncGenerator[ItemRow, None]:
     """The items of a queue in the order in which they were put, read a part at a time."""
-    after = 0
     while part := await _read_page(client, ListItems(label, after, only_aside), timeout):
         for item in part:
             yield item
         after = part[-1].place
+
+
+async def first_of(items: AsyncGenerator[ItemRow, None], limit: int) -> list[ItemRow]:
+    """The first `limit` items of a listing; 0: all."""
+    most = whole_number(limit)
+    if most is None or most < 0:
+        raise errors.BadArgument(f"limit is {limit!r}; give a number of items, or 0 for all")
+    found: list[ItemRow] = []
+    async with aclosing(items):
+        async for item in items:
+            found.append(item)
+            if len(found) == most:
+                break
+    return found
 
 
 async def _read_page(

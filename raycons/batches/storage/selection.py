@@ -47,6 +47,19 @@ class UnitSelection:
         """
         return cls(msgspec.msgpack.decode(data, type=list[tuple[int, int]]))
 
+    def position(self, unit: int) -> int:
+        """The position of a selected unit in the list of inputs.
+
+        >>> UnitSelection([(7, 3), (2, 1)]).position(2)
+        3
+        """
+        before = 0
+        for first, length in self._chains:
+            if first <= unit < first + length:
+                break
+            before += length
+        return before + unit - first
+
     def without(self, recorded: Mapping[int, int]) -> dict[int, int]:
         """The sets of the selected units that are not in these sets."""
         found = {page: units & ~recorded.get(page, 0) for page, units in self.pages.items()}

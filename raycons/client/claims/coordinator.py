@@ -48,6 +48,14 @@ class LeaseOwner(msgspec.Struct, frozen=True):
         return cls(socket.gethostname()[:64], os.getpid(), printable(program)[:64])
 
 
+def owner_of(description: bytes) -> LeaseOwner:
+    """The program in the description of a lease; an empty one if another release wrote that."""
+    try:
+        return msgspec.msgpack.decode(description, type=LeaseOwner)
+    except msgspec.DecodeError:
+        return LeaseOwner("", 0, "")
+
+
 class LeaseManager:
     """The leases and claims of one client."""
 

@@ -32,6 +32,7 @@ from raycons.machines.kv.coordination import (
     LeasesRenewed,
     QueueLengths,
 )
+from raycons.machines.kv.stats.messages import StatsReply
 from raycons.member.protocol import BOUNDED, Read
 from raycons.transport.contract import PeerId
 
@@ -133,7 +134,9 @@ def _shows_state(result: Any) -> bool:
         case ClaimState(_, waits):
             return not waits  # somebody else has it, or the claim has ended
         case _:
-            return isinstance(result, Failed | ClaimsListed | QueueLengths | DeadLetters)
+            return isinstance(
+                result, Failed | ClaimsListed | QueueLengths | DeadLetters | StatsReply
+            )
 
 
 def newest_revision(results: Sequence[Any]) -> int:

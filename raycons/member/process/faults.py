@@ -17,10 +17,12 @@ class InjectedFaults:
         self._local = local
         self._trace = trace
         self.wiring: MemberTransports | None = None  # the member's transports, once it serves
+        self.is_isolated = False
 
     def isolate(self, *, clients: bool) -> None:
         """Disconnect the member from its peers, and from clients if requested."""
         self._check_allowed()
+        self.is_isolated = True
         self._trace.isolated()
         if self.wiring is not None:
             self.wiring.isolate(clients=clients)
@@ -28,6 +30,7 @@ class InjectedFaults:
     def heal(self) -> None:
         """End the isolation, and the loss of messages."""
         self._check_allowed()
+        self.is_isolated = False
         self._trace.healed()
         if self.wiring is not None:
             self.wiring.heal()

@@ -66,6 +66,7 @@ def process_status(hosting: MemberProcess) -> dict[str, Any]:
         "processor_s": time.process_time(),
         "version": __version__,
         "address": str(address) if address is not None else "",
+        "isolated": hosting.faults.is_isolated,
         "gateways": local.gateways,
         "store_bytes": local.store.size_bytes() if local.store is not None else 0,
     }

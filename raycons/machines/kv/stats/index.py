@@ -6,6 +6,7 @@ note which queues they change, and the next question updates only these.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from operator import add, sub
 
@@ -28,9 +29,7 @@ class QueueIndex:
     def _clear(self) -> None:
         self.counts: dict[bytes, ItemCounts] = {}
         self.total = _EMPTY
-        self._names: dict[QueueFilter, SortedSet[bytes]] = {
-            only: SortedSet() for only in QueueFilter
-        }
+        self._names: dict[QueueFilter, SortedSet[bytes]] = defaultdict(SortedSet)
 
     def update(self) -> None:
         """Take in the changes since the last call."""
@@ -43,6 +42,8 @@ class QueueIndex:
 
     def names(self, start: bytes, only: QueueFilter) -> Iterator[bytes]:
         """The names from `start` on, in order."""
+        if only is QueueFilter.START:
+            return iter([start])
         names: Iterator[bytes] = self._names[only].irange(start)
         return names
 

@@ -22,6 +22,7 @@ class QueueFilter(enum.IntEnum):
     ALL = 0
     FAILED = 1  # with failed items
     IDLE = 2  # with free items, and none that is taken
+    START = 3  # the queue `start` alone, also if it has no items
 
 
 class ListQueues(_Wire, tag=110, frozen=True):
@@ -76,7 +77,7 @@ class QueuesListed(_Wire, tag=110, frozen=True):
     """Queues by name, and the totals of all queues."""
 
     rows: tuple[QueueRow, ...]
-    more: bool
+    next: bytes | None  # the name at which the next page starts
     queues: int
     counts: ItemCounts
     done: int  # items, since this replica's process started

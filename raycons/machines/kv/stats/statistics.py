@@ -14,6 +14,7 @@ from raycons.machines.kv.stats.messages import (
     GetTtls,
     HolderRow,
     HoldersListed,
+    ItemCounts,
     LimitRow,
     LimitsListed,
     ListHolders,
@@ -63,11 +64,11 @@ class Statistics:
         index.update()
         names = [*islice(index.names(asked.start, asked.only), limit + 1)]
         rows = tuple(map(self._queue_row, names[:limit]))
-        done = self._queues.items_done
-        return QueuesListed(rows, len(names) > limit, len(index.counts), index.total, done)
+        following, done = names[limit] if names[limit:] else None, self._queues.items_done
+        return QueuesListed(rows, following, len(index.counts), index.total, done)
 
     def _queue_row(self, name: bytes) -> QueueRow:
-        counts = self._index.counts[name]
+        counts = self._index.counts.get(name, ItemCounts())
         free_us, place = self._queues.oldest_free(name) if counts.free else (0, 0)
         oldest_us = self._age_us(free_us) if free_us else None
         idle_us = None

@@ -1,0 +1,117 @@
+"""Queues for monitoring: pages of their lengths and ages, and the programs that hold items."""
+
+# ruff: noqa: ASYNC109 - unlike asyncio.timeout, these timeouts leave a defined state
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from raycons.client.claims.coordinator import owner_of
+from raycons.client.names import text_bytes
+from raycons.client.paging import page_limit
+from raycons.client.shell import AsyncClient
+from raycons.errors import BadArgument
+from raycons.legible import brief
+from raycons.machines.kv.stats.messages import (
+    HoldersListed,
+    ListHolders,
+    ListQueues,
+    QueueFilter,
+    QueueRow,
+    QueuesListed,
+)
+from raycons.queues.listings import queue_name
+
+Which = Literal["all", "failed", "idle"]
+
+
+class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
+    """The numbers of a queue's items. Its ages omit the time in which the cluster did not run."""
+
+    name: str
+    free: int = 0
+    taken: int = 0
+    delayed: int = 0
+    failed: int = 0
+    oldest_id: int | None = None  # of the item that has been free for longest
+    oldest_s: float | None = None  # for how long; None also if an earlier release has put it
+    idle_s: float | None = None  # for how long items have been free, and none taken
+    paused: bool = False
+
+
+class QueuePage(msgspec.Struct, frozen=True, kw_only=True):
+    """Some queues by name, and the totals of all."""
+
+    queues: tuple[QueueStats, ...]
+    next: str | None  # the `start` of the next page
+    count: int  # of all queues that have items
+    free: int
+    taken: int
+    delayed: int
+    failed: int
+    done: int  # items since the leader's process started; compare it only under one leader
+
+
+class Holder(msgspec.Struct, frozen=True, kw_only=True):
+    """A program that has taken an item of a queue, or waits for one."""
+
+    item: int | None  # its id; None: the program waits
+    seconds: float  # for how long it has held the item, or waited
+    host: str
+    pid: int
+    program: str
+
+
+async def queue_page(
+    client: AsyncClient, start: str, limit: int, only: Which, timeout: float | None
+) -> QueuePage:
+    """See `AsyncCluster.queue_stats`."""
+    if only not in ("all", "failed", "idle"):
+        raise BadArgument(f'only is {brief(only)}; give "all", "failed" or "idle"')
+    first = b"queue/" + text_bytes("start", start)
+    asked = ListQueues(first, page_limit(limit), QueueFilter[only.upper()])
+    listed: QueuesListed = await client.ask(asked, timeout)
+    return QueuePage(
+        queues=tuple(map(_stats, listed.rows)),
+        next=None if listed.next is None else queue_name(listed.next),
+        count=listed.queues,
+        done=listed.done,
+        **msgspec.structs.asdict(listed.counts),
+    )
+
+
+async def queue_stats(client: AsyncClient, label: bytes, timeout: float | None) -> QueueStats:
+    """See `AsyncQueue.stats`."""
+    listed: QueuesListed = await client.ask(ListQueues(label, 1, QueueFilter.START), timeout)
+    return _stats(listed.rows[0])
+
+
+async def holders(
+    client: AsyncClient, label: bytes, limit: int, timeout: float | None
+) -> list[Holder]:
+    """See `AsyncQueue.holders`."""
+    listed: HoldersListed = await client.ask(ListHolders(label, page_limit(limit)), timeout)
+    return [
+        Holder(
+            item=row.item or None,
+            seconds=row.age_us / 1e6,
+            host=owner.host,
+            pid=owner.pid,
+            program=owner.program,
+        )
+        for row in listed.rows
+        for owner in [owner_of(row.owner)]
+    ]
+
+
+def _stats(row: QueueRow) -> QueueStats:
+    return QueueStats(
+        name=queue_name(row.name),
+        oldest_id=row.oldest or None,
+        oldest_s=None if row.oldest_us is None else row.oldest_us / 1e6,
+        idle_s=None if row.idle_us is None else row.idle_us / 1e6,
+        paused=row.paused,
+        **msgspec.structs.asdict(row.counts),
+    )
