@@ -33,7 +33,7 @@ HELD_S = 0.2  # before the kill
 READY_TIMEOUT_S = 60.0
 
 
-class Acquired(NamedTuple):
+class AcquireReport(NamedTuple):
     """The report of a process that has acquired the lock."""
 
     process: int
@@ -48,13 +48,13 @@ class LockWaiter:
         self._kv = cluster.kv()
         self._lock = cluster.lock(LOCK)
 
-    def hold(self) -> Acquired:
+    def hold(self) -> AcquireReport:
         """Wait for the lock."""
         self._lock.acquire()
         at = boottime()
         token = str(self._lock.token).encode()
         threading.Thread(target=self._write_token_forever, args=(token,), daemon=True).start()
-        return Acquired(os.getpid(), at)
+        return AcquireReport(os.getpid(), at)
 
     def _write_token_forever(self, token: bytes) -> None:
         while True:

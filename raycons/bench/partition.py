@@ -23,7 +23,7 @@ import numpy.typing as npt
 
 from raycons.aio import AsyncCluster
 from raycons.bench.partitioned_transport import PartitionedClientTransport
-from raycons.bench.reading import Freshness
+from raycons.bench.reading import ReadFreshness
 from raycons.client.settings import ClientSettings
 from raycons.client.shell import AsyncClient
 from raycons.cluster.connection import find_live_members, serving_members, transport_to
@@ -104,13 +104,13 @@ class _AcknowledgedWrites:
         return max(0.0, now - min(later, default=now))
 
 
-def read_levels(max_lag_s: float) -> dict[str, Freshness]:
+def read_levels(max_lag_s: float) -> dict[str, ReadFreshness]:
     """The levels of the reads, by the names that a report shows."""
     chosen = (
-        Freshness(),
-        Freshness("session"),
-        Freshness("session", max_lag_s),
-        Freshness("stale"),
+        ReadFreshness(),
+        ReadFreshness("session"),
+        ReadFreshness("session", max_lag_s),
+        ReadFreshness("stale"),
     )
     return {str(fresh): fresh for fresh in chosen}
 
@@ -181,7 +181,7 @@ async def _client(
 
 
 def _make_request(
-    cluster: AsyncCluster, side: str, fresh: Freshness | None, writes: _AcknowledgedWrites
+    cluster: AsyncCluster, side: str, fresh: ReadFreshness | None, writes: _AcknowledgedWrites
 ) -> Send:
     """A client's request; a write if `fresh` is None."""
     kv = cluster.kv()

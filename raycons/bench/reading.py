@@ -21,7 +21,7 @@ WARM_UP_S = 0.5
 LevelName = Literal["linearizable", "session", "stale"]
 
 
-class Freshness(NamedTuple):
+class ReadFreshness(NamedTuple):
     """How recent the results must be, as for `kv.get`."""
 
     level: LevelName = "linearizable"
@@ -31,7 +31,9 @@ class Freshness(NamedTuple):
         return self.level if self.max_lag_s is None else f"max_lag={self.max_lag_s:g}"
 
 
-def read_operation(cluster: AsyncCluster, fresh: Freshness) -> Callable[[int], Awaitable[object]]:
+def read_operation(
+    cluster: AsyncCluster, fresh: ReadFreshness
+) -> Callable[[int], Awaitable[object]]:
     """An operation that gets one of the load's keys."""
     kv = cluster.kv()
     keys = [b"bench/%d" % number for number in range(KEYS)]
@@ -49,7 +51,7 @@ async def read_load(
     clients: int,
     seconds: float,
     value_bytes: int,
-    fresh: Freshness = Freshness(),  # noqa: B008 - it is immutable
+    fresh: ReadFreshness = ReadFreshness(),  # noqa: B008 - it is immutable
     processes: int = 1,
 ) -> ClosedLoopResult:
     """Gets of keys that exist, by `clients` in this process, or spread over several."""
@@ -72,7 +74,7 @@ async def read_load(
 
 @asynccontextmanager
 async def _read(
-    cluster: AsyncCluster, clients: int, *, fresh: Freshness
+    cluster: AsyncCluster, clients: int, *, fresh: ReadFreshness
 ) -> AsyncIterator[list[Any]]:
     """Read until the context ends; then the list has one array: when each read ended, and how long
     it took.

@@ -13,7 +13,7 @@ from raycons.bench import bound
 from raycons.bench.failover import Milliseconds, Trial, milliseconds, run_trials
 from raycons.bench.faults import FaultKind, LeaderFaultInjector
 from raycons.bench.phases import Phases
-from raycons.bench.reading import KEYS, WARM_UP_S, Freshness, read_load
+from raycons.bench.reading import KEYS, WARM_UP_S, ReadFreshness, read_load
 from raycons.bench.workload import ClosedLoopResult, LoadReport, closed_loop, summarize
 from raycons.chaos.nodes import Nodes
 from raycons.config import Roles
@@ -156,7 +156,7 @@ async def load_report(
     operation: Operation,
     load: ClosedLoopResult,
     value_bytes: int,
-    fresh: Freshness | None = None,
+    fresh: ReadFreshness | None = None,
     processes: int = 1,
 ) -> ClusterLoadReport:
     """Combine a load's figures with the cluster's circumstances."""

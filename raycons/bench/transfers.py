@@ -30,7 +30,7 @@ CHANGE = "UPDATE accounts SET n = n + %s WHERE id = %s"
 DECISION = "bench/transfers/decision"
 
 
-class Transfers(msgspec.Struct, frozen=True, kw_only=True):
+class TransferFigures(msgspec.Struct, frozen=True, kw_only=True):
     """Transfers by a number of clients, each with an account of its own on both servers."""
 
     clients: int
@@ -45,7 +45,7 @@ class Transfers(msgspec.Struct, frozen=True, kw_only=True):
 class TransferReport(msgspec.Struct, frozen=True, kw_only=True):
     """Two-phase commit with and without a decision that outlives its program, in turns."""
 
-    transfers: tuple[Transfers, ...]
+    transfers: tuple[TransferFigures, ...]
     rounds: int
     seconds: float  # of each measurement
     replicas: int
@@ -91,7 +91,7 @@ async def transfer_report(
 
     with_put = partial(by_hand, between=lambda: kv.put(DECISION, b"commit"))
     ways: tuple[Transfer, ...] = by_hand, with_put, by_raycons
-    found: list[Transfers] = []
+    found: list[TransferFigures] = []
     for count in clients:
         async with AsyncExitStack() as stack:
             pairs = [
@@ -146,14 +146,14 @@ async def _load(
     return await closed_loop(one, clients=len(pairs), seconds=seconds, warm_up_s=0)
 
 
-def _transfers(clients: int, taken: Sequence[Sequence[ClosedLoopResult]]) -> Transfers:
+def _transfers(clients: int, taken: Sequence[Sequence[ClosedLoopResult]]) -> TransferFigures:
     plain, with_put, ours = zip(*taken, strict=True)
 
     def ratio(loads: Sequence[ClosedLoopResult]) -> Spread:
         turns = zip(loads, plain, strict=True)
         return spread([one.percentile_ms(50) / base.percentile_ms(50) for one, base in turns])
 
-    return Transfers(
+    return TransferFigures(
         clients=clients,
         p50_ratio=ratio(ours),
         with_put_ratio=ratio(with_put),

@@ -45,7 +45,7 @@ class WatchReport(msgspec.Struct, frozen=True, kw_only=True):
     transport: str
 
 
-class Deliveries(NamedTuple):
+class DeliveryTimes(NamedTuple):
     """Times from just before each put."""
 
     deliveries_s: npt.NDArray[np.float64]  # shape (watchers, changes)
@@ -96,7 +96,7 @@ async def measure_deliveries(
     processes: int,
     changes: int,
     progress: Progress = lambda done: None,
-) -> Deliveries:
+) -> DeliveryTimes:
     """Change one key repeatedly while many clients watch it."""
     kv = cluster.kv()
     writes_s = []
@@ -108,7 +108,7 @@ async def measure_deliveries(
             writes_s.append(boottime() - begun)
             progress(max(0, number + 1 - WARM_UP))
         await kv.put(KEY, b"")
-    return Deliveries(np.array(arrivals)[:, WARM_UP:], np.array(writes_s[WARM_UP:]))
+    return DeliveryTimes(np.array(arrivals)[:, WARM_UP:], np.array(writes_s[WARM_UP:]))
 
 
 def _milliseconds(seconds: npt.NDArray[np.float64]) -> Spread:

@@ -157,7 +157,7 @@ def audit(
         found: all ledger keys in the store.
         tallied: all tallies in the store.
     """
-    seen = _examine(outcomes, found)
+    seen = _find_ledger_errors(outcomes, found)
     disordered: list[str] = []
     for client, entries in enumerate(seen.there):
         for before, entry in pairwise(entries):
@@ -184,7 +184,7 @@ def audit(
 
 def entry_proofs(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> list[Proof]:
     """The proofs that need only the ledger keys; the arguments are as for `audit`."""
-    return _entry_proofs(outcomes, _examine(outcomes, found))
+    return _entry_proofs(outcomes, _find_ledger_errors(outcomes, found))
 
 
 class _LedgerFindings(NamedTuple):
@@ -196,7 +196,7 @@ class _LedgerFindings(NamedTuple):
     there: list[list[LedgerEntry]]
 
 
-def _examine(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _LedgerFindings:
+def _find_ledger_errors(outcomes: list[list[int]], found: Iterable[LedgerEntry]) -> _LedgerFindings:
     present: dict[tuple[int, int], LedgerEntry] = {(one.client, one.number): one for one in found}
     seen = _LedgerFindings([], [], [], [[] for _ in outcomes])
     for client, results in enumerate(outcomes):

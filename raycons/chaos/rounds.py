@@ -1,4 +1,4 @@
-"""Carries out rounds: injects faults, lifts them after a while, and waits for the recovery.
+"""Carries out rounds: injects faults, heals them after a while, and waits for the recovery.
 
 Every injected fault is lifted, even after a cancellation, and every wait has a timeout.
 """
@@ -70,7 +70,7 @@ class Nemesis:
                     kinds.append(one.kind)
                     injected.append(
                         made
-                    )  # before `inject`, because a partial fault must be lifted too
+                    )  # before `inject`, because a partial fault must be healed too
                     async with asyncio.timeout(INJECT_TIMEOUT_S):
                         await made.inject()
             begun = self._clock()
@@ -87,9 +87,9 @@ class Nemesis:
             kinds=tuple(kinds),
             victims=tuple(victims),
             at_leader=status.server in victims or any(KINDS[kind].hits_leader for kind in kinds),
-            began_s=self._since(began),
-            healed_s=self._since(healed),
-            whole_s=self._since(end) if whole else None,
+            began_s=self._elapsed_s(began),
+            healed_s=self._elapsed_s(healed),
+            whole_s=self._elapsed_s(end) if whole else None,
             failover_ms=None if failover is None else round(failover * 1e3, 1),
             silence_ms=round(self._timeline.silence_s(began, end) * 1e3, 1),
             note="; ".join(notes),
@@ -97,7 +97,7 @@ class Nemesis:
 
     async def _heal_all(self, injected: list[Fault], notes: list[str]) -> None:
         for made in reversed(injected):
-            with _record_errors(notes, "a fault could not be lifted"):
+            with _record_errors(notes, "a fault could not be healed"):
                 async with asyncio.timeout(HEAL_TIMEOUT_S):
                     await made.heal()
 
@@ -122,7 +122,7 @@ class Nemesis:
         notes.append(f"not whole after {RECOVERY_TIMEOUT_S:g} s: {seen}")
         return False
 
-    def _since(self, at: float) -> float:
+    def _elapsed_s(self, at: float) -> float:
         return round(at - self._begin, 3)
 
 

@@ -1,6 +1,6 @@
 """The schedule of faults, which is determined by a seed.
 
-A round injects one or two faults, lifts them after a while, and then pauses. Kinds are drawn like
+A round injects one or two faults, heals them after a while, and then pauses. Kinds are drawn like
 cards from a deck, so each one occurs before any is repeated.
 """
 

@@ -25,7 +25,7 @@ CDF_STEPS = 120  # the points of a line; more would be invisible
 MAX_BARS = 12  # in a picture
 
 
-class Sweep(NamedTuple):
+class ParameterSweep(NamedTuple):
     """Cases that differ only in one number."""
 
     case: Case  # the first one, as a representative
@@ -42,7 +42,7 @@ def numeric_parameters(results: Iterable[Result]) -> list[str]:
     return list(names)
 
 
-def sweeps(results: Sequence[Result], along: str) -> list[Sweep]:
+def sweeps(results: Sequence[Result], along: str) -> list[ParameterSweep]:
     """The lines along a parameter, with everything else equal."""
     groups: dict[object, dict[float, Result]] = {}
     for result in results:
@@ -55,7 +55,7 @@ def sweeps(results: Sequence[Result], along: str) -> list[Sweep]:
     for group in groups.values():
         if len(group) > 1:
             ordered = [group[value] for value in sorted(group)]
-            found.append(Sweep(ordered[0].case, ordered))
+            found.append(ParameterSweep(ordered[0].case, ordered))
     return found
 
 

@@ -163,10 +163,10 @@ def common_and_distinct(cases: Sequence[Case], without: str = "") -> tuple[str, 
     for case in cases:
         own = {k: v for k, v in case.parameters.items() if k not in common and k != without}
         told = format_parameters(own)
-        labels.append(_joined("" if one_subject and told else case.subject, told))
+        labels.append(_join_nonempty("" if one_subject and told else case.subject, told))
     subject = "" if cases[0].subject in labels or not one_subject else cases[0].subject
-    return _joined(subject, format_parameters(common)), labels
+    return _join_nonempty(subject, format_parameters(common)), labels
 
 
-def _joined(*parts: str) -> str:
+def _join_nonempty(*parts: str) -> str:
     return ", ".join(part for part in parts if part)

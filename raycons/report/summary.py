@@ -17,43 +17,54 @@ def summary(reading: LoadedSuite, before: LoadedSuite | None = None) -> str:
     parts = sections(reading)
     if before is not None:
         parts.insert(0, comparison(before, reading))
-    lines = ["# raycons benchmark report", "", _plain(subtitle(reading)), "", "## Verdict", ""]
+    lines = [
+        "# raycons benchmark report",
+        "",
+        _escape_markdown(subtitle(reading)),
+        "",
+        "## Verdict",
+        "",
+    ]
     lines += [
-        f"- **{_plain(one.figure)}** {_plain(one.words)}" for one in headlines(reading.results)
+        f"- **{_escape_markdown(one.figure)}** {_escape_markdown(one.words)}"
+        for one in headlines(reading.results)
     ]
     if reading.suite is not None and reading.suite.claims:
-        lines += ["", *(f"- {_plain(describe_claim(claim))}" for claim in reading.suite.claims)]
-    lines += ["", _plain(f"{common_parameters(reading.results)} {completeness(reading)}")]
+        lines += [
+            "",
+            *(f"- {_escape_markdown(describe_claim(claim))}" for claim in reading.suite.claims),
+        ]
+    lines += ["", _escape_markdown(f"{common_parameters(reading.results)} {completeness(reading)}")]
     if reading.problems:
         lines += [
             "",
             "Not all could be read:",
             "",
-            *(f"- {_plain(one)}" for one in reading.problems),
+            *(f"- {_escape_markdown(one)}" for one in reading.problems),
         ]
     parts += [
         Section("method", "Method", methodology(reading)),
         Section("environment", "Environment", [], tables=environment(reading)),
     ]
     for part in parts:
-        lines += ["", f"## {_plain(part.title)}"]
+        lines += ["", f"## {_escape_markdown(part.title)}"]
         for words in part.words:
-            lines += ["", _plain(words)]
+            lines += ["", _escape_markdown(words)]
         for table in part.tables:
             lines += ["", *_table(table)]
     return "\n".join(lines) + "\n"
 
 
 def _table(table: Table) -> Iterator[str]:
-    yield f"{_plain(table.caption)}:"
+    yield f"{_escape_markdown(table.caption)}:"
     yield ""
-    yield f"| {' | '.join(map(_plain, table.heads))} |"
+    yield f"| {' | '.join(map(_escape_markdown, table.heads))} |"
     yield f"|{'---|' * len(table.heads)}"
     for row in table.rows:
-        yield f"| {' | '.join(map(_plain, row))} |"
+        yield f"| {' | '.join(map(_escape_markdown, row))} |"
 
 
-def _plain(words: str) -> str:
+def _escape_markdown(words: str) -> str:
     """Text on one line, without characters that Markdown interprets."""
     line = " ".join(words.split())
     for sign in "\\`*_[]<>|":

@@ -17,7 +17,7 @@ from raycons.simulation.phases import SeedResult
 from raycons.simulation.processes.member_process import MemberProcess
 from raycons.simulation.run import LogRun
 from raycons.simulation.scenario import Scenario, draw_seed, draw_separate_roles
-from raycons.simulation.transactions.run import EXPECTED_EVENTS as LISTED_OF_TRANSACTIONS
+from raycons.simulation.transactions.run import EXPECTED_EVENTS as TRANSACTION_EVENTS
 from raycons.simulation.transactions.run import TransactionRun
 from raycons.simulation.transactions.scenario import draw_transaction_scenario
 from raycons.simulation.world import World
@@ -71,7 +71,7 @@ SIMULATORS = {
         draw_register_scenario, RegisterRun, rare_registers.EXPECTED_EVENTS
     ),
     "transactions": ProtocolSimulator(
-        draw_transaction_scenario, TransactionRun, LISTED_OF_TRANSACTIONS
+        draw_transaction_scenario, TransactionRun, TRANSACTION_EVENTS
     ),
 }
 GROUP_PROTOCOLS = tuple(name for name in SIMULATORS if name != "transactions")

@@ -71,7 +71,7 @@ class LogRun(PhasedRun):
                 self.scenario,
                 self.members,
                 self.history,
-                self._floor,
+                self._min_revision,
                 self._expectations if self.scenario.levels is not None else None,
             )
             for number in range(1, self.scenario.clients + 1)
@@ -165,7 +165,7 @@ class LogRun(PhasedRun):
         watched.watch(sessions)
         return sessions
 
-    def _floor(self, _: Operation) -> int:
+    def _min_revision(self, _: Operation) -> int:
         return self.history.floor
 
     def _expectations(self) -> SessionExpectations:
@@ -200,7 +200,9 @@ class LogRun(PhasedRun):
         ]
 
     def _recover(self) -> None:
-        """As in Life; all states must become equal, and clients connect to all members, too."""
+        """As in PhasedRun; all states must become equal, and clients connect to all members,
+        too.
+        """
         super()._recover()
         behind = self.invariants.committed_index - min(self._commit_indexes().values(), default=0)
         self._await(

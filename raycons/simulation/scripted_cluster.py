@@ -82,5 +82,5 @@ class ScriptedCluster(LogRun):
         self.network.heal()
 
     def histories(self) -> list[list[Event]]:
-        """See Onlooker."""
+        """See GroupTracer."""
         return self._tracer.histories()

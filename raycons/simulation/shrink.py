@@ -52,7 +52,7 @@ def shrink(
             break
         if progress is not None:
             progress(name)
-        smaller = _without(scenario, name)
+        smaller = _scenario_without(scenario, name)
         again = begin(seed, smaller).execute(seconds)
         runs += 1
         if again.violation is not None and again.violation.invariant == invariant:
@@ -63,7 +63,7 @@ def shrink(
     )
 
 
-def _without(scenario: Scenario, name: str) -> Scenario:
+def _scenario_without(scenario: Scenario, name: str) -> Scenario:
     """The scenario without a kind of fault, a bend, or the clients that share."""
     if name == LOCK_CLIENTS:
         return msgspec.structs.replace(scenario, sharing=None)

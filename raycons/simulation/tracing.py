@@ -1,6 +1,6 @@
 """Records what the processes of a simulated group do, for charts.
 
-An tracer wraps methods of the processes and of the network in one simulated world, without
+A tracer wraps methods of the processes and of the network in one simulated world, without
 changing what they do. Campaigns have no tracer, and so no cost from it.
 """
 

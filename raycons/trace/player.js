@@ -1,5 +1,5 @@
 // Animates each trace on the page, with controls to play, pause, scrub and step. The scene, from
-// `scene.py`, gives each time as a place on the timeline, from 0 to 1. So the animation slows down
+// `animation.py`, gives each time as a place on the timeline, from 0 to 1. So the animation slows down
 // where the timeline is stretched.
 (() => {
   const [WIDTH, HEIGHT, MIDDLE, RADIUS, DISC] = [400, 372, 184, 118, 30];

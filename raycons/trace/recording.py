@@ -75,7 +75,7 @@ class Recording(Trace):
         if self._task is not None:
             background().run(self._end(self._task))
             self._task = None
-            histories = assemble(self._processes, self._silent)
+            histories = assemble_histories(self._processes, self._silent)
             since = [[_relative_to(e, self._began_s) for e in history] for history in histories]
             self.events = merge_histories(since, complete=False)
             self.end_s = time_of_day() - self._began_s
@@ -143,7 +143,7 @@ def _relative_to(event: Event, began_s: float) -> Event:
     return replace(event, at_s=max(0.0, event.at_s - began_s))
 
 
-def assemble(
+def assemble_histories(
     processes: dict[PeerId, list[ProcessEvents]], silent: set[PeerId]
 ) -> list[list[Event]]:
     """One history for each member, with a crash event between its processes.

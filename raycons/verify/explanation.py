@@ -48,7 +48,7 @@ def span(violation: Violation) -> tuple[int, int]:
     return begin, max(end, begin + 1)
 
 
-def remark(violation: Violation, place: int) -> str:
+def annotation(violation: Violation, place: int) -> str:
     """A remark about an operation, such as "impossible"."""
     op = violation.operations[place]
     if op is violation.impossible:
@@ -68,7 +68,7 @@ def _timeline(violation: Violation) -> Iterator[str]:
         line = f"  {client:>{wide[0]}}  {what:<{wide[1]}}  {since:>{wide[2]}}  {until:>{wide[3]}}"
         if place >= 0:
             line += f"  {_bar(violation.operations[place], begin, end)}"
-            note = remark(violation, place)
+            note = annotation(violation, place)
             line += f" <- {note}" if note else ""
         yield line.rstrip()
 

@@ -10,7 +10,7 @@ from html import escape
 from pathlib import Path
 
 from raycons.errors import BadArgument
-from raycons.verify.explanation import NS_PER_MS, explain, remark, span
+from raycons.verify.explanation import NS_PER_MS, annotation, explain, span
 from raycons.verify.history import Operation
 from raycons.verify.violation import Violation
 
@@ -112,7 +112,7 @@ def _bar(violation: Violation, place: int, y: int) -> str:
     else:
         right = LEFT + WIDTH * (op.returned - begin) / (end - begin)
     width = max(right - x, 3)
-    note = remark(violation, place)
+    note = annotation(violation, place)
     return (
         f"<g><title>{escape(_tooltip(violation, op, begin, note))}</title>"
         f'<rect class="{_css_class(op, note)}" x="{x:.1f}" y="{y + 18}" width="{width:.1f}"'

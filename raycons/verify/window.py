@@ -86,13 +86,13 @@ def smallest_window(
             break
         time = ops[order.by_return[position - size]].returned
         assert time is not None
-        window = _since(time, [ops[place] for place in near], trial.model)
+        window = _window_since(time, [ops[place] for place in near], trial.model)
         if trial.best_failed_start(window) is not None:
             return window
     return None
 
 
-def _since(time: int, ops: Sequence[Operation], model: Model) -> Window:
+def _window_since(time: int, ops: Sequence[Operation], model: Model) -> Window:
     kept: list[Operation] = []
     loose: set[int] = set()
     for op in ops:
@@ -120,7 +120,7 @@ def shrink(window: Window, trial: WindowSearch) -> Window:
     read. A trial that takes too long counts as failed; raises OutOfTime.
     """
     already = [place for place, op in enumerate(window.ops) if op.unknown]
-    window = _without(window, already, trial.model)
+    window = _drop_or_loosen(window, already, trial.model)
     window = _bisect(window, trial, trial.model.only_reads)
     return _bisect(window, trial, lambda op: True)
 
@@ -139,7 +139,7 @@ def _bisect(window: Window, trial: WindowSearch, may_go: Callable[[Operation], b
             place += size
             if not fixed:
                 continue
-            smaller = _without(window, fixed, trial.model)
+            smaller = _drop_or_loosen(window, fixed, trial.model)
             if trial.best_failed_start(smaller) is not None:
                 place -= len(window.ops) - len(smaller.ops)
                 window = smaller
@@ -147,7 +147,7 @@ def _bisect(window: Window, trial: WindowSearch, may_go: Callable[[Operation], b
     return window
 
 
-def _without(window: Window, places: Sequence[int], model: Model) -> Window:
+def _drop_or_loosen(window: Window, places: Sequence[int], model: Model) -> Window:
     """Leave out the reads among `places`, and loosen the others."""
     chosen = set(places)
     kept: list[Operation] = []

@@ -10,7 +10,7 @@ import uvloop
 from raycons.bench.suite.peers.cases import PeerCase, comparison_cases
 from raycons.bench.suite.peers.grpc_client import DATA, PREFIX, frame
 from raycons.bench.suite.peers.serving import PeerRunner
-from raycons.bench.suite.peers.watching import Watches, WatchStream
+from raycons.bench.suite.peers.watching import WatchLoad, WatchStream
 from raycons.bench.suite.runner import Measurement
 from raycons.errors import ClusterError
 from tests.bench.test_peer_clients import Wire
@@ -37,7 +37,7 @@ def test_events_are_counted_once_however_they_are_cut(cut_bytes: int, frame_byte
 
 def test_a_change_waits_for_every_connection_and_faults_are_errors() -> None:
     async def main() -> None:
-        watches = Watches(KEY, b"", connections=2, each=2)
+        watches = WatchLoad(KEY, b"", connections=2, each=2)
         one, two = watches.streams
         created = watches.delivered(0)
         for stream in watches.streams:

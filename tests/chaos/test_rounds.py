@@ -1,4 +1,4 @@
-"""Rounds of faults on a simulated cluster: every fault that began is lifted, despite errors."""
+"""Rounds of faults on a simulated cluster: every fault that began is healed, despite errors."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def carried_out(
     return asyncio.run(carrier.run_round(PAIR)), done
 
 
-def test_faults_are_lifted_in_the_opposite_order(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_faults_are_healed_in_the_opposite_order(monkeypatch: pytest.MonkeyPatch) -> None:
     incident, done = carried_out(monkeypatch, FakeTarget(1, 2, 3), {})
     # What a member has to be asked for comes first: it may be dead after the next.
     assert done == ["inject deaf", "inject kill", "lift kill", "lift deaf"]
@@ -115,7 +115,7 @@ def test_faults_are_lifted_in_the_opposite_order(monkeypatch: pytest.MonkeyPatch
     assert incident.note == ""
 
 
-def test_a_fault_that_does_not_begin_is_noted_and_lifted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fault_that_does_not_begin_is_noted_and_healed(monkeypatch: pytest.MonkeyPatch) -> None:
     target = FakeTarget(1, 2, 3)
     incident, done = carried_out(monkeypatch, target, {"deaf": "inject"})
     assert done == ["inject deaf", "inject kill", "lift kill", "lift deaf"]
@@ -140,12 +140,12 @@ def test_a_fault_that_cannot_be_had_is_not_counted(monkeypatch: pytest.MonkeyPat
     assert incident.note == "deaf did not begin: not here"
 
 
-def test_a_fault_that_cannot_be_lifted_does_not_keep_the_others_in_place(
+def test_a_fault_that_cannot_be_healed_does_not_keep_the_others_in_place(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     incident, done = carried_out(monkeypatch, FakeTarget(1, 2, 3), {"kill": "lift"})
     assert done[-1] == "lift deaf"
-    assert "could not be lifted" in incident.note
+    assert "could not be healed" in incident.note
 
 
 def test_a_round_does_not_end_well_without_the_gateways(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,7 +23,7 @@ from raycons.trace.trace import Trace
         for name in GROUP_PROTOCOLS
     ],
 )
-def test_an_onlooker_changes_no_step_and_misses_no_message(protocol: str) -> None:
+def test_a_tracer_changes_no_step_and_misses_no_message(protocol: str) -> None:
     draw, begin, _ = simulator_for(protocol)
     life = begin(3, draw(3))
     assert isinstance(life, GroupRun)

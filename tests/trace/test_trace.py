@@ -18,7 +18,7 @@ from raycons.config import RaftSettings
 from raycons.errors import BadArgument
 from raycons.trace import Event, Kind, Trace, simulate
 from raycons.trace.pairing import merge_histories
-from raycons.trace.recording import ProcessEvents, assemble
+from raycons.trace.recording import ProcessEvents, assemble_histories
 from raycons.trace.shiviz import clocks
 from raycons.trace.time_scale import make_time_scale
 
@@ -296,11 +296,13 @@ def test_a_member_that_starts_anew_had_crashed_when_its_peers_noticed() -> None:
     first.events = [Event(1.0, "m1", Kind.ROLE, "leader", term="1")]
     second.events = [Event(5.5, "m1", Kind.ROLE, "follower", term="2")]
     peer.events = [Event(1.2, "m2", Kind.NOTE, "lost the connection to m1", peer="m1")]
-    history, _ = assemble({1: [first, second], 2: [peer]}, silent=set())
+    history, _ = assemble_histories({1: [first, second], 2: [peer]}, silent=set())
     assert [(event.at_s, event.kind) for event in history] == [
         (1.0, Kind.ROLE), (1.2, Kind.CRASHED), (5.0, Kind.RESTARTED), (5.5, Kind.ROLE),
     ]  # fmt: skip
-    history, _ = assemble({1: [first], 2: [peer]}, silent={1})
+    history, _ = assemble_histories({1: [first], 2: [peer]}, silent={1})
     assert history[-1].kind is Kind.CRASHED
-    history, _ = assemble({1: [first], 2: [peer]}, silent=set())  # only its connection ended
+    history, _ = assemble_histories(
+        {1: [first], 2: [peer]}, silent=set()
+    )  # only its connection ended
     assert history == first.events

@@ -66,10 +66,10 @@ def read(
     form: Format,
 ) -> None:
     """Measure gets by --clients concurrent clients."""
-    from raycons.bench.reading import Freshness, read_load
+    from raycons.bench.reading import ReadFreshness, read_load
     from raycons.bench.runs import load_report
 
-    fresh = Freshness(level, max_lag)
+    fresh = ReadFreshness(level, max_lag)
 
     async def measure(cluster: AsyncCluster) -> Any:
         load = await read_load(

@@ -1,1 +1,9 @@
-"""Tools."""
+"""The commands that test raycons, and show how it works.
+
+demo                         `raycons demo`
+chaos, chaos_transactions    faults on real clusters
+proofs                       prints the proofs of those runs
+simulate, mutants, explore   the simulator, its planted bugs, and model checking
+check                        checks a recorded history
+report                       writes the results of benches as a page
+"""

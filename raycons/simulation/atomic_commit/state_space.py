@@ -5,7 +5,7 @@ its last messages are lost with it, or they are still on their way. A partition 
 actors from the others and ends again, both at any time. After each failure one participant may take
 over; how it is elected is not a part of the protocols.
 
-As for single-decree Paxos (`simulation/synod_scope.py`), role states and messages get numbers when
+As for single-decree Paxos (`model_checking/synod.py`), role states and messages get numbers when
 they first appear, and each step of a role is computed once.
 """
 

@@ -1,11 +1,11 @@
 """CASPaxos in the simulator: groups of registers under the same faults as the other protocols.
 
-run          one seed, from its first member to the verdict
-scenario     draws the settings of a seed
-members      a member's process, and one whose every step the invariants check
-invariants   checks acceptors, ballots, and each register's chain of changes
-chains       that chain: what each request did, and in what order
-history      checks every answer that a client receives
-operator     adds and removes members
-rare         the rare events that a campaign should reach
+run               one seed, from its first member to the verdict
+scenario          draws the settings of a seed
+members           a member's process, and one whose every step the invariants check
+invariants        checks acceptors, ballots, and each register's chain of changes
+chains            that chain: what each request did, and in what order
+history           checks every answer that a client receives
+reconfiguration   adds and removes members
+rare_events       the rare events that a campaign should reach
 """

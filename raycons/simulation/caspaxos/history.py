@@ -89,7 +89,7 @@ class RegisterHistoryChecker:
         self._floors[operation.key] = max(self.floor(operation), place)
 
     def on_erased(self, erasure: int, result: object) -> None:
-        """See Judge: registers have no ranges."""
+        """See ResultChecker: registers have no ranges."""
         raise Violation("client-answers", f"there is no erasure {erasure}, and this is {result}")
 
     def _check_write(self, chain: RegisterChain, operation: Write, result: object) -> int:

@@ -1,1 +1,15 @@
-"""Checks."""
+"""The invariants that the simulator checks at every step.
+
+contract            the interface of a protocol's invariants
+quorums             counts quorums without the shipped code
+raft_invariants     the safety properties of the Raft paper
+raft_disk_mirror    a copy of a replica's disk, to check its messages against
+raft_local_state    what a replica concludes from messages
+multipaxos_*        the same three for MultiPaxos, and the configuration of each slot
+crash_consistency   a disk is consistent after every batch
+agreement           all replicas give equal answers and snapshots
+replica_states      all replicas have equal states after the same entry
+observer            reports each command that a state machine executes
+oracle              a naive model of the key-value store
+history             compares each answer of a client with that model
+"""

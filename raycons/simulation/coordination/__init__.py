@@ -1,10 +1,15 @@
-"""Clients that share locks, semaphores and watches, under all faults of the simulator.
+"""Clients that share locks, queues and watches, under all faults of the simulator.
 
-scenario     what a seed draws for these clients
-contenders   clients that claim, release, watch, pause and crash
-suppliers    what they put into a queue: items with priorities, delays and keys, and ticks
-model        a model of leases and claims, which executes all committed commands
-queues       the same with queues and schedules
-queue checker      checks the promises of a queue
-lease checker      compares what clients assume with what the group has decided
+scenario         what a seed draws for these clients
+client_pool      creates them, with their checks
+lock_clients     a client's process, which pauses and crashes
+lock_workload    its callers, which claim, work and release
+queue_producer   puts items with priorities, delays and keys, and proposes ticks
+watcher          watches, stops and resumes
+records          the data of the model
+model            a model of leases and claims, which executes all committed commands
+queue_state      the model of one queue
+queue_model      the operations of queues and schedules in the model
+queue_checker    checks the promises of a queue without the model
+lease_checker    compares what clients assume with what the group has decided
 """

@@ -110,7 +110,7 @@ class _MachineProbe:
         self._queue_checker = queue_checker
 
     def on_command(self, place: str, command: Command, answer: bytes) -> None:
-        """See Witness."""
+        """See CommandObserver."""
         if self._queue_checker is not None:
             self._queue_checker.on_applied(command, self._machine.query)
         before = self._oracle.last

@@ -2,10 +2,10 @@
 
     patch       changes the shipped code, and restores it
     registry    all mutants by name
-    worlds      the scenarios that some mutants need to have an effect
+    scenarios   what some mutants need to have an effect; also lock_ and register_scenarios
     elections, replication, ...    the mutants themselves, one file for each duty
     synod       mistakes in single-decree Paxos, which the explorer finds
-    hunt        measures how many seeds it takes to find each
+    detection   measures how many seeds it takes to find each
     page        writes the results into `docs/internals/planted-bugs.md`
 
 The product has no switches for bugs: a planted mutant changes the shipped code in this process

@@ -1,4 +1,4 @@
-"""Scenarios in which mutants of locks, leases and watches have an effect; see `worlds`."""
+"""Scenarios in which mutants of locks, leases and watches have an effect; see `scenarios`."""
 
 from __future__ import annotations
 

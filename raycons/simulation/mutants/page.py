@@ -1,4 +1,6 @@
-"""Writes the results of a hunt into `docs/internals/planted-bugs.md`, a table for each duty."""
+"""Writes the results of the campaigns into `docs/internals/planted-bugs.md`, a table for each
+duty.
+"""
 
 from __future__ import annotations
 

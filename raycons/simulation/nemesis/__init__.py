@@ -1,1 +1,10 @@
-"""Nemesis."""
+"""Fault injection, which Jepsen calls the nemesis.
+
+faults                draws each fault, injects it and heals it
+partitions            the shapes of partitions
+impostors             processes that use a member's id with another disk
+reconfiguration       adds, replaces and removes members
+log_reconfiguration   the same for groups with a leader, which it also transfers
+buggify               rare but legal choices at marked points of the shipped code
+healed_quorum         chooses the quorum that must make progress while others stay faulty
+"""

@@ -1,4 +1,4 @@
-"""Provocations: unusual choices at the marked points of the product's code (`raycons.provocation`).
+"""Buggify: unusual choices at the marked points of the product's code (`raycons.provocation`).
 
 To bend a point is to replace the code's own choice there with a legal one that it makes rarely or
 never, like BUGGIFY in FoundationDB. A seed draws which points it bends, and how often; `counts`

@@ -17,14 +17,14 @@ from raycons.simulation.coordination.lock_clients import LockClient
 from raycons.simulation.environment import network as shapes
 from raycons.simulation.environment.disk import Disk
 from raycons.simulation.environment.network import BlockMode, Link, Network
-from raycons.simulation.nemesis.impostors import ImpostorInjector, Original
+from raycons.simulation.nemesis.impostors import ImpersonatedMember, ImpostorInjector
 from raycons.simulation.nemesis.partitions import draw_shape
 from raycons.simulation.processes.clients import WorkloadClient
 from raycons.simulation.scenario import Scenario, draw_degraded_network
 from raycons.simulation.world import World
 
 
-class FaultTarget(Original, Protocol):
+class FaultTarget(ImpersonatedMember, Protocol):
     """A member, as the nemesis sees it."""
 
     disk: Disk
@@ -133,7 +133,7 @@ class Nemesis:
             "lost-fsync": self._lost_fsync,
             "doze": self._pause_leader_and_restart_others,
             "shun": self._isolate_leader_from_clients,
-            "impostor": self._impostor,
+            "impostor": self._start_impostor,
         }
 
     def begin(self) -> None:
@@ -269,7 +269,7 @@ class Nemesis:
                 if other is not member:
                     self._crash_and_restart(other, self._random.uniform(0.02, 0.2))
 
-    def _impostor(self) -> None:
+    def _start_impostor(self) -> None:
         """Start an impostor of a member, which may be down meanwhile."""
         standing = self._live_members()
         member = self._random.choice(standing)

@@ -1,4 +1,4 @@
-"""Chooses the core: the quorum that is healed first, and must be enough for new progress.
+"""Chooses the quorum that is healed first, and must be enough for new progress.
 
 This is the second phase of a run, as in TigerBeetle's simulator. The first checked safety under all
 faults; now a random quorum is healed, the others keep their faults, and the group must make

@@ -29,7 +29,7 @@ from raycons.store.contract import Batch
 MakeProcess = Callable[[ReplicaId, EndpointId], MemberProcess]
 
 
-class Original(Protocol):
+class ImpersonatedMember(Protocol):
     """A member that can have impostors."""
 
     id: ReplicaId
@@ -54,7 +54,10 @@ class ImpostorInjector:
         self.counts: Counter[str] = Counter()
 
     def start_impostor(
-        self, member: Original, others: Iterable[Original], configuration: Configuration
+        self,
+        member: ImpersonatedMember,
+        others: Iterable[ImpersonatedMember],
+        configuration: Configuration,
     ) -> None:
         """Start an impostor of `member` for a while, unless there is one already."""
         if self._living is not None or len(configuration.voters) < 2:

@@ -105,7 +105,7 @@ class RoleReconfigurer(LogReconfigurer):
         return next(unsound, 0)
 
     def _choose_victim(self) -> VirtualMember | VirtualProxy | None:
-        """See Caretaker; a role keeps at least one member, and two if its members hold data."""
+        """See Reconfigurer; a role keeps at least one member, and two if they hold data."""
         _, configuration = self.latest_configuration()
         if self._busy or not all(self._members[id].is_healthy for id in configuration.ids):
             return None

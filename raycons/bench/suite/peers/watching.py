@@ -116,7 +116,7 @@ class WatchStream(asyncio.Protocol):
         self._uncounted = responses[1 - len(self._key) :]
 
 
-class Watches:
+class WatchLoad:
     """The streams of one load, and the changes that wait for their events."""
 
     def __init__(self, key: bytes, request: bytes, connections: int, each: int) -> None:
@@ -161,7 +161,7 @@ async def open_watches(
     port: int, key: bytes, request: bytes, put: Callable[[bytes, bytes], Awaitable[object]]
 ) -> AsyncIterator[Change]:
     """Open all watches with this request; yields the function that changes their key."""
-    watches = Watches(key, request, CONNECTIONS, WATCHES // CONNECTIONS)
+    watches = WatchLoad(key, request, CONNECTIONS, WATCHES // CONNECTIONS)
     loop = asyncio.get_running_loop()
     with contextlib.ExitStack() as opened:
         for stream in watches.streams:

@@ -10,7 +10,7 @@ from raycons.bench.watchers import measure_deliveries
 
 
 async def measure(cluster: AsyncCluster, planned: WatchCase) -> Measurement:
-    """Measure the latencies of all deliveries in a round. Raises the errors of `crowd` and puts."""
+    """Measure the latencies of all deliveries in a round. Raises the errors of clients and puts."""
     taken = await measure_deliveries(
         cluster, watchers=planned.watchers, processes=planned.processes, changes=planned.changes
     )
