@@ -97,8 +97,11 @@ if TYPE_CHECKING:
     from raycons.api.blocking import Cluster, clusters, connect, restore, start, stop
     from raycons.backups.saving import Backup
     from raycons.batches.blocking import Batch
+    from raycons.batches.core.durations import Durations
     from raycons.batches.handle import FailedUnit
     from raycons.batches.progress import Progress
+    from raycons.batches.running.checkpoints import Unit, current_unit
+    from raycons.batches.running_units import RunningUnit
     from raycons.client.settings import ClientSettings
     from raycons.cluster.listing import ClusterSummary
     from raycons.cluster.status import ClusterStatus, ReplicaStatus
@@ -163,6 +166,7 @@ __all__ = [
     "Deadlock",
     "DurableActor",
     "DurableClass",
+    "Durations",
     "Election",
     "Entries",
     "Entry",
@@ -220,6 +224,7 @@ __all__ = [
     "ResultGone",
     "RetryAfter",
     "Roles",
+    "RunningUnit",
     "RwLock",
     "Schedule",
     "SessionExpired",
@@ -236,6 +241,7 @@ __all__ = [
     "TransportError",
     "Txn",
     "Unavailable",
+    "Unit",
     "UnitFailed",
     "Unreachable",
     "Unreadable",
@@ -249,6 +255,7 @@ __all__ = [
     "__version__",
     "clusters",
     "connect",
+    "current_unit",
     "durable",
     "errors",
     "restart_actor",
@@ -279,6 +286,9 @@ _LATE = {
     "raycons.kv.transactions": ("Condition", "KeyOf", "Step", "Steps"),
     "raycons.kv.watch": ("Change",),
     "raycons.backups.saving": ("Backup",),
+    "raycons.batches.core.durations": ("Durations",),
+    "raycons.batches.running.checkpoints": ("Unit", "current_unit"),
+    "raycons.batches.running_units": ("RunningUnit",),
     "raycons.batches.handle": ("FailedUnit",),
     "raycons.api.blocking": ("Cluster", "clusters", "connect", "restore", "start", "stop"),
     "raycons.batches.blocking": ("Batch",),

@@ -57,6 +57,7 @@ from raycons.steps.handle import AsyncOnce
 
 if TYPE_CHECKING:
     from raycons.batches.handle import AsyncBatch
+    from raycons.batches.running.checkpoints import AsyncUnit
     from raycons.databases.transaction import AsyncTransaction as AsyncTransaction  # noqa: PLC0414
 
 T = TypeVar("T")
@@ -82,9 +83,11 @@ __all__ = [
     "AsyncSynod",
     "AsyncTicket",
     "AsyncTxn",
+    "AsyncUnit",
     "AsyncWatch",
     "clusters",
     "connect",
+    "current_unit",
     "restore",
     "start",
     "stop",
@@ -96,6 +99,7 @@ __all__ = [
 # These names are imported at their first use, since only some programs need their modules.
 _MODULE_OF = {
     "AsyncBatch": "raycons.batches.handle",
+    "AsyncUnit": "raycons.batches.running.checkpoints",
     "AsyncTransaction": "raycons.databases.transaction",
 }
 
@@ -260,6 +264,13 @@ async def transact(
                 return await function(t)
         except Conflict:
             await asyncio.sleep(next(pause_s))
+
+
+def current_unit() -> AsyncUnit:
+    """The unit that has called this, in a coroutine of a map; see `raycons.current_unit`."""
+    from raycons.batches.running.checkpoints import AsyncUnit, current_call
+
+    return AsyncUnit(*current_call())
 
 
 def transaction(

@@ -156,8 +156,12 @@ class Coordination:
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
         parallel: int | None = None,
+        batch_size: int | None = None,
+        concurrency: int | None = None,
+        at_most: float | None = None,
         attempts: int = 1,
         delay: Delay = 0.0,
+        max_failed: int | None = None,
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,
@@ -170,7 +174,17 @@ class Coordination:
         self._cluster.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
-        wanted, code = build_batch_spec(name, function, parallel, attempts, delay)
+        wanted, code = build_batch_spec(
+            name,
+            function,
+            parallel,
+            attempts,
+            delay,
+            batch_size=batch_size,
+            concurrency=concurrency,
+            at_most=at_most,
+            max_failed=max_failed,
+        )
         found = start_batch(self._client, self._cluster.name, wanted, code, inputs, key, if_changed)
         return Batch(self._client, self._cluster.name, *found, reader)
 

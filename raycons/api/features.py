@@ -200,8 +200,12 @@ class AsyncCoordination:
         key: Callable[[Any], object] | None = None,
         if_changed: IfChanged = "keep",
         parallel: int | None = None,
+        batch_size: int | None = None,
+        concurrency: int | None = None,
+        at_most: float | None = None,
         attempts: int = 1,
         delay: Delay = 0.0,
+        max_failed: int | None = None,
         ordered: bool = True,
         errors: Errors = "raise",
         bar: bool = True,
@@ -226,9 +230,18 @@ class AsyncCoordination:
                 inputs again, and "raise" refuses.
             parallel: the number of workers; None: as many as the Ray cluster has room for, and one
                 for a class.
-            attempts: how often to try an input before it has failed; 0: no limit.
-            delay: the seconds before the next attempt. With a list, one after each attempt; the
-                last one repeats.
+            batch_size: the function gets a list of up to so many inputs, and returns a list or an
+                array with a result for each. A list on which it raises is halved until the bad
+                input is alone.
+            concurrency: the calls that each worker makes at the same time: coroutines on one event
+                loop, other functions in threads. None: Ray's `max_concurrency`, or 1.
+            at_most: the seconds for one attempt, which then fails with TimeoutError. A coroutine is
+                cancelled, and any other call ends with its worker. None: no limit.
+            attempts: how often to try an input before it has failed; 0: no limit. `GiveUp` ends
+                the attempts, and `RetryAfter` costs none.
+            delay: the seconds before the next attempt, with up to a quarter more at random. With a
+                list, one after each attempt; the last one repeats.
+            max_failed: the batch pauses when so many inputs have failed; None: never.
             ordered: whether the results come in the order of the inputs, or as soon as they exist.
             errors: "raise" raises what a call raised at its place, and the next result follows.
                 "return" returns the exception as the result.
@@ -247,7 +260,17 @@ class AsyncCoordination:
         self.check_open()
         reader = ResultOptions(ordered, errors, bar, timeout).checked()
         check_inputs(inputs)
-        wanted, code = build_batch_spec(name, function, parallel, attempts, delay)
+        wanted, code = build_batch_spec(
+            name,
+            function,
+            parallel,
+            attempts,
+            delay,
+            batch_size=batch_size,
+            concurrency=concurrency,
+            at_most=at_most,
+            max_failed=max_failed,
+        )
         found = await start_batch(
             self.client, self.charter.name, wanted, code, inputs, key, if_changed
         )

@@ -16,4 +16,5 @@ failures     lists failed units, and runs them again
 provenance   which version of the function computed which results
 progress     how far a batch is
 bar          shows that
+running_units   which units run now
 """

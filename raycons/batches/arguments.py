@@ -9,6 +9,8 @@ from pickle import PicklingError
 from types import CodeType
 from typing import Any
 
+from msgspec.structs import replace
+
 from raycons.batches.code.contents import is_instance
 from raycons.batches.code.fingerprint import data_fingerprint, fingerprint
 from raycons.batches.code.functions import (
@@ -22,6 +24,7 @@ from raycons.batches.running.ray_options import job_environment
 from raycons.batches.running.remote_code import RemoteCode, unwrap_remote
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.names import check_quoted
+from raycons.cluster.settings import check_seconds
 from raycons.errors import BadArgument
 from raycons.numeric import whole_number
 from raycons.queues.builder import checked_attempts, checked_delays_us
@@ -38,7 +41,16 @@ _TABLES = (
 
 
 def build_batch_spec(
-    name: str, function: Any, parallel: Any, attempts: Any, delay: Any
+    name: str,
+    function: Any,
+    parallel: Any,
+    attempts: Any,
+    delay: Any,
+    *,
+    batch_size: Any = None,
+    concurrency: Any = None,
+    at_most: Any = None,
+    max_failed: Any = None,
 ) -> tuple[BatchSpec, bytes]:
     """The description of a batch without its inputs, and its function as bytes.
 
@@ -54,8 +66,11 @@ def build_batch_spec(
     attempts = checked_attempts(attempts) or NEVER
     delay_s, *later_delays_s = [each / 1e6 for each in checked_delays_us(delay)] or [0.0]
     remote = unwrap_remote(function).with_attempts(attempts)
-    code, options, is_class = remote.code, remote.options, is_callable_class(remote.code)
-    stored = _serialize(remote)
+    code, is_class = remote.code, is_callable_class(remote.code)
+    concurrency = _concurrency(concurrency, remote.options)
+    options = remote.options
+    if concurrency > 1 and not is_class:
+        options = _options_of_actors(options)
     description = BatchSpec(
         name,
         total=0,
@@ -70,9 +85,14 @@ def build_batch_spec(
         options=dumps(options) if options else b"",
         environment=job_environment(),
         is_class=is_class,
-        program=stored.program,
+        batch_size=0 if batch_size is None else _check_count("batch_size", batch_size),
+        concurrency=concurrency,
+        at_most_s=0.0 if at_most is None else check_seconds("at_most", at_most),
+        max_failed=0 if max_failed is None else _check_count("max_failed", max_failed),
+        function_name=_name_of(code),
     )
-    return description, stored.data
+    stored = _serialize(remote, description)
+    return replace(description, program=stored.program), stored.data
 
 
 def check_inputs(inputs: object) -> None:
@@ -90,6 +110,38 @@ def _check_count(what: str, given: Any) -> int:
     if count is None or not 1 <= count < 1 << 63:
         raise BadArgument(f"{what} is {given!r}; give a whole number from 1 on")
     return count
+
+
+def _concurrency(given: Any, options: dict[str, Any]) -> int:
+    """The argument `concurrency`, or else Ray's option of the same meaning."""
+    of_ray = int(options.get("max_concurrency") or 0)
+    if given is None:
+        return of_ray or 1
+    count = _check_count("concurrency", given)
+    if of_ray and of_ray != count:
+        raise BadArgument(
+            f"concurrency={count} contradicts Ray's option max_concurrency={of_ray}, which means "
+            "the same: leave out one"
+        )
+    return count
+
+
+def _options_of_actors(options: dict[str, Any]) -> dict[str, Any]:
+    """The options of a task, for the actors that run a function with concurrency."""
+    # For a GPU, Ray sets max_calls itself.
+    if options.get("max_calls") and not options.get("num_gpus"):
+        raise BadArgument(
+            f"concurrency contradicts Ray's option max_calls={options['max_calls']}, which ends a "
+            "process while other calls run in it: leave out one"
+        )
+    kept = {name: value for name, value in options.items() if name not in ("max_calls", "name")}
+    return {"num_cpus": 1} | kept  # as a task; an actor would take none
+
+
+def _name_of(code: Any) -> str:
+    while isinstance(code, partial):
+        code = code.func
+    return str(getattr(code, "__name__", type(code).__name__)).strip("<>")
 
 
 def _source_hash(code: Any) -> str:
@@ -111,9 +163,9 @@ def _instructions(constant: object) -> str:
     return "" if isinstance(constant, frozenset) else repr(constant)  # sets have no fixed order
 
 
-def _serialize(remote: RemoteCode) -> StoredFunction:
+def _serialize(remote: RemoteCode, description: BatchSpec) -> StoredFunction:
     try:
-        return serialize_function(remote.code, remote.retry_on)
+        return serialize_function(remote.code, remote.retry_on, description)
     except (TypeError, PicklingError) as error:
         raise BadArgument(
             f"the function of a batch cannot be stored with all that it uses: {error}. Make locks "

@@ -13,7 +13,7 @@ import time
 from contextlib import suppress
 from typing import Any, Protocol, Self, TextIO
 
-from raycons.batches.progress import Progress
+from raycons.batches.progress import Progress, format_duration
 from raycons.legible import printable
 
 FIRST_S = 1.0  # a program that gets all results sooner shows no bar
@@ -169,7 +169,7 @@ class LogDisplay:
 
     def draw(self, name: str, progress: Progress) -> None:
         """See Screen."""
-        news = progress.done, progress.failed, progress.trouble
+        news = progress.done, progress.failed, progress.trouble, bool(progress.straggler)
         if news != self._last:
             print(f"{name}: {format_progress(progress)}", file=self._stream, flush=True)
         self._last = news
@@ -197,6 +197,8 @@ def format_progress(progress: Progress) -> str:
         parts.append(format_rate(progress.per_second))
     if progress.left_s:
         parts.append(f"{format_duration(progress.left_s)} left")
+    if progress.straggler:
+        parts.append(progress.straggler)
     if progress.cancelled:
         parts.append("cancelled")
     if progress.trouble:
@@ -213,14 +215,3 @@ def format_rate(per_second: float) -> str:
     units = {"a second": per_second, "a minute": 60 * per_second, "an hour": 3600 * per_second}
     unit = next((unit for unit, count in units.items() if count >= 1), "an hour")
     return f"{units[unit]:,.{0 if units[unit] >= 10 else 1}f} {unit}"
-
-
-def format_duration(seconds: float) -> str:
-    """A duration as on a clock.
-
-    >>> format_duration(91.2), format_duration(7500)
-    ('1:31', '2:05:00')
-    """
-    minutes, rest = divmod(round(seconds), 60)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}:{minutes:02}:{rest:02}" if hours else f"{minutes}:{rest:02}"

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from typing import Any, Generic, TypeVar
 
+from raycons.batches.core.durations import Durations  # noqa: F401 - see `forward`
 from raycons.batches.errors import UnitError  # noqa: F401 - see `forward`
 from raycons.batches.handle import (
     SEND_INSTEAD,
@@ -21,6 +22,7 @@ from raycons.batches.handle import (
 from raycons.batches.progress import Progress
 from raycons.batches.provenance import IfChanged
 from raycons.batches.results import Results
+from raycons.batches.running_units import RunningUnit  # noqa: F401 - see `forward`
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient, inherit_docstrings
 from raycons.client.forwarding import forward
@@ -88,6 +90,8 @@ class Batch(NotPicklable, Generic[R]):
 
     failed = forward(AsyncBatch[R].failed)
     errors = forward(AsyncBatch[R].errors)
+    running = forward(AsyncBatch[R].running)
+    durations = forward(AsyncBatch[R].durations)
     retry = forward(AsyncBatch[R].retry)
     cancel = forward(AsyncBatch[R].cancel)
     delete = forward(AsyncBatch[R].delete)

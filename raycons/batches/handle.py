@@ -21,6 +21,7 @@ from typing import Any, Generic, NamedTuple, TypeVar, get_args
 import msgspec
 
 from raycons.batches.bar import LogDisplay, ProgressBar, find_display
+from raycons.batches.core.durations import Durations
 from raycons.batches.errors import UnitError, first_errors
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.liveness import LivenessCheck
@@ -29,6 +30,7 @@ from raycons.batches.provenance import IfChanged
 from raycons.batches.reading import AsCompletedReader, OrderedReader
 from raycons.batches.results import Errors, Results, retry_until_leader, time_limit
 from raycons.batches.running.coordinator import ensure_coordinator, start_coordinator
+from raycons.batches.running_units import RunningUnit, running_units
 from raycons.batches.starting import BatchStarter
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.outcomes import decode_failure
@@ -154,6 +156,14 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
         return await retry_until_timeout(read, timeout)
 
+    async def running(self, *, timeout: float | None = None) -> list[RunningUnit]:
+        """The units that run now, the oldest first. Those younger than a second may be missing."""
+        return await retry_until_timeout(self._running, timeout)
+
+    async def durations(self, *, timeout: float | None = None) -> Durations:
+        """How long the attempts took that have ended, as of some seconds ago."""
+        return (await retry_until_timeout(self._records.pace, timeout)).durations
+
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
         count = await retry_until_timeout(self._retry, timeout, OutcomeUnknown)
@@ -183,6 +193,9 @@ class AsyncBatch(NotPicklable, Generic[R]):
             error = decode_failure(await self._records.unpacked(answer.data))
             found.append(FailedUnit(place, value, error))
         return found
+
+    async def _running(self) -> list[RunningUnit]:
+        return await running_units(self._records, await self._selection(), decode_or_unreadable)
 
     async def _retry(self) -> int:
         count = await retry_failures(

@@ -6,6 +6,7 @@ import asyncio
 from collections import deque
 from typing import NamedTuple
 
+from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.storage.records import BatchRecords
 from raycons.batches.storage.selection import UnitSelection
 
@@ -30,6 +31,7 @@ class Progress(_ProgressFields):
     """How far a batch is."""
 
     reading: bool = False  # whether more inputs will follow the `total` so far
+    straggler: str = ""  # names a unit that has run far longer than most took; "": there is none
 
     @property
     def finished(self) -> bool:
@@ -53,7 +55,24 @@ async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progre
     if trouble or not pace.units_per_s:
         return counts._replace(trouble=trouble)
     left_s = (counts.total - recorded) / pace.units_per_s
-    return counts._replace(per_second=pace.units_per_s, left_s=left_s)
+    unit, age_s = pace.straggler or (0, 0.0)
+    if not age_s or not selection.pages.get(unit // PAGE, 0) >> unit % PAGE & 1:
+        return counts._replace(per_second=pace.units_per_s, left_s=left_s)
+    # The rate says nothing about a straggler, which may run as long again.
+    found = counts._replace(per_second=pace.units_per_s, left_s=left_s if left_s > age_s else None)
+    found.straggler = f"unit {selection.position(unit):,} has run for {format_duration(age_s)}"
+    return found
+
+
+def format_duration(seconds: float) -> str:
+    """A duration as on a clock.
+
+    >>> format_duration(91.2), format_duration(7500)
+    ('1:31', '2:05:00')
+    """
+    minutes, rest = divmod(round(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02}:{rest:02}" if hours else f"{minutes}:{rest:02}"
 
 
 class RateMeter:

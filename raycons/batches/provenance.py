@@ -20,7 +20,7 @@ such a release ignore the record: their conductor ends them when the function's 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
@@ -34,6 +34,7 @@ from raycons.batches.storage.records import BatchRecords, PageState
 from raycons.batches.storage.selection import UnitSelection
 from raycons.batches.storage.spec import BatchSpec, InputsReplaced
 from raycons.errors import BatchDeleted
+from raycons.kv.transactions import Step
 from raycons.serialization.bytecode import PYTHON
 
 IfChanged = Literal["keep", "redo", "raise"]
@@ -196,12 +197,12 @@ class CodeVersionFence:
                 return function
 
     async def store(
-        self, page: int, before: PageState, change: StoreResults
+        self, page: int, before: PageState, change: StoreResults, steps: Iterable[Step] = ()
     ) -> tuple[bool, PageState]:
         """See `BatchRecords.store`; also raises CodeChanged."""
         records = self._records
         conditions = [] if self._version is None else [records.has_code(self._revision)]
-        is_stored, now = await records.store(page, before, change, conditions)
+        is_stored, now = await records.store(page, before, change, conditions, steps)
         if is_stored or now != before:  # otherwise the page was not the reason
             return is_stored, now
         state = await _finished(records)

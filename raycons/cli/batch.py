@@ -44,6 +44,18 @@ class FailedUnitJson(msgspec.Struct, frozen=True):
     traceback: str
 
 
+class Running(msgspec.Struct, frozen=True):
+    """A unit that runs, for JSON."""
+
+    number: int
+    input: str  # shortened
+    attempt: int
+    age_s: float
+    host: str
+    pid: int
+    is_straggler: bool
+
+
 class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """What was done to a batch, for JSON."""
 
@@ -56,6 +68,7 @@ class ChangeResult(msgspec.Struct, frozen=True, omit_defaults=True):
 @click.command(name="batch")
 @click.argument("batch_name", metavar="[BATCH]", required=False)
 @click.option("--watch", is_flag=True, help="Show a progress bar until its end.")
+@click.option("--running", is_flag=True, help="List the units that run now, the oldest first.")
 @click.option("--failed", is_flag=True, help="List its failed units with their errors.")
 @click.option("--retry", is_flag=True, help="Run its failed units again, and go on after --cancel.")
 @click.option("--cancel", is_flag=True, help="Run no more units; the results stay.")
@@ -87,6 +100,9 @@ def _run_action(batch: Batch[Any], action: str, form: Format) -> int:
         case "failed":
             failures = _failures(batch)
             emit(failures, form, lambda: _failure_list(failures))
+        case "running":
+            units = _running(batch)
+            emit(units, form, lambda: _running_list(units))
         case "retry":
             count = batch.retry()
             changed = ChangeResult(batch.name, retried=count)
@@ -129,7 +145,8 @@ def _to_json(batch: Batch[Any]) -> BatchJson:
 
 
 def _table(found: Sequence[BatchJson]) -> RenderableType:
-    from raycons.batches.bar import format_duration, format_rate
+    from raycons.batches.bar import format_rate
+    from raycons.batches.progress import format_duration
 
     if not found:
         return "there are no batches: cluster.map(name, function, inputs) starts one"
@@ -153,12 +170,40 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
 def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:
     from raycons.batches.storage.outcomes import describe_failure
 
-    short = reprlib.Repr()
-    short.maxstring = short.maxother = 200
     return [
-        FailedUnitJson(each.number, short.repr(each.input), *describe_failure(each.error))
+        FailedUnitJson(each.number, _shortened(each.input), *describe_failure(each.error))
         for each in batch.failed()
     ]
+
+
+def _shortened(value: object) -> str:
+    short = reprlib.Repr()
+    short.maxstring = short.maxother = 200
+    return short.repr(value)
+
+
+def _running(batch: Batch[Any]) -> list[Running]:
+    return [Running(*each._replace(input=_shortened(each.input))) for each in batch.running()]
+
+
+def _running_list(units: Sequence[Running]) -> RenderableType:
+    from raycons.batches.progress import format_duration
+
+    if not units:
+        return "no unit runs"
+    table = Table()
+    table.add_column("unit", justify="right")
+    table.add_column("input", overflow="fold")
+    for column in ("attempt", "age"):
+        table.add_column(column, justify="right")
+    table.add_column("host", overflow="fold")
+    table.add_column("process", justify="right")
+    for each in units:
+        age = format_duration(each.age_s) + " (straggler)" * each.is_straggler
+        table.add_row(
+            str(each.number), each.input, str(each.attempt), age, each.host, str(each.pid)
+        )
+    return table
 
 
 def _failure_list(failures: Sequence[FailedUnitJson]) -> RenderableType:

@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from typing import Any
 from unittest import mock
 
+import msgspec
+
 from raycons.batches.code.functions import serialize_function
 from raycons.batches.core.planner import RunPlanner
 from raycons.batches.inputs.digests import InputHasher
@@ -48,10 +50,12 @@ def in_memory_client(**settings: Any) -> Iterator[BlockingClient]:
         client.close()
 
 
-def serialized_function(function: Callable[[Any], Any]) -> bytes:
+def serialized_function(
+    function: Callable[[Any], Any], description: BatchSpec | None = None
+) -> bytes:
     """A function without the text of all tests, which this process has imported."""
     with mock.patch("raycons.batches.code.functions._user_modules", tuple):
-        return serialize_function(function).data
+        return serialize_function(function, (), description).data
 
 
 def create_batch(
@@ -61,9 +65,11 @@ def create_batch(
     inputs: Sequence[Any],
     attempts: int = 1,
     per_key: int = 7,
+    **options: Any,
 ) -> str:
     """Store a batch; returns its identity."""
-    code = serialized_function(function)
+    wanted = BatchSpec(name, len(inputs), attempts, **options)
+    code = serialized_function(function, wanted)
 
     async def store(client: AsyncClient) -> str:
         batches = BatchCatalog(client)
@@ -75,7 +81,7 @@ def create_batch(
                 await intake.take(map(recognition.input, inputs[first : first + per_key]))
                 await intake.end()
             packed = await draft.packed_separately(code)
-            description = BatchSpec(name, len(inputs), attempts, function=packed)
+            description = msgspec.structs.replace(wanted, function=packed)
             assert await batches.make(draft, description)
             return draft.id
 
@@ -89,14 +95,15 @@ async def add_inputs(starting: BatchStarter, inputs: Iterable[Any]) -> None:
     await starting.flush()
 
 
-def run_all(client: BlockingClient, id: str, total: int, attempts: int = 1) -> None:
+def run_all(client: BlockingClient, id: str, total: int) -> None:
     """Run what is left of a batch, with one worker."""
     pages = client.run(lambda client: BatchRecords(client, id).pages())
     missing = UnitSelection([(0, total)]).without(
         {page: each.recorded for page, each in pages.items()}
     )
-    planner = RunPlanner(missing, slots=1, attempts=attempts)
-    worker = BatchWorker(client, id, attempts=attempts)
+    _, description = client.run(lambda client: BatchRecords(client, id).description())
+    planner, worker = RunPlanner(description.run_options, slots=1), BatchWorker(client, id)
+    planner.replan(missing, description.run_options)
     while run := planner.next_run(0.0):
         planner.finished(run, worker.carry_out(run), 0.0)
     assert planner.is_done

@@ -21,7 +21,7 @@ from unittest.mock import patch
 import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
-from raycons.batches.core.execution import ExecuteUnit, RunExecution, StoreResults, UnitResult
+from raycons.batches.core.execution import RunExecution, UnitResult
 from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.failures import list_failures, retry_failures
 from raycons.batches.provenance import CodeVersionFence, IfChanged, StaleResultCount
@@ -135,18 +135,27 @@ class ProcessExecutor:
         self.id = id
         self.workers: list[Process] = []
         self.shortage = ""
-        self.has_single_units = False
+        self.has_single_calls = False
         self.free = asyncio.Semaphore(2)
 
     async def slots(self, description: BatchSpec) -> int:
         return 2
 
-    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+    def ask_for(self, slots: int, description: BatchSpec) -> None:
+        """There is no autoscaler."""
+
+    def has_begun(self, run: Run) -> None:
+        """Each worker has one run."""
+
+    def kill(self, run: Run) -> None:
+        raise AssertionError("there is no time limit")
+
+    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         async with self.free:
             worker = Process(self.world)
             self.workers.append(worker)
             self.world.workers.append(worker)
-            done = worker.start(work(worker, self.id, run, description.attempts))
+            done = worker.start(work(worker, self.id, run, description))
             await asyncio.wait([done])  # a coordinator that is killed leaves its workers alone
             self.workers.remove(worker)
             self.world.workers.remove(worker)
@@ -160,30 +169,31 @@ class ProcessExecutor:
             worker.kill()
 
 
-async def work(process: Process, id: str, run: Run, attempts: int) -> RunReport:
+async def work(process: Process, id: str, run: Run, description: BatchSpec) -> RunReport:
     """What `worker.Worker` does, for asyncio."""
     records, now = BatchRecords(process.client, id), time.monotonic
     fence = CodeVersionFence(records)
     _, code = await retry_until_served(fence.function)
     page = await retry_until_served(partial(records.page, run.page))
-    execution = RunExecution(run, page.coverage, attempts=attempts, now=now())
-    while True:
-        match execution.next_step(now()):
-            case ExecuteUnit(unit):
-                (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
-                answer = await process.world.answer(loads(inlined_value(packed) or b""), code)
-                execution.answered(answer, now())
-            case StoreResults() as change:
-                try:
-                    stored, page = await fence.store(run.page, page, change)
-                except OutcomeUnknown:
-                    stored, page = False, await retry_until_served(partial(records.page, run.page))
-                if stored:
-                    execution.stored(change, now())
-                else:
-                    execution.refused(page.coverage)
-            case RunReport() as report:
-                return report
+    execution = RunExecution(run, page.coverage, description.run_options, now=now())
+    while not execution.is_over:
+        if status := execution.next_status(now()):
+            await retry_until_served(partial(records.put_status, run.number, status))
+        if execution.has_store(now()) and (change := execution.next_store()):
+            try:
+                stored, page = await fence.store(run.page, page, change)
+            except OutcomeUnknown:
+                stored, page = False, await retry_until_served(partial(records.page, run.page))
+            if stored:
+                execution.stored(change, now())
+            else:
+                execution.refused(page.coverage)
+        elif call := execution.next_call(now()):
+            unit = run.page * PAGE + call.places[0]
+            (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
+            answer = await process.world.answer(loads(inlined_value(packed) or b""), code)
+            execution.returned(call, [answer], now())
+    return execution.report(0.0)
 
 
 async def coordinate(process: Process) -> None:

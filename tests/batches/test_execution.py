@@ -2,97 +2,134 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
-from raycons.batches.core.bitmaps import PAGE, range_bitmap
+from raycons.batches.core.bitmaps import PAGE, from_bytes, range_bitmap
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import (
-    MAX_S,
     RECORD_BYTES,
     STORE_EVERY_S,
-    ExecuteUnit,
+    UNSTORED_S,
+    Call,
     ResultRecord,
     RunExecution,
     StoreResults,
     UnitResult,
 )
-from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.core.planner import MAX_S, Run, RunReport
+from raycons.batches.core.runs import STATUS_S, RunOptions
 
 GOOD, BAD = UnitResult(b"good"), UnitResult(b"bad", failed=True)
 
 
 def execution(
-    units: int, recorded: int = 0, *, attempts: int = 1, careful: bool = False
+    units: int, recorded: int = 0, *, careful: bool = False, **options: Any
 ) -> RunExecution:
     run = Run(1, 2, units, {}, careful)
-    return RunExecution(run, DoneBitmap(recorded), attempts=attempts, now=0.0)
+    return RunExecution(run, DoneBitmap(recorded), RunOptions(**options), now=0.0)
 
 
-def test_the_answers_of_a_run_are_stored_together() -> None:
+def begin(run: RunExecution, now: float = 0.0) -> Call:
+    call = run.next_call(now)
+    assert call is not None
+    return call
+
+
+def store(run: RunExecution, now: float = 0.0) -> StoreResults:
+    change = run.next_store()
+    assert change is not None and run.has_store(now)
+    run.stored(change, now)
+    return change
+
+
+def test_the_answers_of_a_quick_run_are_stored_together_and_without_a_status() -> None:
     run = execution(range_bitmap(0, 5), recorded=0b100)
     for place in (0, 1, 3, 4):
-        assert run.next_step(0.1) == ExecuteUnit(2 * PAGE + place)
-        run.answered(BAD if place == 1 else GOOD, 0.2)
-    change = run.next_step(0.3)
+        assert not run.has_store(0.1)
+        call = begin(run, 0.1)
+        assert call.places == [place]
+        run.returned(call, [BAD if place == 1 else GOOD], 0.2)
     records = [ResultRecord(2 * PAGE, [GOOD, BAD]), ResultRecord(2 * PAGE + 3, [GOOD, GOOD])]
-    assert change == StoreResults(DoneBitmap(0b11111, 0b10), records)
-    run.stored(change, 0.4)
-    assert run.next_step(0.4) == RunReport(
-        0b11111, 0, 4, pytest.approx(4 * 0.1), pytest.approx(0.0)
-    )
+    assert store(run, 0.3) == StoreResults(DoneBitmap(0b11111, 0b10), records)
+    assert run.is_over
+    assert run.next_status(0.4) is None
+    assert run.report(0.5) == RunReport(0b11111, 0, 4, pytest.approx(0.4), pytest.approx(0.1))
 
 
-def test_answers_are_stored_every_second_and_when_they_are_large() -> None:
-    for now, data in ((STORE_EVERY_S, b""), (0.0, bytes(RECORD_BYTES))):
-        run = execution(0b11)
-        run.next_step(0.0)
-        run.answered(UnitResult(data), 0.0)
-        change = run.next_step(now)
-        assert isinstance(change, StoreResults)
-        run.stored(change, now)
-        assert isinstance(run.next_step(now), ExecuteUnit)
+def test_answers_are_stored_while_a_call_goes_on() -> None:
+    run = execution(0b11)
+    run.returned(begin(run), [GOOD], 0.0)
+    begin(run)
+    assert store(run, STORE_EVERY_S).coverage == DoneBitmap(0b1)
 
 
-def test_a_run_that_takes_too_long_returns_the_rest() -> None:
+@pytest.mark.parametrize(("now", "size"), [(UNSTORED_S, 0), (0.0, RECORD_BYTES)])
+def test_the_next_call_waits_for_old_or_large_answers(now: float, size: int) -> None:
+    run = execution(0b11)
+    run.returned(begin(run), [UnitResult(bytes(size))], now)
+    assert run.must_wait(now)
+    store(run, now)
+    assert not run.must_wait(now)
+
+
+def test_one_transaction_has_few_large_answers() -> None:
+    run = execution(range_bitmap(0, 8), batch_size=8)
+    run.returned(begin(run), [UnitResult(bytes(RECORD_BYTES // 2))] * 8, 0.0)
+    assert [len(store(run).records[0].answers) for _ in range(4)] == [2, 2, 2, 2]
+
+
+def test_a_run_that_takes_too_long_gives_back_the_rest() -> None:
     run = execution(0b111)
-    assert isinstance(run.next_step(MAX_S), ExecuteUnit)  # at least one unit runs
-    run.answered(GOOD, MAX_S + 1)
-    change = run.next_step(MAX_S)
-    assert isinstance(change, StoreResults)
-    run.stored(change, MAX_S)
-    assert run.next_step(MAX_S) == RunReport(0b1, 0, 1, 1.0, overhead_s=MAX_S - 1.0)
+    begin(run, MAX_S)  # at least one unit runs
+    run.give_back_if_late(MAX_S + 1)
+    status = run.next_status(MAX_S + 1)
+    assert status is not None
+    assert (from_bytes(status.given_back), status.calls) == (0b110, [([0], MAX_S)])
+    assert run.next_call(MAX_S + 1) is None
+    assert run.next_status(3600.0) is None  # it has no news
 
 
 def test_what_another_worker_has_stored_is_left_to_it() -> None:
     run = execution(range_bitmap(0, 4))
     for _ in range(2):
-        run.next_step(0.0)
-        run.answered(GOOD, 0.0)
-    assert isinstance(run.next_step(STORE_EVERY_S), StoreResults)
+        run.returned(begin(run), [GOOD], 0.0)
     run.refused(DoneBitmap(0b101, 0b100))
-    change = run.next_step(STORE_EVERY_S)
-    assert change == StoreResults(DoneBitmap(0b111, 0b100), [ResultRecord(2 * PAGE + 1, [GOOD])])
-    run.stored(change, STORE_EVERY_S)
-    assert run.next_step(STORE_EVERY_S) == ExecuteUnit(2 * PAGE + 3)
+    assert store(run, STORE_EVERY_S) == StoreResults(
+        DoneBitmap(0b111, 0b100), [ResultRecord(2 * PAGE + 1, [GOOD])]
+    )
+    assert begin(run).places == [3]
 
 
 def test_an_answer_whose_store_had_an_unknown_outcome_is_not_stored_again() -> None:
     run = execution(0b1)
-    run.next_step(0.0)
-    run.answered(GOOD, 0.0)
-    change = run.next_step(0.0)
-    assert isinstance(change, StoreResults)
-    run.refused(change.coverage)  # it had been stored
-    assert run.next_step(0.0) == RunReport(0b1, 0, 1, 0.0)
+    run.returned(begin(run), [GOOD], 0.0)
+    run.refused(DoneBitmap(0b1))  # it had been stored
+    assert run.is_over
 
 
 def test_in_a_careful_run_the_first_unit_without_an_answer_is_the_one_that_runs() -> None:
     run = execution(0b111, attempts=2, careful=True)
-    run.next_step(0.0)
-    run.answered(GOOD, 0.0)
-    change = run.next_step(0.0)
-    assert isinstance(change, StoreResults)
-    run.stored(change, 0.0)
-    assert run.next_step(0.0) == ExecuteUnit(2 * PAGE + 1)
-    run.answered(BAD, 0.0)
-    assert run.next_step(0.0) == RunReport(0b1, 0b10, 2, 0.0)
+    run.returned(begin(run), [GOOD], 0.0)
+    assert run.must_wait(0.0)
+    store(run)
+    run.raised(begin(run), BAD, 0.0)
+    assert run.is_over
+    assert run.report(0.0) == RunReport(0b1, 0b10, 2, 0.0)
+
+
+def test_with_a_time_limit_no_call_begins_long_after_a_status() -> None:
+    run = execution(0b11, at_most_s=60.0)
+    for now in (0.0, STATUS_S):
+        assert run.must_wait(now)
+        assert run.next_status(now)
+        assert not run.must_wait(now)
+        run.returned(begin(run, now), [GOOD], now)
+
+
+def test_a_run_begins_no_unit_after_max_failed() -> None:
+    run = execution(range_bitmap(0, 9), max_failed=2)
+    while call := run.next_call(0.0):
+        run.raised(call, BAD, 0.0)
+    assert store(run).coverage == DoneBitmap(0b11, 0b11)

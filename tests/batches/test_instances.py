@@ -141,7 +141,7 @@ def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
     room = Room(1)
 
     async def play() -> None:
-        instances = ActorPool(room, 1, concurrency=2)
+        instances = ActorPool(room, 1, room=2)
         first, second, third = (asyncio.create_task(instances.take()) for _ in range(3))
         assert await first == await second == 1
         assert not third.done()
@@ -152,5 +152,23 @@ def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
         assert room.alive == {1}
         instances.give_back(1)
         assert room.alive == set()
+
+    asyncio.run(asyncio.wait_for(play(), 20))
+
+
+def test_a_run_in_its_last_calls_leaves_room_and_a_suspect_gets_an_actor_of_its_own() -> None:
+    async def play() -> None:
+        instances = ActorPool(Room(2), 1, room=2)
+        await asyncio.gather(instances.take(), instances.take())
+        instances.make_room(1)
+        assert await instances.take() == 1
+        other = asyncio.create_task(instances.take())
+        suspect = asyncio.create_task(instances.take(alone=True))
+        await asyncio.sleep(0)
+        instances.drop(1)
+        assert await suspect == 2
+        assert not other.done()
+        instances.give_back(2)
+        assert await other == 2
 
     asyncio.run(asyncio.wait_for(play(), 20))

@@ -12,7 +12,7 @@ import pytest
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.done_bitmap import DoneBitmap
 from raycons.batches.core.execution import ResultRecord, StoreResults, UnitResult
-from raycons.batches.running import worker
+from raycons.batches.running import monitor
 from raycons.batches.storage.catalogue import BatchCatalog
 from raycons.batches.storage.records import DATA, ROOT, BatchRecords
 from raycons.batches.storage.spec import BatchSpec, Deleted
@@ -70,7 +70,7 @@ def test_a_unit_that_raises_is_recorded_with_its_traceback() -> None:
 
     with in_memory_client() as client:
         id = create_batch(client, "halves", halve, range(4), attempts=2)
-        run_all(client, id, 4, attempts=2)
+        run_all(client, id, 4)
         zero, one, two, _ = results(client, id)
         assert (zero, two) == (0.0, 1.0)
         assert repr(one) == "ValueError('1 is odd')"
@@ -96,7 +96,7 @@ def test_answers_wait_for_room_on_the_disks(monkeypatch: pytest.MonkeyPatch) -> 
         return await original(self, *change)
 
     monkeypatch.setattr(BatchRecords, "store", store)
-    monkeypatch.setattr(worker, "DISK_FULL_RETRY_S", 0.0)
+    monkeypatch.setattr(monitor, "DISK_FULL_RETRY_S", 0.0)
     ran.clear()
     with in_memory_client() as client:
         id = create_batch(client, "counts", count, range(3))

@@ -9,7 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from raycons.batches.core.planner import MIN_DEATHS, Run, RunReport
+from raycons.batches.core.blame import MIN_DEATHS
+from raycons.batches.core.planner import Run, RunReport
 from raycons.batches.failures import clear_failures
 from raycons.batches.reading import AsCompletedReader, OrderedReader, ResultReader
 from raycons.batches.running import scheduler as module
@@ -31,21 +32,30 @@ class Threads:
     """Hands whose processes are threads."""
 
     shortage = ""
-    has_single_units = False
+    has_single_calls = False
 
     def __init__(self, client: BlockingClient, id: str, refuse: Callable[[], None]) -> None:
-        self._worker = BatchWorker(client, id, attempts=1)
+        self._worker = BatchWorker(client, id)
         self._refuse = refuse
 
     async def slots(self, description: BatchSpec) -> int:
         return 2
 
-    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         self._refuse()
         try:
             return await asyncio.to_thread(self._worker.carry_out, run)
         except Killed:
             raise WorkerDied("out of memory") from None
+
+    def ask_for(self, slots: int, description: BatchSpec) -> None:
+        """There is no autoscaler."""
+
+    def has_begun(self, run: Run) -> None:
+        """Each run has its thread."""
+
+    def kill(self, run: Run) -> None:
+        """Threads cannot be ended."""
 
     def stop(self) -> None:
         """Threads cannot be ended."""
@@ -172,7 +182,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
         free = asyncio.Lock()
         stopped = asyncio.Event()
 
-        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
             async with self.free:
                 self.began += 1
                 await self.stopped.wait()
@@ -246,11 +256,14 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         hanging: Run | None = None
         released = asyncio.Event()
 
-        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+        async def slots(self, description: BatchSpec) -> int:
+            return description.parallel or 4
+
+        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
             self.hanging = self.hanging or run
             if description.attempts == 1:
                 await self.released.wait()
-            return await super().carry_out(run, description)
+            return await super().carry_out(run, description, alone=alone)
 
     async def scenario(client: AsyncClient) -> None:
         records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
@@ -259,7 +272,7 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
         async with asyncio.timeout(20):
             while hands.hanging is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
-            assert len(conductor._running) == 2  # `parallel` is a limit
+            assert len(conductor._live._runs) == 2  # `parallel` is a limit
             conductor.update(msgspec.structs.replace(SQUARES, attempts=2))
             await records.wait_for_answer(TOTAL - 1)
             assert await records.pages()
@@ -280,12 +293,12 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
         has_died = False
         ended: asyncio.Event
 
-        async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+        async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
             if self.has_died:
                 self.ended.set()
                 await asyncio.Event().wait()
             try:
-                return await super().carry_out(run, description)
+                return await super().carry_out(run, description, alone=alone)
             except WorkerDied:
                 self.deaths += 1
                 self.has_died = True

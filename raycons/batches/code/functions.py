@@ -29,6 +29,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from raycons.batches.code.references import is_ray_reference
+from raycons.batches.storage.spec import BatchSpec
 from raycons.serialization import classes
 from raycons.serialization.bytecode import PYTHON, check_python
 from raycons.serialization.origins import MAIN
@@ -64,6 +65,14 @@ class _FunctionParts(msgspec.Struct, frozen=True, array_like=True):
     python: str = ""  # the version, whose bytecode is in `pickled`
     references: bytes = b""  # the ObjectRefs and actor handles in the function, pickled
     retry_on: bytes = b""  # pickled; see `serialize_function`
+    takes_lists: bool = False  # here, because programs of earlier releases drop `batch_size`
+
+
+class NeedsNewerRaycons(NamedTuple):
+    """Wraps a function whose options earlier releases would ignore, so that they cannot load it."""
+
+    code: Any
+    copied: dict[str, type]
 
 
 def is_callable_class(code: Any) -> bool:
@@ -77,19 +86,27 @@ def is_callable_class(code: Any) -> bool:
     return isinstance(kind, type) and any("__call__" in vars(each) for each in kind.__mro__)
 
 
-def serialize_function(code: Any, retry_on: tuple[type[BaseException], ...] = ()) -> StoredFunction:
+def serialize_function(
+    code: Any,
+    retry_on: tuple[type[BaseException], ...] = (),
+    description: BatchSpec | None = None,
+) -> StoredFunction:
     """A function or class of this program; raises what pickling raises.
 
-    `retry_on` are the only errors after which a unit gets another attempt; (): all.
+    `retry_on` are the only errors after which a unit gets another attempt; (): all. The
+    `description` says how workers call it; None: with one input at a time, and no time limit.
     """
+    has_lists = description is not None and description.batch_size > 0
+    is_new = description is not None and (description.concurrency > 1 or description.at_most_s > 0)
     copied, references = _classes_and_references((code, retry_on))
     paths = [os.path.abspath(path) for path in (*sys.path, "")]
     folders = [os.fsencode(path) for path in dict.fromkeys(paths) if is_user_file(path + os.sep)]
-    modules, pickled = dict(sorted(_user_modules())), dumps_by_value((code, copied))
+    pair = NeedsNewerRaycons(code, copied) if has_lists or is_new else (code, copied)
+    modules, pickled = dict(sorted(_user_modules())), dumps_by_value(pair)
     lasting = _FunctionParts(folders, modules, pickled if copied else b"")
     program = sha256(_THIS_RUN + msgspec.msgpack.encode(lasting)).hexdigest()[:16]
-    extras = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
-    parts = _FunctionParts(folders, modules, pickled, PYTHON, *extras)
+    held, retried = (dumps_by_value(each) if each else b"" for each in (references, retry_on))
+    parts = _FunctionParts(folders, modules, pickled, PYTHON, held, retried, has_lists)
     return StoredFunction(zlib.compress(msgspec.msgpack.encode(parts), 1), program)
 
 
@@ -103,6 +120,11 @@ def load_retry_on(stored: bytes) -> tuple[type[BaseException], ...]:
     """The errors that get another attempt, after `load_function`."""
     pickled = _decode_parts(stored).retry_on
     return loads(pickled) if pickled else (BaseException,)
+
+
+def takes_lists(stored: bytes) -> bool:
+    """Whether the function gets a list of inputs."""
+    return _decode_parts(stored).takes_lists
 
 
 def _decode_parts(stored: bytes) -> _FunctionParts:

@@ -1,7 +1,12 @@
 """The decisions about a batch, without clock, I/O and Ray.
 
 planner       which units run next
+runs          what a worker reports about them
+blame         what an attempt or a death costs a unit
 execution     what a worker does with its units
+live_runs     the runs under way, and their time limits from outside
+checkpoint    which save of a unit replaces which
+durations     how long units take
 done_bitmap   which units of a page have a result
 bitmaps       sets of units, as the bits of an integer
 """

@@ -7,7 +7,7 @@ A set of 1,000 units has 125 bytes, and set operations are those of integers:
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 PAGE = 1000  # units; part of the format of stored batches
 
@@ -50,3 +50,27 @@ def lowest_bits(units: int, count: int) -> int:
         found |= range_bitmap(first, end)
         count -= end - first
     return found
+
+
+def places_of(units: int) -> list[int]:
+    """The units of a set, in ascending order.
+
+    >>> places_of(0b11100010), bin(set_of([1, 5]))
+    ([1, 5, 6, 7], '0b100010')
+    """
+    return [place for first, end in bitmap_ranges(units) for place in range(first, end)]
+
+
+def set_of(places: Iterable[int]) -> int:
+    """The set of these units, which all differ."""
+    return sum(1 << place for place in places)
+
+
+def to_bytes(units: int) -> bytes:
+    """The stored form of a set: msgpack has no integers of more than 64 bits."""
+    return units.to_bytes((units.bit_length() + 7) // 8, "little")
+
+
+def from_bytes(data: bytes) -> int:
+    """The inverse of `to_bytes`."""
+    return int.from_bytes(data, "little")

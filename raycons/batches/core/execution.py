@@ -1,11 +1,17 @@
 """Carries out one run in its worker, without clock and I/O.
 
-    execution = Execution(run, coverage, attempts=1)
-    match execution.next_step(now):
-        case Execute(unit): ...       run the unit; then `answered`
-        case Store() as change: ...   store it unless the coverage of the page has changed since it
-                                      was read; then `stored`, or `refused` with the present one
-        case Report() as report: ...  the end, for `RunPlanner.finished`
+    execution = Execution(run, coverage, options, now=now)
+
+    while call := execution.next_call(now): ...     call the function; then `returned` or `raised`
+
+    if change := execution.next_store(): ...        store it unless the coverage of the page has
+                                                    changed; then `stored`, or `refused`
+    if status := execution.next_status(now): ...    store it, for the planner
+    for call in execution.overdue(now): ...         `abandon` it, if it cannot be cancelled
+    if execution.is_over: execution.report(now)     the end, for `RunPlanner.finished`
+
+Up to `concurrency` loops make the calls. The rest is the duty of another thread, which does not
+depend on any call's return.
 
 If the outcome of a `StoreResults` is unknown, the worker reads the coverage again and calls
 `refused`. The answers that had been stored are in it, and are not stored again.
@@ -13,16 +19,22 @@ If the outcome of a `StoreResults` is unknown, the worker reads the coverage aga
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import NamedTuple
+import math
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
-from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, lowest_bits
+from raycons.batches.core.bitmaps import PAGE, bitmap_ranges, places_of, set_of, to_bytes
 from raycons.batches.core.done_bitmap import DoneBitmap
-from raycons.batches.core.planner import RUN_S, Run, RunReport
+from raycons.batches.core.durations import Durations
+from raycons.batches.core.planner import MAX_S, Run, RunReport
+from raycons.batches.core.runs import STATUS_S, RunningCall, RunOptions, RunStatus
 
-STORE_EVERY_S = 1.0  # the most work that is repeated after a death, besides the unit that ran
+STORE_EVERY_S = 0.5  # while calls go on
+# The next call waits for the store after so long: it may keep all other threads from running.
+UNSTORED_S = 1.0
 RECORD_BYTES = 256 << 10  # the usual size of the answers after which they are stored
-MAX_S = 2 * RUN_S  # after which a run returns the units that have not begun
 
 
 class UnitResult(NamedTuple):
@@ -39,17 +51,20 @@ class ResultRecord(NamedTuple):
     answers: list[UnitResult]
 
 
-class ExecuteUnit(NamedTuple):
-    """Run this unit."""
-
-    unit: int
-
-
 class StoreResults(NamedTuple):
     """Store these records together with the new coverage of the page."""
 
     coverage: DoneBitmap
     records: list[ResultRecord]
+
+
+@dataclass(eq=False, slots=True)
+class Call:
+    """One call of the user's function."""
+
+    places: list[int]  # of its units in the page
+    began_at: float
+    runner: Any = None  # the worker's note of the thread or task that makes it
 
 
 class RunExecution:
@@ -59,91 +74,285 @@ class RunExecution:
         self,
         run: Run,
         coverage: DoneBitmap,
+        options: RunOptions,
         *,
-        attempts: int,
         now: float,
         record_bytes: int = RECORD_BYTES,
     ) -> None:
-        """Begin with the coverage of the page; `now` is when the worker asked for it."""
+        """Begin with the coverage of the page."""
         self._run = run
         self._coverage = coverage
-        self._attempts = attempts
+        self._options = options
         self._record_bytes = record_bytes
-        self._left = run.units
-        self._unit = 0  # the set of the unit that runs
+        self._per_call = 1 if run.careful else options.units_per_call
+        self._waiting = deque(places_of(run.units & ~coverage.recorded))
+        self._halves: list[list[int]] = []  # of calls that raised; the last one is next
+        calls = math.ceil(len(self._waiting) / self._per_call)
+        self.concurrency = 1 if run.careful else min(options.concurrency, max(calls, 1))
+        self._calls: dict[Call, None] = {}  # under way, the oldest first
         self._answers: dict[int, UnitResult] = {}  # that are not stored, by place in the page
         self._size_bytes = 0  # of them
-        self._raised = 0  # units that can be tried again
-        self._executed = 0
-        self._worked_s = 0.0  # in units, without the time for storing
-        self._began_at = self._stored_at = self._unit_began_at = now
+        self._given_back = 0
+        self._raised: list[int] = []  # units that can be tried again
+        self._postponed: dict[int, float] = {}
+        self._overdue: list[int] = []
+        self._failures = 0
+        self._is_stuck = False
+        self._took_s: list[float] = []  # the duration of each unit's attempt
+        self._worked_s = 0.0  # in calls that have ended
+        self._unit_s = 0.0  # see `RunStatus`
+        self._began_at = self._stored_at = now
+        self._status: RunStatus | None = None  # the last one
+        # With a time limit, the planner has to know of the start.
+        self._status_at = -math.inf if options.at_most_s else now
 
-    def next_step(self, now: float) -> ExecuteUnit | StoreResults | RunReport:
-        """What the worker does now."""
-        self._left &= ~self._coverage.recorded  # other workers may have run them
-        is_late = self._executed > 0 and now - self._began_at >= MAX_S
-        # A careful run ends with a unit that raises: the next one would not be the first without an
-        # answer, which is blamed if the worker dies.
-        is_over = not self._left or is_late or (self._run.careful and self._raised != 0)
+    # --- calls ------------------------------------------------------------------------------------
+
+    @property
+    def has_waiting(self) -> bool:
+        """Whether some units have not begun."""
+        return bool(self._waiting or self._halves)
+
+    @property
+    def has_calls(self) -> bool:
+        """Whether some calls have not ended."""
+        return bool(self._calls)
+
+    def must_wait(self, now: float) -> bool:
+        """Whether the next call has to wait for `next_store` and `next_status`."""
         if self._answers and (
-            is_over
+            self._run.careful
+            or self._size_bytes >= self._record_bytes
+            or now - self._stored_at >= UNSTORED_S
+        ):
+            return self.concurrency == 1 or self._size_bytes >= self._record_bytes
+        # So each call begins soon after a status, and the planner can time it from outside.
+        is_timed = self._options.at_most_s > 0 and self.concurrency == 1
+        return is_timed and now - self._status_at >= STATUS_S
+
+    def next_call(self, now: float) -> Call | None:
+        """The next call to make; None: no unit waits."""
+        if now - self._began_at >= MAX_S:
+            self.give_back_if_late(now)
+        waiting = self._waiting
+        if self._halves:
+            places = self._halves.pop()
+        elif not waiting:
+            return None
+        elif self._per_call == 1:
+            places = [waiting.popleft()]
+        else:
+            places = [waiting.popleft() for _ in range(min(self._per_call, len(waiting)))]
+        call = Call(places, now)
+        self._calls[call] = None
+        return call
+
+    def returned(self, call: Call, answers: Sequence[UnitResult], now: float) -> None:
+        """A call has an answer for each of its units, and no attempt follows."""
+        if self._end(call, now):
+            for place, answer in zip(call.places, answers, strict=True):
+                self._took_s.append(now - call.began_at)
+                self._keep(place, answer, now)
+
+    def raised(
+        self, call: Call, failure: UnitResult, now: float, *, is_final: bool = False
+    ) -> None:
+        """A call has raised; `is_final`: no attempt would mend it."""
+        if not self._end(call, now):
+            return
+        if (half := len(call.places) // 2) > 0:
+            self._halves += call.places[half:], call.places[:half]
+            return
+        (place,) = call.places
+        self._took_s.append(now - call.began_at)
+        if is_final or self._run.tries.get(place, 0) + 1 >= self._options.attempts:
+            self._keep(place, failure, now)
+        else:
+            self._raised.append(place)
+            self._end_if_careful(now)
+
+    def postponed(self, call: Call, delay_s: float, now: float) -> None:
+        """A call has raised RetryAfter."""
+        if self._end(call, now):
+            self._postponed |= dict.fromkeys(call.places, delay_s)
+            self._end_if_careful(now)
+
+    def _end(self, call: Call, now: float) -> bool:
+        """Note the end of a call; returns False if it was abandoned."""
+        if call not in self._calls:
+            return False
+        del self._calls[call]
+        self._worked_s += now - call.began_at
+        return True
+
+    def _end_if_careful(self, now: float) -> None:
+        # The next unit would not be the first without an answer, which is blamed for a death.
+        if self._run.careful:
+            self.give_back(now)
+
+    def _keep(self, place: int, answer: UnitResult, now: float) -> None:
+        if self._coverage.recorded >> place & 1:
+            return  # another worker was faster
+        self._answers[place] = answer
+        self._size_bytes += len(answer.data)
+        if answer.failed:
+            self._failures += 1
+            if self._failures == self._options.max_failed:
+                self.give_back(now)
+
+    # --- time -------------------------------------------------------------------------------------
+
+    def give_back_if_late(self, now: float) -> None:
+        """Leave the units that have not begun to other workers, if the run takes too long."""
+        # At least one unit runs, unless the calls of other runs fill the worker.
+        has_tried = self._worked_s or self._calls or self._options.concurrency > 1
+        if has_tried and now - self._began_at >= MAX_S:
+            self.give_back(now)
+
+    def give_back(self, now: float) -> None:
+        """Begin no more units. The halves of a call stay: their error is known only here."""
+        if not self._waiting:
+            return
+        self._given_back |= set_of(self._waiting)
+        self._waiting.clear()
+        worked_s = self._worked_s + sum(now - call.began_at for call in self._calls)
+        if begun := len(self._took_s) + sum(len(call.places) for call in self._calls):
+            self._unit_s = worked_s / begun / self._options.concurrency
+
+    @property
+    def deadline(self) -> float:
+        """When the oldest call is overdue."""
+        at_most_s = self._options.at_most_s
+        return (
+            next(iter(self._calls)).began_at + at_most_s if at_most_s and self._calls else math.inf
+        )
+
+    def overdue(self, now: float) -> list[Call]:
+        """The calls that have exceeded `at_most`."""
+        if now < self.deadline:
+            return []
+        return [call for call in self._calls if now - call.began_at >= self._options.at_most_s]
+
+    def abandon(self, call: Call, failure: UnitResult, now: float) -> None:
+        """An overdue call goes on. The run then has no end but that of its process."""
+        self._is_stuck = True
+        if len(call.places) == 1:
+            self.raised(call, failure, now)
+        elif self._end(call, now):
+            self._overdue += call.places
+        self.close(now)
+
+    def close(self, now: float) -> None:
+        """Make no more calls, because the process ends."""
+        self._waiting.extend(place for half in self._halves for place in half)
+        self._halves.clear()
+        self.give_back(now)
+
+    def drop_calls(self) -> None:
+        """Ignore what becomes of the calls under way. Their units lose no attempt."""
+        self._given_back |= set_of(place for call in self._calls for place in call.places)
+        self._calls.clear()
+
+    # --- answers ----------------------------------------------------------------------------------
+
+    def has_store(self, now: float) -> bool:
+        """Whether it is time for `next_store`."""
+        return bool(self._answers) and (
+            not (self._calls or self.has_waiting)
             or self._run.careful
             or self._size_bytes >= self._record_bytes
             or now - self._stored_at >= STORE_EVERY_S
-        ):
-            return self._store()
-        if is_over:
-            return RunReport(
-                self._coverage.recorded,
-                self._raised,
-                self._executed,
-                self._worked_s,
-                overhead_s=now - self._began_at - self._worked_s,
-            )
-        self._unit = lowest_bits(self._left, 1)
-        self._unit_began_at = now
-        self._left ^= self._unit
-        return ExecuteUnit(self._run.page * PAGE + self._place())
+        )
 
-    def answered(self, answer: UnitResult, now: float, *, is_final: bool = False) -> None:
-        """The unit of the last `ExecuteUnit` has returned or raised; `is_final`: no attempt
-        follows.
-        """
-        self._executed += 1
-        self._worked_s += now - self._unit_began_at
-        place = self._place()
-        if answer.failed and not is_final and self._run.tries.get(place, 0) + 1 < self._attempts:
-            self._raised |= self._unit
-        else:
-            self._answers[place] = answer
-            self._size_bytes += len(answer.data)
+    def next_store(self) -> StoreResults | None:
+        """What stores the first answers that are not stored; None: there are none."""
+        answers, size_bytes = self._answers, 0
+        if self._size_bytes > self._record_bytes:
+            answers = {}
+            for place, answer in self._answers.items():
+                answers[place] = answer
+                if (size_bytes := size_bytes + len(answer.data)) >= self._record_bytes:
+                    break
+        return store_effect_for(self._run.page, self._coverage, answers) if answers else None
 
     def stored(self, change: StoreResults, now: float) -> None:
         """The store has accepted the change."""
-        self._coverage = change.coverage
-        self._answers.clear()
-        self._size_bytes = 0
         self._stored_at = now
+        self._drop_recorded(change.coverage)
 
     def refused(self, coverage: DoneBitmap) -> None:
         """The store has refused the last change, because the page has this coverage now."""
-        self._coverage = coverage
-        for place in [each for each in self._answers if coverage.recorded >> each & 1]:
-            self._size_bytes -= len(self._answers.pop(place).data)
+        self._drop_recorded(coverage)
+        if coverage.recorded & set_of(self._waiting):  # other workers have run them
+            self._waiting = deque(at for at in self._waiting if not coverage.recorded >> at & 1)
 
-    def _place(self) -> int:
-        return self._unit.bit_length() - 1
+    def _drop_recorded(self, coverage: DoneBitmap) -> None:
+        self._coverage, recorded = coverage, coverage.recorded
+        self._answers = {at: each for at, each in self._answers.items() if not recorded >> at & 1}
+        self._size_bytes = sum(len(each.data) for each in self._answers.values())
 
-    def _store(self) -> StoreResults:
-        return store_effect_for(self._run.page, self._coverage, self._answers)
+    # --- for the planner --------------------------------------------------------------------------
+
+    @property
+    def is_over(self) -> bool:
+        """Whether nothing is left to do."""
+        return not (self._calls or self.has_waiting or self._answers or self._is_stuck)
+
+    def next_status(self, now: float) -> RunStatus | None:
+        """The status, if it is time for one. Its times are those of `now`'s clock."""
+        last, age_s, options = self._status, now - self._status_at, self._options
+        if self.is_over:  # the report has all else
+            is_due = last is not None or bool(self._postponed)
+        else:
+            has_room = options.concurrency > 1 and not self.has_waiting
+            is_due = age_s >= STATUS_S or (has_room and (last is None or last.has_waiting))
+        if not is_due:
+            return None
+        status = self.status()
+        is_heartbeat = options.at_most_s and (
+            age_s >= options.at_most_s / 4 or (self.has_waiting and not self._calls)
+        )
+        if status == last and not is_heartbeat:
+            return None
+        self._status, self._status_at = status, now
+        return status
+
+    def status(self) -> RunStatus:
+        """All that has happened so far."""
+        tries, durations = self._run.tries, None
+        if self.is_over:
+            durations = Durations()
+            for took_s in self._took_s:
+                durations.add(took_s)
+        return RunStatus(
+            self._run.page,
+            calls=[RunningCall(call.places, call.began_at) for call in self._calls],
+            tries={at: tries[at] for call in self._calls for at in call.places if at in tries},
+            has_waiting=self.has_waiting,
+            given_back=to_bytes(self._given_back),
+            unit_s=self._unit_s,
+            raised=[*self._raised],
+            postponed=dict(self._postponed),
+            overdue=[*self._overdue],
+            durations=durations,
+        )
+
+    def report(self, took_s: float) -> RunReport:
+        """The end of a run that took so long, with the reading of its inputs."""
+        worked_s = self._worked_s / self._options.concurrency
+        # With concurrency, the calls of other runs fill the gaps.
+        overhead_s = took_s - worked_s if self._options.concurrency == 1 else 0.0
+        raised = set_of([*self._raised, *self._postponed])
+        executed = len(self._took_s) + len(self._postponed)
+        return RunReport(self._coverage.recorded, raised, executed, worked_s, overhead_s)
 
 
 def store_effect_for(
     page: int, before: DoneBitmap, answers: Mapping[int, UnitResult]
 ) -> StoreResults:
     """What adds these answers, which are given by their places in the page."""
-    recorded = sum(1 << place for place in answers)
-    failed = sum(1 << place for place, answer in answers.items() if answer.failed)
+    recorded = set_of(answers)
+    failed = set_of(place for place, answer in answers.items() if answer.failed)
     return StoreResults(
         DoneBitmap(before.recorded | recorded, before.failed | failed),
         [

@@ -3,10 +3,17 @@
 coordinator       the actor that runs a scheduler for each batch
 scheduler         hands out the units of one batch
 tasks             runs them in Ray tasks or actors
-instances         the actors that keep an instance of a class
+instances         the actors for a class, or for `concurrency`
 pending_workers   workers that Ray has not started yet
+demand            shows the autoscaler that there is work for more workers
+nodes             whether a worker has died with its node
 remote_code       what the options of `ray.remote` mean for a batch
 ray_options       the options of the tasks and actors
 worker            reads inputs, calls the function, and stores results
+lanes             makes the calls, one by one or side by side
+calls             what a call has returned, or where it hangs
+monitor           stores results and statuses, whatever the calls do
+time_limit        ends calls that exceed `at_most`
+checkpoints       `current_unit()`
 coroutines        the event loop of a worker
 """

@@ -1,4 +1,4 @@
-"""Keeps instances of a user's class, each in a Ray actor, while there is work for them.
+"""Keeps the Ray actors of a batch while there is work: for a user's class, or for `concurrency`.
 
 An actor may wait for a GPU for hours, or for ever. So they start in the background, and the runs go
 to those that are ready.
@@ -13,10 +13,12 @@ from collections import Counter, deque
 from collections.abc import Awaitable
 from typing import Any, Protocol
 
+from raycons.batches.core.planner import DRAIN_S
 from raycons.batches.running.worker import CannotRun
 
 IDLE_S = 10.0  # an instance without work ends after this time, or after that of its start if longer
 RETRY_S = 30.0  # after a failed start, if other instances work
+MAX_RUNS = 128  # in one actor, each of which takes a thread
 
 
 class ActorFactory(Protocol):
@@ -33,54 +35,82 @@ class ActorFactory(Protocol):
 
 
 class ActorPool:
-    """At most `most` actors with an instance, each with at most `concurrency` runs."""
+    """At most `most` actors with an instance, each with room for `room` runs."""
 
-    def __init__(self, actors: ActorFactory, most: int, concurrency: int = 1) -> None:
+    def __init__(self, actors: ActorFactory, most: int, room: int = 1) -> None:
+        self.most = most
         self._actors = actors
-        self._most = most
-        self._concurrency = concurrency
+        self._room = room
         self._runs: Counter[Any] = Counter()  # by actor
+        self._ending: Counter[Any] = Counter()  # those of them that take no room
+        self._reserved: set[Any] = set()  # actors whose run has to be the only one
         self._ready: dict[Any, float] = {}  # actors with an instance, and how long they may be idle
         self._free: dict[Any, TimerHandle] = {}  # those without a run
         self._starting: dict[Any, Task[None]] = {}
         self._waiting: deque[Future[Any]] = deque()  # runs
+        self._waiting_alone: deque[Future[Any]] = deque()
         self._retry_at = 0.0
         self._is_retired = False
 
-    async def take(self) -> Any:
-        """A free actor; raises what kept the last one from starting if there is none."""
-        if self._free:
-            actor, idle = self._free.popitem()
-            idle.cancel()
-            self._runs[actor] = 1
-            return actor
-        actor = min(self._ready, key=self._runs.__getitem__, default=None)
-        if actor is not None and self._runs[actor] < self._concurrency:
-            self._runs[actor] += 1
-            return actor
-        waiting: Future[Any] = asyncio.get_running_loop().create_future()
-        self._waiting.append(waiting)
-        wanted = min(len(self._waiting), self._most - len(self._ready))
-        is_time = not self._ready or time.monotonic() >= self._retry_at
-        if len(self._starting) < wanted and is_time:
-            actor = self._actors.make()
-            self._starting[actor] = asyncio.create_task(self._start(actor))
-        return await waiting
+    async def take(self, *, alone: bool = False) -> Any:
+        """An actor with room for a run; `alone`: one without other runs, unless none becomes free.
 
-    def give_back(self, actor: Any) -> None:
+        Raises what kept the last one from starting if there is none.
+        """
+        loop = asyncio.get_running_loop()
+        waiting: Future[Any] = loop.create_future()
+        (self._waiting_alone if alone else self._waiting).append(waiting)
+        for actor in sorted(self._ready, key=self._runs.__getitem__):
+            if not waiting.done():
+                self._offer(actor)
+        self._start_another()
+        patience = loop.call_later(DRAIN_S, self._accept_company, waiting)
+        try:
+            return await waiting
+        finally:
+            patience.cancel()
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether an actor can have several runs."""
+        return self._room > 1
+
+    def make_room(self, actor: Any) -> None:
+        """A run of this actor is in its last calls, and takes no room any more."""
+        if actor in self._ready:
+            self._ending[actor] += 1
+            self._offer(actor)
+
+    def give_back(self, actor: Any, *, has_made_room: bool = False) -> None:
         """The run of this actor has ended. Does nothing for an actor that was ended."""
         if actor in self._ready:
             self._runs[actor] -= 1
+            self._ending[actor] -= has_made_room
+            self._reserved.discard(actor)
             self._offer(actor)
+
+    def _accept_company(self, waiting: Future[Any]) -> None:
+        if waiting in self._waiting_alone and self._ready and not self._reserved:
+            self._waiting_alone.remove(waiting)
+            self._waiting.appendleft(waiting)
+            for actor in [*self._ready]:
+                self._offer(actor)
+
+    def _start_another(self) -> None:
+        wanted = min(len(self._waiting) + len(self._waiting_alone), self.most - len(self._ready))
+        is_time = not self._ready or time.monotonic() >= self._retry_at
+        if len(self._starting) < wanted and is_time and not self._is_retired:
+            actor = self._actors.make()
+            self._starting[actor] = asyncio.create_task(self._start(actor))
 
     def _offer(self, actor: Any) -> None:
         """Give an actor the waiting runs for which it has room."""
-        while self._waiting and self._runs[actor] < self._concurrency:
-            waiting = self._waiting.popleft()
-            if not waiting.done():
-                self._runs[actor] += 1
-                waiting.set_result(actor)
-        if self._runs[actor]:
+        while self._waiting_alone and not self._runs[actor]:
+            if self._assign(actor, self._waiting_alone.popleft()):
+                self._reserved.add(actor)
+        while self._waiting and self._has_room(actor):
+            self._assign(actor, self._waiting.popleft())
+        if self._runs[actor] or actor in self._free:
             return
         if self._is_retired:
             self.drop(actor)
@@ -88,12 +118,29 @@ class ActorPool:
             loop = asyncio.get_running_loop()
             self._free[actor] = loop.call_later(self._ready[actor], self.drop, actor)
 
+    def _has_room(self, actor: Any) -> bool:
+        runs = self._runs[actor]
+        is_full = runs - self._ending[actor] >= self._room or runs >= MAX_RUNS
+        return not is_full and actor not in self._reserved
+
+    def _assign(self, actor: Any, waiting: Future[Any]) -> bool:
+        if waiting.done():
+            return False
+        if idle := self._free.pop(actor, None):
+            idle.cancel()
+        self._runs[actor] += 1
+        waiting.set_result(actor)
+        return True
+
     def drop(self, actor: Any) -> None:
         """End an actor."""
         if self._ready.pop(actor, None) is not None:
             self._free.pop(actor, None)
             self._runs.pop(actor, None)
+            self._ending.pop(actor, None)
+            self._reserved.discard(actor)
             self._actors.end(actor)
+            self._start_another()
 
     @property
     def is_gone(self) -> bool:
@@ -135,7 +182,7 @@ class ActorPool:
             self._offer(actor)
 
     def _fail(self, error: Exception) -> None:
-        while self._waiting:
-            waiting = self._waiting.popleft()
-            if not waiting.done():
-                waiting.set_exception(error)
+        for line in (self._waiting, self._waiting_alone):
+            while line:
+                if not (waiting := line.popleft()).done():
+                    waiting.set_exception(error)

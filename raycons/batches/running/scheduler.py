@@ -9,17 +9,25 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Protocol
+from random import Random
+from typing import Any, Protocol
 
-from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunPlanner, RunReport
+from raycons.batches.core.blame import Cause, Death
+from raycons.batches.core.durations import Durations
+from raycons.batches.core.live_runs import LiveRuns
+from raycons.batches.core.planner import Run, RunPlanner, RunReport
+from raycons.batches.core.runs import STATUS_S, RunStatus
 from raycons.batches.failures import clear_failures
 from raycons.batches.pauses import pause
 from raycons.batches.progress import RateMeter
 from raycons.batches.provenance import finish_code_change
+from raycons.batches.running.checkpoints import has_saved
 from raycons.batches.running.worker import InitFailed
-from raycons.batches.storage.deaths import load_deaths, store_deaths
+from raycons.batches.running_units import straggler_age_s
+from raycons.batches.storage.plans import StoredPlans
 from raycons.batches.storage.records import BatchRecords, Throughput
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.retrying import retry_until_served
@@ -33,32 +41,58 @@ POLL_S = 2.0  # the longest time between two looks at the number of slots
 MIN_BACKOFF_S = 0.5  # after a run that could not begin; doubles
 MAX_BACKOFF_S = 30.0
 INIT_TRIES = 3  # in a row, after which a class whose `__init__` raises pauses its batch
+PROMPT_S = 1.0  # a cluster that answers later may be the reason for a worker's silence
 NOTHING_RAN = RunReport(recorded=0, raised=0, executed=0, took_s=0.0)
 
 
 class WorkerDied(Exception):
     """The process of a run has ended in the middle of it, for this reason."""
 
-    is_shared = False  # whether another run may be the cause
+    cause = Cause.CRASH
 
 
 class UnattributedDeath(WorkerDied):
     """The host lacked memory, or the process had several runs."""
 
-    is_shared = True
+    cause = Cause.SHARED
+
+
+class WorkerLost(WorkerDied):
+    """The host has gone, as in a preemption, or the conductor that had started the run."""
+
+    cause = Cause.LOST
+
+
+class WorkerKilled(Exception):
+    """`kill` has ended the process of a run, for this run or for another one in it."""
+
+    def __init__(self, *, is_shared: bool = False) -> None:
+        self.is_shared = is_shared  # whether the process had several runs
 
 
 class Executor(Protocol):
     """The processes that carry out runs."""
 
     shortage: str  # why `slots` found no run begun, or no room for one; "": nothing keeps them
-    has_single_units: bool  # whether `slots` found that each run must have one unit
+    has_single_calls: bool  # whether `slots` found that each run must have one call
 
     async def slots(self, description: BatchSpec) -> int:
-        """How many runs are carried out at the same time."""
+        """How many workers there is room for."""
 
-    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
-        """Carry out a run; raises WorkerDied, BatchDeleted, or what kept it from beginning."""
+    def ask_for(self, slots: int, description: BatchSpec) -> None:
+        """There is work for so many more workers."""
+
+    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+        """Carry out a run; `alone`: in a process without other runs.
+
+        Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
+        """
+
+    def has_begun(self, run: Run) -> None:
+        """All units of this run have begun, so its worker may have room for another one."""
+
+    def kill(self, run: Run) -> None:
+        """End the process of this run at once."""
 
     def stop(self) -> None:
         """End all runs at once, and free the resources of their processes."""
@@ -75,16 +109,20 @@ class BatchScheduler:
         self._records = BatchRecords(client, id)
         self._description = description
         self._hands = hands
-        self._planner = RunPlanner({}, slots=1)
-        self._restored: RunPlanner | None = None  # the planner that knows the stored deaths
+        self._plans = StoredPlans(self._records)
+        self._planner: RunPlanner | None = None  # while there is work
+        self._has_planned = False  # then the stored runs are this conductor's, which it has ended
+        self._live = LiveRuns()
+        self._failed: dict[int, int] = {}  # the number of failed units, by page
+        self._selected: dict[int, int] = {}  # sets of units, by page
         self._wake = asyncio.Event()
         self._running: set[asyncio.Task[None]] = set()
-        self._storing_deaths = asyncio.Lock()
         self._pause_s = MIN_BACKOFF_S
         self._paused_until = 0.0
         self._failed_inits = 0
         self._is_deleted = False
         self._speedometer = RateMeter(time.monotonic())
+        self._durations = Durations()
         self._told_at = time.monotonic()
         self._telling: asyncio.Task[None] | None = None
 
@@ -92,12 +130,9 @@ class BatchScheduler:
         """The batch has this description now."""
         before, self._description = self._description, description
         # The reason for other options or another function may be runs that never end.
-        is_mended = before.options != description.options or description.has_other_code(before)
+        is_mended = description.has_other_workers(before) or description.has_other_code(before)
         if description.is_stopped or is_mended:
-            self._hands.stop()
-            for task in self._running:  # some may wait for a process, and must not begin
-                task.cancel()
-            self._planner = RunPlanner({}, slots=1)
+            self._stop()
         if description.code != before.code or before.paused:  # the runs may have waited for this
             self._paused_until, self._pause_s, self._failed_inits = 0.0, MIN_BACKOFF_S, 0
         self._wake.set()
@@ -116,18 +151,23 @@ class BatchScheduler:
                     await self._wait_for_better(error)
                 else:
                     if self._description is description:
-                        self._hands.stop()
+                        self._stop()
                     while self._is_current(description):
                         await self._next_event(None)
             log.info("event=batch-deleted batch=%s", printable(self._description.name))
         finally:
-            for task in self._running:
-                task.cancel()
-            self._hands.stop()
+            self._stop()
+
+    def _stop(self) -> None:
+        """End all runs, and drop the plan."""
+        self._hands.stop()
+        for task in self._running:  # some may wait for a process, and must not begin
+            task.cancel()
+        self._planner, self._live = None, LiveRuns()
 
     async def _work(self, description: BatchSpec) -> None:
         """Run until all units have an answer, or the description changes."""
-        records, planner = self._records, self._planner
+        records = self._records
         await retry_until_served(
             partial(finish_code_change, records)
         )  # its program may have died in it
@@ -135,61 +175,95 @@ class BatchScheduler:
             await retry_until_served(partial(clear_failures, records, description.retried))
         selection = await retry_until_served(partial(records.selection, description))
         self.trouble = ""
-        planner.max_deaths = description.max_deaths
-        if planner.is_done:
-            self._speedometer = RateMeter(time.monotonic())
-        # Ray would start the runs that wait, unless they wait for an instance.
-        is_limited = description.parallel and not description.is_class
-        planner.runs_per_slot = 1 if is_limited else RUNS_PER_SLOT
+        self._selected = selection.pages
         # Look again at the end: an older run may have reported a failure that was released since.
         while self._is_current(description):
             pages = await retry_until_served(records.pages)
             missing = selection.without({page: each.recorded for page, each in pages.items()})
-            if self._restored is not planner:
-                planner.restore(
-                    await retry_until_served(partial(load_deaths, records, description)), missing
-                )
-                self._restored = planner
-            planner.replan(missing, attempts=description.attempts, delays_s=description.delays_s)
+            self._failed = {}
+            for page, coverage in pages.items():
+                self._count_failed(page, coverage.failed)
+            if self._planner is None:
+                await self._begin_planning(missing, description)
+            if (planner := self._planner) is None or not self._is_current(description):
+                return
+            planner.replan(missing, description.run_options)
             if planner.is_done:
+                await self._plans.store(planner, description)
+                await self._put_pace(Throughput(durations=self._durations))
                 return
             await self._follow(planner, description)
+
+    async def _begin_planning(self, missing: dict[int, int], description: BatchSpec) -> None:
+        """Make a planner that knows what the last one has stored, unless there is no work."""
+        if not missing:
+            if numbers := await retry_until_served(self._records.statuses):
+                await retry_until_served(partial(self._records.put_plans, {}, numbers))
+            return
+        last_number, plans = await self._plans.begin(), await self._plans.load(description)
+        if not self._has_planned:
+            self._durations = (await retry_until_served(self._records.pace)).durations
+        planner = RunPlanner(
+            description.run_options, slots=1, last_number=last_number, random=Random()
+        )
+        lost = WorkerLost("it ended together with the batch's coordinator")
+        runs = planner.restore(plans, missing)
+        planner.replan(missing, description.run_options)
+        for run in runs:
+            await self._end_run(planner, run, None if self._has_planned else lost)
+        if self._is_current(description):
+            self._planner, self._has_planned = planner, True
+            self._speedometer = RateMeter(time.monotonic())
+            self._start(self._follow_statuses(planner))
 
     async def _follow(self, planner: RunPlanner, description: BatchSpec) -> None:
         """Hand out runs until the plan has none left, or the description changes."""
         while not planner.is_done:
             planner.slots = await self._hands.slots(description)
-            planner.has_single_units = self._hands.has_single_units
+            planner.has_single_calls = self._hands.has_single_calls
+            if 0 < description.max_failed <= sum(self._failed.values()):
+                await self._pause_for_failures(description)
             if not self._is_current(description):
                 return
             now = time.monotonic()
-            while self._may_hand_out(now) and (run := planner.next_run(now)):
-                task = asyncio.create_task(self._carry_out(planner, run, description))
-                self._running.add(task)
-                task.add_done_callback(self._ended)
-            waits = [at - now for at in (self._paused_until, planner.wake_at or 0.0) if at > now]
-            await self._next_event(min([POLL_S, *waits]))
+            while now >= self._paused_until and (run := planner.next_run(now)):
+                self._live.add(run)
+                self._start(self._carry_out(planner, run, description))
+            self._hands.ask_for(planner.missing_slots, description)
+            for run in self._live.take_silent(now):
+                self._start(self._kill_if_silent(planner, run))
+            times = self._paused_until, planner.wake_at, self._live.silent_at
+            await self._next_event(min([POLL_S, *(at - now for at in times if at and at > now)]))
             self._tell_pace()
-
-    def _may_hand_out(self, now: float) -> bool:
-        """Not before a death is stored: the next one may take this process with it."""
-        return now >= self._paused_until and not self._storing_deaths.locked()
 
     def _is_current(self, description: BatchSpec) -> bool:
         return self._description is description and not self._is_deleted
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._running.add(task)
+        task.add_done_callback(self._ended)
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
         self._wake.set()
 
+    # --- one run ----------------------------------------------------------------------------------
+
     async def _carry_out(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
+        live = self._live
         try:
-            report = await self._hands.carry_out(run, description)
-            self.trouble, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
-            self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
-            planner.finished(run, report, time.monotonic())
-        except WorkerDied as death:
-            await self._count_death(planner, run, description, death)
+            await self._plans.store(planner, description)
+            try:
+                report = await self._hands.carry_out(
+                    run, description, alone=planner.has_suspects(run)
+                )
+            except (WorkerDied, WorkerKilled) as end:
+                await self._end_run(planner, run, end)
+                await self._plans.store(planner, description)
+            else:
+                self.trouble, self._pause_s, self._failed_inits = "", MIN_BACKOFF_S, 0
+                await self._take_report(planner, run, report)
         except BatchDeleted:
             self._is_deleted = True
         except InitFailed as error:
@@ -199,19 +273,106 @@ class BatchScheduler:
                 self._pause(error)
         finally:  # nothing ran, unless the planner has heard of the end already
             planner.finished(run, NOTHING_RAN, time.monotonic())
+            if live.remove(run):
+                self._plans.ended.add(run.number)
 
-    async def _count_death(
-        self, planner: RunPlanner, run: Run, description: BatchSpec, death: WorkerDied
+    async def _take_report(self, planner: RunPlanner, run: Run, report: RunReport) -> None:
+        status, description = None, self._description
+        if report.raised or report.took_s + report.overhead_s >= STATUS_S or self._live.knows(run):
+            status = await self._read_status(planner, run)
+        if status is not None and status.durations is not None:
+            self._durations.merge(status.durations)
+        elif report.executed:  # quickly, so the mean is good enough
+            calls = -(-report.executed // description.run_options.units_per_call)
+            self._durations.add(report.took_s * description.concurrency / calls, report.executed)
+        if description.max_failed:
+            await self._read_page(run.page)
+        self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
+        planner.finished(run, report, time.monotonic())
+
+    async def _end_run(self, planner: RunPlanner, run: Run, end: Exception | None) -> None:
+        """A run has ended without a report, by this error of `Executor`; None: it was stopped."""
+        await self._read_status(planner, run)
+        recorded = await self._read_page(run.page)
+        if isinstance(end, WorkerDied):
+            name = printable(self._description.name)
+            log.warning("event=worker-died batch=%s reason=%s", name, end)
+            place = planner.suspect_of(run, recorded)
+            is_new = place is not None and await retry_until_served(
+                partial(has_saved, self._records, run, place)
+            )
+            planner.died(run, recorded, Death(str(end), end.cause, is_new), time.monotonic())
+        elif isinstance(end, WorkerKilled) and self._live.was_silent(run):
+            cause = Cause.SHARED if end.is_shared else Cause.OVERDUE
+            planner.died(run, recorded, Death("it was silent", cause), time.monotonic())
+        else:  # the status has the unit that was overdue, and the others are not to blame
+            planner.finished(run, NOTHING_RAN._replace(recorded=recorded), time.monotonic())
+
+    async def _read_page(self, page: int) -> int:
+        """The units of a page with an answer."""
+        coverage = (await retry_until_served(partial(self._records.page, page))).coverage
+        self._count_failed(page, coverage.failed)
+        return coverage.recorded
+
+    def _count_failed(self, page: int, failed: int) -> None:
+        self._failed[page] = (failed & self._selected.get(page, 0)).bit_count()
+
+    async def _pause_for_failures(self, description: BatchSpec) -> None:
+        reason = (
+            f"{sum(self._failed.values()):,} units have failed, and max_failed is "
+            f"{description.max_failed:,}: failed() has the errors, and retry() goes on"
+        )
+        await retry_until_served(
+            partial(pause, self._client, self._records.id, description, reason)
+        )
+        while self._is_current(description):
+            await self._next_event(None)
+
+    # --- statuses ---------------------------------------------------------------------------------
+
+    async def _follow_statuses(self, planner: RunPlanner) -> None:
+        while True:
+            try:
+                await self._records.follow_statuses(partial(self._take_status, planner))
+            except RayconsError:  # the runs report it, too
+                await asyncio.sleep(MIN_BACKOFF_S)
+
+    async def _read_status(self, planner: RunPlanner, run: Run) -> RunStatus | None:
+        revision, status = await retry_until_served(partial(self._records.status, run.number))
+        if status is not None:
+            planner.progressed(run, status, time.monotonic())
+            self._take_status(planner, run.number, revision, status)
+        return status
+
+    def _take_status(
+        self, planner: RunPlanner, number: int, revision: int, status: RunStatus
     ) -> None:
-        log.warning("event=worker-died batch=%s reason=%s", printable(description.name), death)
-        records = self._records
-        recorded = (await retry_until_served(partial(records.page, run.page))).coverage.recorded
-        async with self._storing_deaths:
-            planner.died(run, recorded, str(death), time.monotonic(), is_shared=death.is_shared)
-            with suppress(
-                RayconsError
-            ):  # the disks are full, for example; the planner still counts
-                await store_deaths(records, description, run.page, planner.deaths(run.page))
+        now = time.monotonic()
+        run = self._live.take_status(number, revision, status, now, self._description.at_most_s)
+        if run is None:
+            if number not in self._live:  # its worker was late, or of an earlier planner
+                self._plans.ended.add(number)
+            return
+        planner.progressed(run, status, now)
+        if status.is_stuck:
+            self._hands.kill(run)
+        elif not status.has_waiting:
+            self._hands.has_begun(run)
+        self._wake.set()
+
+    async def _kill_if_silent(self, planner: RunPlanner, run: Run) -> None:
+        """Enforce `at_most` for a call that lets no other thread of its worker run."""
+        asked_at, is_prompt = time.monotonic(), False
+        with suppress(RayconsError):
+            await self._records.begin_planning()  # any write: the worker could have made one, too
+            await self._read_status(planner, run)
+            is_prompt = time.monotonic() - asked_at < PROMPT_S
+        if not is_prompt:
+            self._live.excuse(run, time.monotonic())
+        elif self._live.was_silent(run):
+            self._hands.kill(run)
+
+    # --- trouble and pace -------------------------------------------------------------------------
 
     async def _count_failed_init(self, spec: BatchSpec, error: InitFailed) -> None:
         if spec.code != self._description.code or time.monotonic() < self._paused_until:
@@ -226,7 +387,7 @@ class BatchScheduler:
     async def _wait_for_better(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""
         self._pause(error)
-        await self._put_pace(Throughput(0.0, self.trouble))
+        await self._put_pace(Throughput(0.0, self.trouble, self._durations))
         await self._next_event(max(self._paused_until - time.monotonic(), 0.0))
 
     def _pause(self, error: Exception) -> None:
@@ -246,7 +407,12 @@ class BatchScheduler:
         if now - self._told_at < POLL_S or (self._telling and not self._telling.done()):
             return
         self._told_at = now
-        pace = Throughput(self._speedometer.units_per_s(now), self.trouble or self._hands.shortage)
+        pace = Throughput(
+            self._speedometer.units_per_s(now),
+            self.trouble or self._hands.shortage,
+            self._durations,
+            self._live.straggler(time.time(), straggler_age_s(self._durations)),
+        )
         self._telling = asyncio.create_task(self._put_pace(pace))
 
     async def _put_pace(self, pace: Throughput) -> None:

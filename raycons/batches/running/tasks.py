@@ -1,4 +1,4 @@
-"""Carries out the runs of a batch in Ray tasks, or in actors that keep an instance of a class.
+"""Carries out the runs of a batch in Ray tasks, or in actors: for a class, or for `concurrency`.
 
 If a host lacks memory, Ray kills the youngest of the workers that it may start again, and members
 are such workers. So these tasks and actors have a retry, too, although they never use it: they are
@@ -13,10 +13,13 @@ import time
 from asyncio import Future
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from raycons.batches.core.planner import Run, RunReport
-from raycons.batches.running.instances import ActorPool
+from raycons.batches.core.planner import RUNS_PER_SLOT, Run, RunReport
+from raycons.batches.running.demand import Demand
+from raycons.batches.running.instances import MAX_RUNS, ActorPool
+from raycons.batches.running.nodes import is_gone
 from raycons.batches.running.pending_workers import PendingWorkers
 from raycons.batches.running.ray_options import (
     RayOptions,
@@ -26,7 +29,12 @@ from raycons.batches.running.ray_options import (
     pending_reason,
     slots_for,
 )
-from raycons.batches.running.scheduler import UnattributedDeath, WorkerDied
+from raycons.batches.running.scheduler import (
+    UnattributedDeath,
+    WorkerDied,
+    WorkerKilled,
+    WorkerLost,
+)
 from raycons.batches.running.worker import BatchWorker, CannotRun
 from raycons.batches.storage.spec import BatchSpec
 from raycons.client.blocking import BlockingClient
@@ -34,6 +42,7 @@ from raycons.cluster.hosts import install_raycons
 from raycons.cluster.runtime.connecting import unwrap_ray_error
 from raycons.cluster.runtime.shipping import lacks_raycons, worker_runtime_env
 from raycons.cluster.task_clients import with_client
+from raycons.legible import printable
 from raycons.limiters.loans import return_unused_permits
 
 T = TypeVar("T")
@@ -69,7 +78,7 @@ def _with_worker(
 @functools.lru_cache(maxsize=4)  # a process may work for several batches in turn
 def _worker(client: BlockingClient, id: str, attempts: int, code: int) -> BatchWorker:
     """The worker for this version of the batch's function."""
-    return BatchWorker(client, id, attempts=attempts)
+    return BatchWorker(client, id)
 
 
 class Instance:
@@ -84,17 +93,38 @@ class Instance:
         return carry_out(*arguments)
 
 
+def worker_name(description: BatchSpec) -> str:
+    """The name of a batch's tasks and actors, in Ray's dashboard and before their prints."""
+    return printable(": ".join(filter(None, (description.name, description.function_name))))
+
+
+@dataclass
+class _Placed:
+    """Where a run is."""
+
+    worker: Any = None  # its task or its actor
+    instances: ActorPool | None = None  # of an actor
+    node: str = ""
+    has_made_room: bool = False
+    is_shared: bool = False  # whether its process has had other runs meanwhile
+    is_killed: bool = False
+
+
 class RayExecutor:
     """Carries out the runs of one batch."""
 
     def __init__(self, cluster: str, id: str) -> None:
         self.shortage = ""
-        self.has_single_units = False
+        self.has_single_calls = False
         self._cluster = cluster
         self._id = id
         self._starts = PendingWorkers()
         self._options = RayOptions(job_environment())
         self._tasks: set[Any] = set()  # references to those under way
+        self._placed: dict[int, _Placed] = {}  # by the numbers of the runs
+        self._nodes: dict[Any, str] = {}  # of the actors that have started
+        self._demand = Demand()
+        self._slots = 1
         self._present: Mapping[str, float] = {}  # the resources of the Ray cluster
         self._look: Future[tuple[Mapping[str, float], set[str]]] | None = None
         self._looked_at = 0.0
@@ -121,51 +151,96 @@ class RayExecutor:
         self.shortage = missing_resources(options, self._present) if self._present else ""
         if not self.shortage and self._starts.waiting_s(now) > START_S:
             self.shortage = pending_reason(options)
-        self.has_single_units = bool(options.get("max_calls"))
-        workers = description.parallel or slots_for(options, self._present)
-        return workers * _concurrency(options)
+        self.has_single_calls = bool(options.get("max_calls"))
+        self._slots = description.parallel or slots_for(options, self._present)
+        return self._slots
 
-    async def carry_out(self, run: Run, description: BatchSpec) -> RunReport:
+    def ask_for(self, slots: int, description: BatchSpec) -> None:
+        """See Hands."""
+        self._demand.keep(slots, lambda: self._options.of(description), time.monotonic())
+
+    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         """See Hands."""
         from ray.exceptions import RuntimeEnvSetupError
 
+        placed = self._placed[run.number] = _Placed()
         try:
-            return await self._carry_out(run, description)
+            if description.is_class or description.concurrency > 1:
+                return await self._in_instance(run, description, placed, alone=alone)
+            arguments = *self._arguments(description), run
+            report: RunReport = await self._in_task(carry_out, arguments, description, placed)
         except RuntimeEnvSetupError:
             self._options.give_up_files(description)
             raise
-
-    async def _carry_out(self, run: Run, description: BatchSpec) -> RunReport:
-        arguments = self._arguments(description)
-        if description.is_class:
-            return await self._carry_out_in_instance((*arguments, run), description)
-        try:
-            report: RunReport = await self._in_task(carry_out, (*arguments, run), description)
-        except WorkerDied:
-            if self._loaded != description.code:  # perhaps no unit has begun
-                await self._load(arguments, description)
+        except Exception as error:
+            if placed.is_killed or isinstance(error, WorkerDied):
+                raise await self._explained(error, description, placed) from error
             raise
+        finally:
+            del self._placed[run.number]
         self._loaded = description.code
         return report
+
+    async def _explained(
+        self, error: Exception, description: BatchSpec, placed: _Placed
+    ) -> Exception:
+        """The error for a run whose process has ended with this one."""
+        if await is_gone(placed.node):
+            return WorkerLost("its host has left the Ray cluster")
+        if placed.is_killed:
+            return WorkerKilled(is_shared=placed.is_shared)
+        if placed.instances is None and self._loaded != description.code:
+            await self._load(self._arguments(description), description)  # perhaps no unit has begun
+        # Ray does not say whether it has killed an actor for lack of memory.
+        has_neighbours = placed.instances is not None and self._slots > 1
+        return (UnattributedDeath if placed.is_shared or has_neighbours else type(error))(
+            *error.args
+        )
+
+    def has_begun(self, run: Run) -> None:
+        """See Hands."""
+        placed = self._placed.get(run.number)
+        if placed and placed.instances and placed.instances.is_shared and not placed.has_made_room:
+            placed.has_made_room = True
+            placed.instances.make_room(placed.worker)
+
+    def kill(self, run: Run) -> None:
+        """See Hands."""
+        import ray
+
+        if (placed := self._placed.get(run.number)) is None or placed.worker is None:
+            return
+        for each in self._placed.values():
+            each.is_killed |= each.worker is placed.worker
+        if placed.instances is None:
+            ray.cancel(placed.worker, force=True)
+        else:
+            placed.instances.drop(placed.worker)
 
     async def _load(self, arguments: tuple[Any, ...], description: BatchSpec) -> None:
         """Prove that the function can be loaded; raises CannotRun if that kills the worker."""
         try:
-            await self._in_task(load, arguments, description)
+            await self._in_task(load, arguments, description, _Placed())
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
         self._loaded = description.code
 
     async def _in_task(
-        self, function: Callable[..., Any], arguments: tuple[Any, ...], description: BatchSpec
+        self,
+        function: Callable[..., Any],
+        arguments: tuple[Any, ...],
+        description: BatchSpec,
+        placed: _Placed,
     ) -> Any:
-        options = self._options.of(description)
-        remote = _remote_task(function, options.pop("max_calls", 0))
-        task = remote.options(max_retries=1, **options).remote(*arguments)
+        options = {"name": worker_name(description)} | self._options.of(description)
+        name = description.function_name if function is carry_out else ""
+        remote = _remote_task(function, options.pop("max_calls", 0), name)
+        task = placed.worker = remote.options(max_retries=1, **options).remote(*arguments)
         self._tasks.add(task)
         self._starts.submitted(task, time.monotonic())
         try:
-            self._starts.started(task, node=await _await_result(await anext(task)))
+            placed.node = await _await_result(await anext(task))
+            self._starts.started(task, placed.node)
             is_retry, result = await _await_result(await anext(task))
         finally:
             self._tasks.discard(task)
@@ -174,29 +249,30 @@ class RayExecutor:
             raise WorkerDied(UNEXPLAINED)
         return result
 
-    async def _carry_out_in_instance(
-        self, arguments: tuple[Any, ...], description: BatchSpec
+    async def _in_instance(
+        self, run: Run, description: BatchSpec, placed: _Placed, *, alone: bool
     ) -> RunReport:
         from ray.exceptions import RayError
 
         instances = self._instances_for(description)
-        actor = await instances.take()
+        actor = await instances.take(alone=alone)
+        placed.worker, placed.instances, placed.node = actor, instances, self._nodes.get(actor, "")
+        if len(together := [each for each in self._placed.values() if each.worker is actor]) > 1:
+            for each in together:
+                each.is_shared = True
+        method = actor.carry_out.options(name=worker_name(description))
         try:
-            report: RunReport = await _await_result(actor.carry_out.remote(*arguments))
-        except WorkerDied as death:
-            instances.drop(actor)
-            if description.parallel * _concurrency(self._options.of(description)) > 1:
-                raise UnattributedDeath(*death.args) from death
-            raise
-        except RayError:
+            report: RunReport = await _await_result(
+                method.remote(*self._arguments(description), run)
+            )
+        except (WorkerDied, RayError):
             instances.drop(actor)
             raise
         finally:
-            instances.give_back(actor)
+            instances.give_back(actor, has_made_room=placed.has_made_room)
         return report
 
     def _instances_for(self, description: BatchSpec) -> ActorPool:
-        options = self._options.of(description)
         needs = (
             self._arguments(description),
             description.parallel,
@@ -207,9 +283,17 @@ class RayExecutor:
                 self._instances.retire()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
-            actors = _RayActorFactory(options, self._arguments(description), self._starts)
-            self._instances = ActorPool(actors, description.parallel, _concurrency(options))
+            options, room = self._options.of(description), 1
+            if description.concurrency > 1:
+                options["max_concurrency"], room = MAX_RUNS, RUNS_PER_SLOT
+            else:
+                options.pop("max_concurrency", None)  # which earlier releases have stored
+            actors = _RayActorFactory(
+                description, options, self._arguments(description), self._starts, self._nodes
+            )
+            self._instances = ActorPool(actors, self._slots, room)
             self._made_for = needs
+        self._instances.most = self._slots
         return self._instances
 
     def _arguments(self, description: BatchSpec) -> tuple[Any, ...]:
@@ -219,6 +303,7 @@ class RayExecutor:
         """See Hands."""
         import ray
 
+        self._demand.drop()
         for task in self._tasks:
             ray.cancel(task, force=True)
         for instances in filter(None, (self._instances, *self._retired)):
@@ -230,20 +315,28 @@ class _RayActorFactory:
     """The Ray actors of `ActorPool`."""
 
     def __init__(
-        self, options: dict[str, Any], arguments: tuple[Any, ...], starts: PendingWorkers
+        self,
+        description: BatchSpec,
+        options: dict[str, Any],
+        arguments: tuple[Any, ...],
+        starts: PendingWorkers,
+        nodes: dict[Any, str],
     ) -> None:
+        self._class = _remote_instance(description.function_name)
+        self._name = worker_name(description)
+        self._nodes = nodes
         self._options = options
         self._arguments = arguments
         self._starts = starts
 
     def make(self) -> Any:
-        actor = _remote_instance().options(max_restarts=1, **self._options).remote()
+        actor = self._class.options(max_restarts=1, **self._options).remote(self._name)
         self._starts.submitted(actor, time.monotonic())
         return actor
 
     async def load(self, actor: Any) -> None:
         try:
-            await _await_result(actor.__ray_ready__.remote())
+            self._nodes[actor] = await _await_result(actor.node.remote())
             self._starts.started(actor)
             await _await_result(actor.load.remote(*self._arguments))
         except WorkerDied as death:
@@ -253,6 +346,7 @@ class _RayActorFactory:
         import ray
 
         self._starts.ended(actor, time.monotonic())
+        self._nodes.pop(actor, None)
         ray.kill(actor)
 
 
@@ -266,20 +360,27 @@ def _resources_and_nodes() -> tuple[Mapping[str, float], set[str]]:
     }
 
 
-def _concurrency(options: Mapping[str, Any]) -> int:
-    """How many runs an instance has at the same time."""
-    return int(options.get("max_concurrency") or 1)
-
-
 @functools.cache
-def _remote_instance() -> Any:
+def _remote_instance(name: str = "") -> Any:
+    """The Ray actor for a function. Ray pickles it as a whole, as it does `_remote_task`."""
     import ray
 
-    return ray.remote(Instance)
+    class Named(Instance):
+        def __init__(self, name: str) -> None:
+            self._name = name
+
+        def __repr__(self) -> str:
+            return self._name
+
+        def node(self) -> str:
+            return ray.get_runtime_context().get_node_id()
+
+    Named.__name__ = Named.__qualname__ = name or Instance.__name__
+    return ray.remote(Named)
 
 
 @functools.cache
-def _remote_task(function: Callable[..., Any], max_calls: int) -> Any:
+def _remote_task(function: Callable[..., Any], max_calls: int, name: str = "") -> Any:
     """The Ray task for a function. It yields its node at its start, and then (is_retry, result).
 
     Ray pickles it as a whole, so workers with an earlier release can run it.
@@ -293,7 +394,7 @@ def _remote_task(function: Callable[..., Any], max_calls: int) -> Any:
         yield is_retry, None if is_retry else function(*arguments)
 
     # Workers know a function by its name and code, and keep the first `max_calls` for it.
-    task.__name__ = function.__name__ + (f"_max_calls_{max_calls}" if max_calls else "")
+    task.__name__ = (name or function.__name__) + (f"_max_calls_{max_calls}" if max_calls else "")
     task.__qualname__ = task.__name__
     return ray.remote(max_calls=max_calls)(task)
 

@@ -1,10 +1,11 @@
-"""Carries out runs: reads their inputs, calls the function, and stores the answers."""
+"""Carries out runs: reads their inputs, calls the function, and stores the answers.
+
+`lanes` makes the calls. `monitor` does all else in another thread, so that it never waits for one.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import inspect
-import logging
 import os
 import threading
 import time
@@ -12,32 +13,36 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from raycons.batches.code.functions import (
     PROGRAM_VARIABLE,
     is_callable_class,
     load_function,
     load_references,
     load_retry_on,
+    takes_lists,
 )
 from raycons.batches.code.references import describe_lost_reference
 from raycons.batches.core.bitmaps import PAGE, lowest_bits
-from raycons.batches.core.execution import ExecuteUnit, RunExecution, StoreResults, UnitResult
+from raycons.batches.core.execution import RunExecution
 from raycons.batches.core.planner import Run, RunReport
+from raycons.batches.core.runs import OVERDUE
 from raycons.batches.provenance import CodeChanged, CodeVersionFence
-from raycons.batches.running.coroutines import SharedEventLoop
+from raycons.batches.running.calls import timeout_error
+from raycons.batches.running.checkpoints import Checkpoints
+from raycons.batches.running.lanes import Function, Lanes, Room
+from raycons.batches.running.monitor import Monitor, retry_while_full
+from raycons.batches.running.time_limit import Watchdog
 from raycons.batches.storage.outcomes import encode_failure
-from raycons.batches.storage.records import BatchRecords, PageState, inlined_value
+from raycons.batches.storage.records import BatchRecords, inlined_value
 from raycons.client.blocking import BlockingClient
-from raycons.client.retrying import retry_until_served
 from raycons.client.shell import AsyncClient
-from raycons.errors import NoRoom, OutcomeUnknown, PythonMismatch, UnitFailed
-from raycons.serialization.pickles import Definitions, dumps, loads
-
-log = logging.getLogger(__name__)
+from raycons.errors import PythonMismatch, UnitFailed
+from raycons.serialization.pickles import loads
 
 T = TypeVar("T")
 
-DISK_FULL_RETRY_S = 1.0  # before answers are sent again to members whose disks were full
 REASON_CHARS = 500  # of an error that becomes a part of the batch's description
 ACTOR_S = 1.0  # a call of a dead actor fails sooner, if another call of this process has failed
 
@@ -56,10 +61,9 @@ class InitFailed(CannotRun):
 class _LoadedFunction(NamedTuple):
     """The function of a batch, in this process."""
 
-    function: Callable[[Any], Any]
+    function: Function
     fence: CodeVersionFence
     references: list[Any]  # of Ray, which the function holds
-    retry_on: tuple[type[BaseException], ...]
 
 
 class BatchWorker:
@@ -69,9 +73,8 @@ class BatchWorker:
     carry out runs.
     """
 
-    def __init__(self, client: BlockingClient, id: str, *, attempts: int) -> None:
+    def __init__(self, client: BlockingClient, id: str) -> None:
         self._client = client
-        self._attempts = attempts
 
         async def opened(client: AsyncClient) -> BatchRecords:
             return BatchRecords(client, id)
@@ -79,41 +82,25 @@ class BatchWorker:
         self._records = client.run(opened)
         self._loaded: _LoadedFunction | None = None
         self._loading = threading.Lock()
-        self._loop = SharedEventLoop()
+        self._room: Room | None = None
+        self._watchdog = Watchdog()
 
     def carry_out(self, run: Run) -> RunReport:
         """Run units until all of `run` have an answer, or its time is over."""
         loaded = self._given_up(run.given_up) if run.given_up else self._load()
         _check_references(loaded.references)
-        definitions: Definitions = {}  # of the classes of this run's results
-        began_at = time.monotonic()
-        page, first, inputs = self._wait(partial(self._begin, run))
-        execution = RunExecution(
-            run,
-            page.coverage,
-            attempts=self._attempts,
-            now=began_at,
-            record_bytes=self._records.record_bytes,
-        )
-        while True:
-            match execution.next_step(time.monotonic()):
-                case ExecuteUnit(unit):
-                    # To load the input may be what kills the workers.
-                    packed = None if run.given_up else inputs[unit - first]
-                    answer, is_final = self._answer(loaded, packed, definitions)
-                    execution.answered(answer, time.monotonic(), is_final=is_final)
-                case StoreResults() as change:
-                    has_failures = change.coverage.failed != page.coverage.failed
-                    _check_references(loaded.references, ACTOR_S if has_failures else 0.0)
-                    stored, page = self._wait(partial(self._store, loaded, run.page, page, change))
-                    if stored:
-                        execution.stored(change, time.monotonic())
-                    else:
-                        execution.refused(page.coverage)
-                case RunReport() as report:
-                    if report.raised:
-                        _check_references(loaded.references, ACTOR_S)
-                    return report
+        monitor, room, inputs = self._wait(partial(self._begin, run, loaded))
+        # To load the input may be what kills the workers.
+        input_at = (lambda _: None) if run.given_up else partial(self._input, inputs)
+        try:
+            return Lanes(self._client, room, monitor, loaded.function, input_at).run()
+        except CodeChanged as error:  # the next run loads the present function
+            if self._loaded is loaded:
+                self._loaded = None
+            raise CannotRun(str(error)) from None
+        finally:
+            if not monitor.outcome.done():
+                monitor.fail(CannotRun("the worker was interrupted"))
 
     def load(self) -> None:
         """Load the function, or make an instance of the class, unless this was done."""
@@ -133,11 +120,14 @@ class BatchWorker:
             references = _references_of(data)  # first: another Ray reuses the ids of objects
             code = load_function(data)
             function = _instance_of(code) if is_callable_class(code) else code
-            return _LoadedFunction(function, fence, references, load_retry_on(data))
+            retry_on = load_retry_on(data)
+            return _LoadedFunction(
+                Function(function, takes_lists(data), retry_on, _is_fatal), fence, references
+            )
         except PythonMismatch as error:
             raise CannotRun(f"{error}: call map again") from error
         except BaseException as error:  # the user's code may raise anything
-            if isinstance(error, CannotRun) or _is_worker_exit(error):
+            if _is_fatal(error):
                 raise
             raise CannotRun(f"the function cannot be loaded: {error!r}") from error
 
@@ -145,52 +135,51 @@ class BatchWorker:
         """What stands in for the function with a unit that kills its workers."""
 
         def fail(_: Any) -> None:
+            if reason == OVERDUE:
+                _, description = self._wait(self._records.description)
+                raise TimeoutError(
+                    f"{timeout_error(description.at_most_s)}, in a call that held Python's GIL"
+                )
             raise UnitFailed(f"its workers died too often; the last one: {reason}")
 
-        return _LoadedFunction(fail, CodeVersionFence(self._records), [], ())
-
-    async def _begin(self, run: Run) -> tuple[PageState, int, list[bytes]]:
-        """The state of the page, and the inputs from the first unit of the run on."""
-        first, end = lowest_bits(run.units, 1).bit_length() - 1, run.units.bit_length()
-        first, end = run.page * PAGE + first, run.page * PAGE + end
-        page, inputs = await asyncio.gather(
-            self._records.page(run.page), self._records.inputs(first, end)
+        return _LoadedFunction(
+            Function(fail, False, (), _is_fatal), CodeVersionFence(self._records), []
         )
-        return page, first, inputs
 
-    async def _store(
-        self, loaded: _LoadedFunction, page: int, before: PageState, change: StoreResults
-    ) -> tuple[bool, PageState]:
-        try:
-            return await loaded.fence.store(page, before, change)
-        except OutcomeUnknown:  # the page shows whether it was stored
-            return False, await self._records.page(page)
-        except CodeChanged as error:  # the next run loads the present function
-            if self._loaded is loaded:
-                self._loaded = None
-            raise CannotRun(str(error)) from None
+    async def _begin(
+        self, run: Run, loaded: _LoadedFunction
+    ) -> tuple[Monitor, Room, dict[int, bytes]]:
+        """Start the monitor of a run; also returns the inputs, by their places in the page."""
+        await self._watchdog.wait_if_ending()
+        records, began_at = self._records, time.monotonic()
+        place = lowest_bits(run.units, 1).bit_length() - 1
+        first, end = run.page * PAGE + place, run.page * PAGE + run.units.bit_length()
+        page, inputs, saved, (_, description) = await asyncio.gather(
+            records.page(run.page),
+            records.inputs(first, end),
+            records.with_checkpoints(first, end),
+            records.description(),
+        )
+        batch_size = (description.batch_size or 1) if loaded.function.takes_lists else 0
+        description = replace(description, batch_size=batch_size)
+        if self._room is None or self._room.concurrency != description.concurrency:
+            self._room = Room(description.concurrency)
+        execution = RunExecution(
+            run,
+            page.coverage,
+            description.run_options,
+            now=time.monotonic(),
+            record_bytes=records.record_bytes,
+        )
+        checkpoints = Checkpoints(records, run, description, saved)
+        check = partial(_check_before_storing, loaded.references)
+        monitor = Monitor(execution, page, checkpoints, loaded.fence, check, self._watchdog.look)
+        self._watchdog.monitors.add(monitor)
+        monitor.start(began_at)
+        return monitor, self._room, dict(enumerate(inputs, place))
 
-    def _answer(
-        self, loaded: _LoadedFunction, packed: bytes | None, definitions: Definitions
-    ) -> tuple[UnitResult, bool]:
-        """Run a unit with this input; returns its answer, and whether no attempt can follow."""
-        failed, is_final = False, True
-        try:
-            result = loaded.function(None if packed is None else self._input(packed))
-            if inspect.iscoroutine(result):
-                result = self._loop.run(result)
-            data = dumps(result, definitions)
-        except BaseException as error:  # the user's code may raise anything
-            if isinstance(error, CannotRun) or _is_worker_exit(error):
-                raise
-            data, failed = encode_failure(error), True
-            is_final = not isinstance(error, loaded.retry_on)
-        inline = self._records.inline(data)
-        return UnitResult(
-            inline or self._wait(partial(self._records.put_long, data)), failed
-        ), is_final
-
-    def _input(self, packed: bytes) -> Any:
+    def _input(self, inputs: dict[int, bytes], place: int) -> Any:
+        packed = inputs[place]
         data = inlined_value(packed)
         if data is None:
             data = self._wait(partial(self._records.long, packed))
@@ -234,16 +223,16 @@ def _check_references(references: list[Any], wait_s: float = 0.0) -> None:
         raise CannotRun(f"the function holds {lost}: call map again")
 
 
+async def _check_before_storing(references: list[Any], has_failures: bool) -> None:
+    if references:
+        await asyncio.to_thread(_check_references, references, ACTOR_S if has_failures else 0.0)
+
+
+def _is_fatal(error: BaseException) -> bool:
+    """Whether an error is the worker's, and no unit's."""
+    return isinstance(error, CannotRun) or _is_worker_exit(error)
+
+
 def _is_worker_exit(error: BaseException) -> bool:
     """Whether Ray has raised this, to end the process. A user's `sys.exit()` does not."""
     return isinstance(error, SystemExit) and hasattr(error, "ray_terminate_msg")
-
-
-async def retry_while_full(call: Callable[[], Awaitable[T]]) -> T:
-    """Repeat `call` until the cluster answers and has room: units must not run again for that."""
-    while True:
-        try:
-            return await retry_until_served(call)
-        except NoRoom as error:
-            log.warning("event=answers-wait reason=%s", error)
-            await asyncio.sleep(DISK_FULL_RETRY_S)

@@ -7,5 +7,5 @@ encoding      their stored form
 outcomes      what a unit returned or raised, as bytes
 selection     the units that a list of inputs selects
 result_feed   results in the order in which workers store them
-deaths        the deaths of workers, for the next scheduler
+plans         attempts, deaths and runs, for the next scheduler
 """

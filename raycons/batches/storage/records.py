@@ -8,7 +8,10 @@ raycons/batches/data/ID/out/UNIT     the answers from this unit on
 raycons/batches/data/ID/code         the versions of the function; see `provenance`
 raycons/batches/data/ID/pace         the speed, and why it is 0 if there is a reason
 raycons/batches/data/ID/pause        the error for which it was paused last; see `pauses`
-raycons/batches/data/ID/deaths/PAGE  the units of a page whose workers have died; see `deaths`
+raycons/batches/data/ID/planner      written by each new planner, for its revision; see `plans`
+raycons/batches/data/ID/plans/PAGE   the attempts, deaths and runs of a page; see `plans`
+raycons/batches/data/ID/runs/NUMBER  the status of a run that is not over quickly; see `runs`
+raycons/batches/data/ID/saved/UNIT   the checkpoint of a unit; see `checkpoints`
 raycons/batches/data/ID/long/TOKEN/N a part of a value that exceeds the limit
 
 Each write of data requires the draft or the description in the same transaction. So nothing arrives
@@ -26,7 +29,9 @@ import msgspec
 
 from raycons.batches.core.bitmaps import PAGE
 from raycons.batches.core.done_bitmap import DoneBitmap
+from raycons.batches.core.durations import Durations
 from raycons.batches.core.execution import RECORD_BYTES, ResultRecord, StoreResults
+from raycons.batches.core.runs import RunStatus
 from raycons.batches.storage.encoding import (
     decode_inputs,
     decode_record,
@@ -59,6 +64,8 @@ class Throughput(msgspec.Struct, frozen=True):
 
     units_per_s: float = 0.0
     trouble: str = ""  # why no unit can run
+    durations: Durations = msgspec.field(default_factory=Durations)
+    straggler: tuple[int, float] | None = None  # the oldest one's unit, and its age in seconds
 
 
 FULL_DISKS = Throughput(trouble="the disks of the cluster are full: enlarge them, or delete data")
@@ -377,15 +384,6 @@ class BatchRecords:
             0
         ]
 
-    async def put_deaths(self, page: int, deaths: bytes) -> None:
-        """Store the deaths of workers in a page."""
-        await self._write([self._kv.op.put(self._at("deaths", page), deaths)])
-
-    async def deaths(self) -> dict[int, bytes]:
-        """The stored deaths, by page."""
-        found = await self._kv.range(prefix=self._data + b"deaths/")
-        return {unit_of_key(entry.key): entry.value or b"" for entry in found}
-
     async def put_pace(self, pace: Throughput) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""
         try:
@@ -433,6 +431,78 @@ class BatchRecords:
         """All records, in the order in which they were stored."""
         return ResultFeed(self._kv, self._data + b"out/", RECORDS_PER_BATCH, CHECK_S)
 
+    # --- runs -------------------------------------------------------------------------------------
+
+    async def begin_planning(self) -> int:
+        """Write a key; returns the revision, which no other planner gets."""
+        return await self._write([self._kv.op.put(self._data + b"planner", b"")])
+
+    async def put_plans(self, plans: Mapping[int, bytes | None], ended: Iterable[int]) -> None:
+        """Store or delete the plans of some pages, and delete the statuses of these runs."""
+        op, steps = self._kv.op, list[Step]()
+        for page, plan in plans.items():
+            key = self._at("plans", page)
+            steps.append(op.delete(key) if plan is None else op.put(key, plan))
+        await self._write([*steps, *(op.delete(self._at("runs", number)) for number in ended)])
+
+    async def plans(self) -> dict[int, bytes]:
+        """The stored plans, by page."""
+        found = await self._kv.range(prefix=self._data + b"plans/")
+        return {unit_of_key(entry.key): entry.value or b"" for entry in found}
+
+    async def put_status(self, number: int, status: RunStatus) -> None:
+        """Store the status of the run with this number."""
+        await self._write(
+            [self._kv.op.put(self._at("runs", number), msgspec.msgpack.encode(status))]
+        )
+
+    async def status(self, number: int) -> tuple[int, RunStatus | None]:
+        """The status of a run, after the revision that has stored it; 0: there is none."""
+        entry = await self._kv.get_entry(self._at("runs", number))
+        return (0, None) if entry is None else (entry.mod_revision, _status(entry.value))
+
+    async def statuses(self) -> dict[int, RunStatus]:
+        """The statuses of all runs, by number."""
+        found = await self._kv.range(prefix=self._data + b"runs/")
+        return {unit_of_key(entry.key): _status(entry.value) for entry in found}
+
+    async def follow_statuses(self, take: Callable[[int, int, RunStatus], None]) -> None:
+        """Call `take` for each present and future status, after its run's number and revision."""
+        while True:
+            found = await self._kv.range(prefix=self._data + b"runs/")
+            for entry in found:
+                take(unit_of_key(entry.key), entry.mod_revision, _status(entry.value))
+            with suppress(Compacted):
+                async for change in self._kv.watch(self._data + b"runs/", after=found.revision):
+                    if change.value is not None:
+                        take(unit_of_key(change.key), change.revision, _status(change.value))
+
+    # --- checkpoints ------------------------------------------------------------------------------
+
+    async def with_checkpoints(self, first: int, end: int) -> set[int]:
+        """The units from `first` to before `end` that have a checkpoint."""
+        start, stop = self._at("saved", first), self._at("saved", end)
+        found = await self._kv.range(start=start, end=stop, keys_only=True, counted=False)
+        return {unit_of_key(entry.key) for entry in found}
+
+    async def checkpoint(self, unit: int) -> tuple[int, bytes | None]:
+        """The checkpoint of a unit, after the revision that has stored it; 0: there is none."""
+        entry = await self._kv.get_entry(self._at("saved", unit))
+        return (0, None) if entry is None else (entry.mod_revision, entry.value)
+
+    async def put_checkpoint(self, unit: int, checkpoint: bytes, revision: int) -> bool:
+        """Store a checkpoint; returns False unless `revision` has stored the present one."""
+        kv, key = self._kv, self._at("saved", unit)
+        txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).mod_revision == revision)
+        done = await txn.then(kv.op.put(key, checkpoint)).otherwise(kv.op.get(self._owner)).commit()
+        if not done.succeeded and done.results[0] is None:
+            raise self._deleted()
+        return done.succeeded
+
+    def checkpoint_deletion(self, unit: int) -> Step:
+        """The step that deletes the checkpoint of a unit."""
+        return self._kv.op.delete(self._at("saved", unit))
+
     # --- keys -------------------------------------------------------------------------------------
 
     def _at(self, kind: str, unit: int) -> bytes:
@@ -447,11 +517,12 @@ class BatchRecords:
             raise self._deleted()
         return found
 
-    async def _write(self, steps: Iterable[Step]) -> None:
+    async def _write(self, steps: Iterable[Step]) -> int:
         kv = self._kv
         done = await kv.txn().when(kv.key(self._owner).version > 0).then(*steps).commit()
         if not done.succeeded:
             raise self._deleted()
+        return done.revision
 
     def _deleted(self) -> BatchDeleted:
         return BatchDeleted(f"the batch with the identity {self.id} was deleted")
@@ -465,6 +536,10 @@ def inline_value(value: bytes) -> bytes:
 def inlined_value(packed: bytes) -> bytes | None:
     """The value, if `packed` has it inside; None: it is stored in parts."""
     return packed[1:] if packed[:1] == b"=" else None
+
+
+def _status(data: bytes | None) -> RunStatus:
+    return msgspec.msgpack.decode(data or b"", type=RunStatus)
 
 
 def _state(entry: Entry[bytes] | None) -> PageState:

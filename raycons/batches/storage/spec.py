@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from raycons.batches.core.runs import RunOptions
 from raycons.errors import BadArgument, BatchCancelled, BatchDeleted
 
 
@@ -29,9 +30,14 @@ class BatchSpec(msgspec.Struct, frozen=True):
     fingerprint: str = ""  # of the function with all that it uses; earlier releases drop it
     data_fingerprint: str = ""  # of a part of that, for other versions of Python; see `fingerprint`
     redone: int = 0  # changes when answers of other code are removed; see `provenance`
-    max_deaths: int = 0  # of a unit's workers, after which it fails; 0: see `planner`
+    max_deaths: int = 0  # of a unit's workers, after which it fails; 0: see `blame`
     paused: str = ""  # why no unit may run until the next `map` or `retry`; "": they may
     later_delays_s: tuple[float, ...] = ()  # after further attempts; the last delay repeats
+    batch_size: int = 0  # the most inputs in the list of one call; 0: the function takes one input
+    concurrency: int = 1  # calls at a time in each worker
+    at_most_s: float = 0.0  # for one attempt; 0: no limit
+    max_failed: int = 0  # units, at which the batch pauses; 0: no limit
+    function_name: str = ""  # for Ray's dashboard
 
     def has_other_code(self, before: BatchSpec) -> bool:
         """Whether the function has changed since that description."""
@@ -39,10 +45,20 @@ class BatchSpec(msgspec.Struct, frozen=True):
             return True
         return self.source != before.source
 
+    def has_other_workers(self, before: BatchSpec) -> bool:
+        """Whether workers have to run with other options than under that description."""
+        names = "options", "batch_size", "concurrency", "at_most_s"
+        return any(getattr(self, name) != getattr(before, name) for name in names)
+
     @property
     def delays_s(self) -> tuple[float, ...]:
         """The seconds after each attempt; the last one repeats."""
         return self.delay_s, *self.later_delays_s
+
+    @property
+    def run_options(self) -> RunOptions:
+        """What planner and worker need of it."""
+        return RunOptions(*(getattr(self, name) for name in RunOptions._fields))
 
     @property
     def is_stopped(self) -> bool:

@@ -1,0 +1,142 @@
+"""Counts the attempts of units and the deaths of their workers, and decides which unit is to blame.
+
+Rules of this file
+- A death is blamed on a unit only if it ran alone in its process. Until then, all units of the run
+  without an answer are suspects. A worker that calls the function for one unit at a time repeats
+  them in a careful run, in which it stores each answer before the next unit begins. The first unit
+  without an answer is then the one that ran. Other workers get half as many units after each death.
+- Another process may be the cause of a death, if it has filled the memory. Such a death costs no
+  attempt. A unit that keeps dying so has its last try while no other unit of the batch runs.
+- The loss of a host or a coordinator costs no attempt, either. But a unit can be the cause of that,
+  so these losses have a high limit of their own, and the last ones count only if it ran alone.
+- An attempt that has saved a new checkpoint has brought its unit forward. Its death does not count.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.batches.core.bitmaps import from_bytes, places_of, to_bytes
+from raycons.batches.core.runs import OVERDUE
+
+# A unit whose workers die is given up after its attempts, but not before so many deaths: one or two
+# may have other reasons.
+MIN_DEATHS = 3
+LOSSES_IN_COMPANY = 7  # of hosts and coordinators, after which a unit runs alone
+MAX_LOSSES = 10
+
+
+class Cause(Enum):
+    """Why a run has ended without its report."""
+
+    CRASH = auto()  # of a process that had no other run
+    SHARED = auto()  # another run may be the cause: it was in the process, or filled the memory
+    OVERDUE = auto()  # its process had no other run, and was killed after `at_most` in silence
+    LOST = auto()  # with its host or its coordinator
+
+
+class Death(NamedTuple):
+    """The end of a worker in the middle of a run."""
+
+    reason: str
+    cause: Cause = Cause.CRASH
+    has_saved: bool = False  # the unit that ran has saved a new checkpoint in this run
+
+
+@dataclass
+class History:
+    """What has happened to the units of a page that have no answer. Dictionaries are by place."""
+
+    tries: dict[int, int] = field(default_factory=dict)  # attempts that have failed
+    shared_deaths: dict[int, int] = field(default_factory=dict)
+    losses: dict[int, int] = field(default_factory=dict)
+    given_up: dict[int, str] = field(default_factory=dict)  # see `Run`
+    suspects: dict[int, int] = field(default_factory=dict)  # sets, by the most units of their runs
+    alone: int = 0  # units that run only while no other one does
+
+    def count_try(self, place: int) -> int:
+        """An attempt has failed; returns how many have."""
+        return _count(self.tries, place)
+
+    def suspect(self, units: int, run_size: int) -> None:
+        """These units get runs of their own, with at most `run_size` units."""
+        self._keep_suspects(~units)
+        if units:
+            self.suspects[run_size] = self.suspects.get(run_size, 0) | units
+
+    def blame(self, place: int, death: Death, *, attempts: int, max_deaths: int) -> None:
+        """Count the death of a worker in which only this unit of the run can have been running."""
+        if death.cause is Cause.OVERDUE:
+            if self.count_try(place) >= attempts:
+                self.given_up[place] = OVERDUE
+        elif not death.has_saved:
+            if death.cause is Cause.LOST:
+                self._count_loss(place, death)
+            else:
+                self._count_death(place, death, max_deaths or max(attempts, MIN_DEATHS))
+
+    def _count_loss(self, place: int, death: Death) -> None:
+        losses = _count(self.losses, place)
+        if losses >= MAX_LOSSES:
+            self.given_up[place] = death.reason
+        elif losses >= LOSSES_IN_COMPANY:
+            self.alone |= 1 << place
+
+    def _count_death(self, place: int, death: Death, allowed: int) -> None:
+        is_certain = death.cause is Cause.CRASH or self.alone >> place & 1
+        _count(self.tries if is_certain else self.shared_deaths, place)
+        remaining = allowed - self.tries.get(place, 0) - self.shared_deaths.get(place, 0)
+        if remaining <= 0 and is_certain:
+            self.given_up[place] = death.reason
+        elif remaining <= 1 and not is_certain:
+            self.alone |= 1 << place
+
+    def keep(self, units: int) -> None:
+        """Forget all other units: one that `retry` releases begins like any other."""
+        for counts in (self.tries, self.shared_deaths, self.losses, self.given_up):
+            for place in [each for each in counts if not units >> each & 1]:
+                del counts[place]
+        self._keep_suspects(units)
+        self.alone &= units
+
+    def _keep_suspects(self, units: int) -> None:
+        kept = ((size, each & units) for size, each in self.suspects.items())
+        self.suspects = {size: each for size, each in kept if each}
+
+    @property
+    def all_suspects(self) -> int:
+        """The set of all suspects."""
+        return sum(self.suspects.values())
+
+    def tries_of(self, units: int) -> dict[int, int]:
+        """How often these units have been tried, without those that have not."""
+        if not self.tries:
+            return {}
+        return {place: self.tries[place] for place in places_of(units) if place in self.tries}
+
+    def encode(self) -> bytes:
+        """The stored form.
+
+        >>> history = History(tries={3: 1}, suspects={16: 1 << 999}, alone=8)
+        >>> History.decode(history.encode()) == history
+        True
+        """
+        suspects = {size: to_bytes(units) for size, units in self.suspects.items()}
+        counts = self.tries, self.shared_deaths, self.losses
+        return msgspec.msgpack.encode((counts, self.given_up, suspects, to_bytes(self.alone)))
+
+    @classmethod
+    def decode(cls, data: bytes) -> History:
+        """The history with this stored form."""
+        (tries, shared_deaths, losses), given_up, stored, alone = msgspec.msgpack.decode(data)
+        suspects = {size: from_bytes(units) for size, units in stored.items()}
+        return cls(tries, shared_deaths, losses, given_up, suspects, from_bytes(alone))
+
+
+def _count(counts: dict[int, int], place: int) -> int:
+    counts[place] = counts.get(place, 0) + 1
+    return counts[place]

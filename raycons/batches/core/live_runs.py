@@ -1,0 +1,94 @@
+"""What a conductor has heard of its runs under way, without clock and I/O.
+
+A worker enforces `at_most` itself, unless a call in C holds the interpreter's lock. So with a time
+limit, a worker stores a status from time to time, and begins no call long after the last one. A
+silence of more than `at_most` then means that a call has taken so long.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.planner import Run
+from raycons.batches.core.runs import STATUS_S, RunStatus
+
+LATE_S = 0.3  # for a status on its way
+SHORTEST_SILENCE_S = 2.5  # a busy host can cause a shorter one
+
+
+@dataclass
+class _Live:
+    run: Run
+    revision: int = 0  # of the status
+    status: RunStatus | None = None
+    silent_at: float | None = None  # unless another status comes
+    is_silent: bool = False
+
+
+class LiveRuns:
+    """The runs that were handed out, with their last statuses."""
+
+    def __init__(self) -> None:
+        self._runs: dict[int, _Live] = {}  # by number
+
+    def __contains__(self, number: int) -> bool:
+        return number in self._runs
+
+    def add(self, run: Run) -> None:
+        """This run is handed out."""
+        self._runs[run.number] = _Live(run)
+
+    def remove(self, run: Run) -> bool:
+        """This run has ended; returns whether it had a status."""
+        return self._runs.pop(run.number).status is not None
+
+    def knows(self, run: Run) -> bool:
+        """Whether a status of this run has come."""
+        return run.number in self._runs and self._runs[run.number].status is not None
+
+    def take_status(
+        self, number: int, revision: int, status: RunStatus, now: float, at_most_s: float
+    ) -> Run | None:
+        """Note a status; returns its run. None: the run has ended, or the status is no news."""
+        live = self._runs.get(number)
+        if live is None or revision <= live.revision:
+            return None
+        live.revision, live.status, live.is_silent = revision, status, False
+        is_timed = at_most_s and (status.calls or status.has_waiting)
+        silence_s = max(at_most_s + STATUS_S + LATE_S, SHORTEST_SILENCE_S)
+        live.silent_at = now + silence_s if is_timed else None
+        return live.run
+
+    @property
+    def silent_at(self) -> float | None:
+        """When the next run has been silent for too long; None: no run is timed."""
+        return min((each.silent_at for each in self._runs.values() if each.silent_at), default=None)
+
+    def take_silent(self, now: float) -> list[Run]:
+        """The runs that have been silent for too long, each once."""
+        silent = [each for each in self._runs.values() if each.silent_at and each.silent_at <= now]
+        for live in silent:
+            live.silent_at, live.is_silent = None, True
+        return [live.run for live in silent]
+
+    def excuse(self, run: Run, now: float) -> None:
+        """The cluster may be the reason for this run's silence, so it gets more time."""
+        if self.was_silent(run):
+            live = self._runs[run.number]
+            live.silent_at, live.is_silent = now + SHORTEST_SILENCE_S, False
+
+    def was_silent(self, run: Run) -> bool:
+        """Whether `take_silent` has returned this run, and no status has come since."""
+        return run.number in self._runs and self._runs[run.number].is_silent
+
+    def straggler(self, epoch_s: float, least_age_s: float) -> tuple[int, float] | None:
+        """The unit that has run longest at this time, and its age; None: none is so old."""
+        statuses = [each.status for each in self._runs.values() if each.status]
+        ages = [
+            (epoch_s - began_at, status.page * PAGE + places[0])
+            for status in statuses
+            for places, began_at in status.calls[:1]
+        ]
+        age_s, unit = max(ages, default=(0.0, 0))
+        return (unit, age_s) if age_s >= least_age_s else None

@@ -1,0 +1,68 @@
+"""What the planner and a worker send each other about a run.
+
+    planner --- Run ----------------------> worker     as the argument of a Ray task
+    planner <-- RunStatus, in the store --- worker     while it lasts, unless it is over quickly
+    planner <-- Report -------------------- worker     as the result of the task
+
+Earlier releases unpickle `Run` and `RunReport`, so these cannot get more fields.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import msgspec
+
+from raycons.batches.core.durations import Durations
+
+STATUS_S = 0.5  # between two statuses of a run, if it has news
+OVERDUE = "it exceeded at_most"  # as `Run.given_up`
+
+
+class RunOptions(NamedTuple):
+    """The options of a batch that planner and worker follow; see `BatchSpec`."""
+
+    attempts: int = 1
+    delays_s: tuple[float, ...] = (0.0,)
+    max_deaths: int = 0
+    max_failed: int = 0
+    parallel: int = 0
+    is_class: bool = False
+    batch_size: int = 0
+    concurrency: int = 1
+    at_most_s: float = 0.0
+
+    @property
+    def units_per_call(self) -> int:
+        """The most units in one call of the function."""
+        return self.batch_size or 1
+
+    @property
+    def units_at_once(self) -> int:
+        """The most units that run in one worker at the same time."""
+        return self.units_per_call * self.concurrency
+
+
+class RunningCall(NamedTuple):
+    """A call of the user's function that has not returned."""
+
+    places: list[int]  # of its units in the page
+    began_at: float  # by the clock of the worker's host, in seconds since the epoch
+
+
+class RunStatus(msgspec.Struct, frozen=True, array_like=True):
+    """All that has happened in a run so far, apart from stored results."""
+
+    page: int
+    host: str = ""
+    pid: int = 0
+    calls: list[RunningCall] = []  # the oldest first
+    tries: dict[int, int] = {}  # of the units in `calls`; see `Run`
+    has_waiting: bool = False  # whether some units have not begun
+    given_back: bytes = b""  # units that will not begin here; see `unitsets.to_bytes`
+    unit_s: float = 0.0  # the least that a unit takes of its worker's time, if some were given back
+    raised: list[int] = []  # the places of units that have attempts left
+    postponed: dict[int, float] = {}  # the seconds of each RetryAfter, by place
+    overdue: list[int] = []  # the places of units whose common call exceeded `at_most`
+    is_stuck: bool = False  # a call exceeded `at_most`, and only the end of its process stops it
+    durations: Durations | None = None  # in the last status

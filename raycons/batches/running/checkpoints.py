@@ -1,0 +1,176 @@
+"""`raycons.current_unit()`: the unit that runs, and its checkpoint.
+
+raycons/batches/data/ID/saved/UNIT    the last value that an attempt of the unit has saved
+
+The input of a unit never changes, so an edited input has no checkpoint. A worker deletes the
+checkpoint in the transaction that stores the unit's result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextvars import ContextVar
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.checkpoint import Checkpoint, after_save
+from raycons.batches.core.planner import Run
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.spec import BatchSpec
+from raycons.client.blocking import BlockingClient
+from raycons.client.not_picklable import NotPicklable
+from raycons.client.retrying import retry_until_served
+from raycons.errors import BadArgument, ValueTooLarge
+from raycons.serialization.pickles import dumps, loads
+
+HEAD_BYTES = 100  # of a stored checkpoint, besides its value
+
+
+async def _read(records: BatchRecords, unit: int) -> tuple[int, Checkpoint | None]:
+    revision, data = await records.checkpoint(unit)
+    return revision, None if data is None else msgspec.msgpack.decode(data, type=Checkpoint)
+
+
+async def has_saved(records: BatchRecords, run: Run, place: int) -> bool:
+    """Whether the unit at this place has saved something new in this run."""
+    _, stored = await _read(records, run.page * PAGE + place)
+    return stored is not None and stored.is_new_in(run.number)
+
+
+class Checkpoints:
+    """The checkpoints of the units of one run."""
+
+    def __init__(
+        self, records: BatchRecords, run: Run, description: BatchSpec, present: set[int]
+    ) -> None:
+        """`present` are the units that had one when the run began."""
+        self.records, self.run, self.description = records, run, description
+        self.present = present
+
+    async def load(self, unit: int) -> bytes | None:
+        """The pickled checkpoint of a unit; None: it has none."""
+        _, stored = await _read(self.records, unit)
+        return stored.value if stored and stored.redone == self.description.redone else None
+
+    async def save(self, unit: int, value: bytes) -> None:
+        """Store a checkpoint, unless a later run has stored one. Can be repeated."""
+        self.present.add(unit)
+        while True:
+            revision, before = await _read(self.records, unit)
+            after = after_save(before, value, self.run.number, self.description.redone)
+            if after is None:
+                return
+            if await self.records.put_checkpoint(unit, msgspec.msgpack.encode(after), revision):
+                return
+
+
+class _Attempt(NotPicklable):
+    """What both faces of a unit share."""
+
+    def __init__(self, client: BlockingClient, checkpoints: Checkpoints, place: int) -> None:
+        self._client = client
+        self._checkpoints = checkpoints
+        self._place = place
+        self._unit = checkpoints.run.page * PAGE + place
+
+    @property
+    def number(self) -> int:
+        """The place of its input in the list, from 0."""
+        if not self._checkpoints.description.is_keyed:
+            return self._unit
+        return self._client.run(lambda _: retry_until_served(self._number))
+
+    async def _number(self) -> int:
+        records = self._checkpoints.records
+        return (await records.selection(await records.whole_description())).position(self._unit)
+
+    @property
+    def attempt(self) -> int:
+        """Which attempt this is, from 1. A death that does not count leaves it as it is."""
+        return self._checkpoints.run.tries.get(self._place, 0) + 1
+
+    @property
+    def checkpoint(self) -> Any:
+        """What this attempt or an earlier one has saved last; None: nothing."""
+        if self._unit not in self._checkpoints.present:
+            return None
+        pickled = self._client.run(
+            lambda _: retry_until_served(partial(self._checkpoints.load, self._unit))
+        )
+        return None if pickled is None else loads(pickled)
+
+    def _pickled(self, value: Any) -> bytes:
+        try:
+            pickled = dumps(value)
+        except Exception as error:  # the user's classes may raise anything
+            raise BadArgument(f"the checkpoint cannot be stored: {error}") from error
+        limit = self._client.settings.max_value_bytes - HEAD_BYTES
+        if len(pickled) > limit:
+            raise ValueTooLarge(
+                f"the checkpoint has {len(pickled):,} bytes, and the limit is {limit:,}: write it "
+                "to a file, and save the file's name"
+            )
+        return pickled
+
+    def _store(self, pickled: bytes) -> None:
+        self._client.run(
+            lambda _: retry_until_served(partial(self._checkpoints.save, self._unit, pickled))
+        )
+
+    def _named(self) -> str:
+        return "the values that it has, and call save() in the unit's own process"
+
+
+class Unit(_Attempt):
+    """The unit of a batch that runs; made by `raycons.current_unit`."""
+
+    def save(self, value: Any) -> None:
+        """Store a checkpoint for the next attempt; it is on the disks of a majority on return.
+
+        Raises:
+            ValueTooLarge: the value has more than about 1 MB. The last checkpoint stays.
+        """
+        self._store(self._pickled(value))
+
+
+class AsyncUnit(_Attempt):
+    """The unit of a batch that runs; made by `raycons.aio.current_unit`."""
+
+    async def save(self, value: Any) -> None:
+        """Store a checkpoint for the next attempt; it is on the disks of a majority on return.
+
+        Raises:
+            ValueTooLarge: the value has more than about 1 MB. The last checkpoint stays.
+        """
+        await asyncio.to_thread(self._store, self._pickled(value))
+
+
+# The worker sets it for each call; the list has the places of the call's units.
+running: ContextVar[tuple[BlockingClient, Checkpoints, list[int]] | None] = ContextVar("running")
+
+
+def current_unit() -> Unit:
+    """The unit that has called this, in a function of `cluster.map`.
+
+    Raises:
+        BadArgument: no unit has called it, or the batch has a `batch_size`.
+    """
+    return Unit(*current_call())
+
+
+def current_call() -> tuple[BlockingClient, Checkpoints, int]:
+    """The arguments of `Unit` and `AsyncUnit` for the unit that runs; raises BadArgument."""
+    if (found := running.get(None)) is None:
+        raise BadArgument(
+            "current_unit() works only in the function of a cluster.map, and there only in the "
+            "thread that was called: pass the unit to other threads"
+        )
+    client, checkpoints, places = found
+    if checkpoints.description.batch_size:
+        raise BadArgument(
+            "current_unit() contradicts batch_size, with which a call has many units: leave out one"
+        )
+    return client, checkpoints, places[0]

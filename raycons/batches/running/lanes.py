@@ -1,0 +1,169 @@
+"""Makes the calls of one run: in the run's own thread, in a pool of threads, or on an event loop.
+
+A lane makes one call after another, until no unit of its run waits. A worker has room for
+`concurrency` lanes. Those of the next run wait in line, so a slow call takes up only its own lane.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from raycons.batches.core.execution import Call, UnitResult
+from raycons.batches.core.planner import RunReport
+from raycons.batches.running.calls import is_coroutine_function, results_of
+from raycons.batches.running.checkpoints import running
+from raycons.batches.running.coroutines import SharedEventLoop
+from raycons.batches.running.monitor import Monitor
+from raycons.batches.running.time_limit import within
+from raycons.batches.storage.outcomes import encode_failure
+from raycons.batches.storage.records import inline_value
+from raycons.client.blocking import BlockingClient
+from raycons.errors import GiveUp, RetryAfter
+from raycons.serialization.pickles import Definitions, dumps
+
+
+class Function(NamedTuple):
+    """The user's function, as lanes call it."""
+
+    call: Callable[[Any], Any]
+    takes_lists: bool
+    retry_on: tuple[type[BaseException], ...]
+    is_fatal: Callable[[BaseException], bool]  # whether an error is the worker's, and no unit's
+
+
+class Room:
+    """The threads and the event loop that the runs of one worker share."""
+
+    def __init__(self, concurrency: int) -> None:
+        self.concurrency = concurrency
+        self.threads = ThreadPoolExecutor(concurrency, "raycons-unit")
+        self.loop = SharedEventLoop()
+        self.coroutines = asyncio.Semaphore(concurrency)
+
+
+class Lanes:
+    """The calls of one run."""
+
+    def __init__(
+        self,
+        client: BlockingClient,
+        room: Room,
+        monitor: Monitor,
+        function: Function,
+        input_at: Callable[[int], Any],
+    ) -> None:
+        """`input_at` loads the input at a place of the page."""
+        self._client = client
+        self._room = room
+        self._monitor = monitor
+        self._execution = monitor.execution
+        self._function = function
+        self._input_at = input_at
+        self._at_most_s = monitor.checkpoints.description.at_most_s
+        self._definitions: Definitions = {}  # of the classes of this run's results
+
+    def run(self) -> RunReport:
+        """Make the calls, and wait for the end of the run."""
+        if is_coroutine_function(self._function.call):
+            self._room.loop.run(self._run_coroutines())
+        elif self._room.concurrency == 1:
+            self._lane()  # here, where Ray knows its task and an instance was made
+        else:
+            lanes = [
+                self._room.threads.submit(self._lane) for _ in range(self._execution.concurrency)
+            ]
+            self._monitor.outcome.exception()
+            for lane in lanes:
+                lane.cancel()
+        return self._monitor.outcome.result()
+
+    async def _run_coroutines(self) -> None:
+        lanes = [
+            asyncio.create_task(self._async_lane()) for _ in range(self._execution.concurrency)
+        ]
+        with suppress(Exception):  # `run` raises it
+            await asyncio.wrap_future(self._monitor.outcome)
+        for lane in lanes:
+            lane.cancel()
+        await asyncio.wait(lanes)
+
+    def _lane(self) -> None:
+        monitor, thread = self._monitor, threading.get_ident()
+        token = running.set(None)
+        try:
+            while True:
+                if self._execution.must_wait(time.monotonic()):
+                    monitor.catch_up().result()
+                if (call := self._next_call(thread)) is None:
+                    break
+                try:
+                    returned = self._function.call(self._argument(call))
+                    if inspect.iscoroutine(returned):  # as from a lambda
+                        returned = self._room.loop.run(within(call, returned, self._at_most_s))
+                    self._returned(call, returned)
+                except BaseException as error:  # noqa: BLE001  the user's code may raise anything
+                    self._raised(call, error)
+        finally:
+            running.reset(token)
+
+    async def _async_lane(self) -> None:
+        monitor, thread = self._monitor, threading.get_ident()
+        async with self._room.coroutines:
+            while True:
+                if self._execution.must_wait(time.monotonic()):
+                    await asyncio.wrap_future(monitor.catch_up())
+                if (call := self._next_call(thread)) is None:
+                    break
+                try:
+                    coroutine = self._function.call(self._argument(call))
+                    self._returned(call, await within(call, coroutine, self._at_most_s))
+                except BaseException as error:  # noqa: BLE001  the user's code may raise anything
+                    self._raised(call, error)
+
+    def _next_call(self, thread: int) -> Call | None:
+        monitor, execution = self._monitor, self._execution
+        with monitor.lock:
+            call = None if monitor.outcome.done() else execution.next_call(time.monotonic())
+            if call is not None:
+                call.runner = thread
+            # The planner may send the next run now, or this one is over.
+            has_news = not (execution.has_waiting if call else execution.has_calls)
+        if has_news:
+            monitor.wake()
+        if call is not None:
+            running.set((self._client, monitor.checkpoints, call.places))
+        return call
+
+    def _argument(self, call: Call) -> Any:
+        if self._function.takes_lists:
+            return [*map(self._input_at, call.places)]
+        return self._input_at(call.places[0])
+
+    def _returned(self, call: Call, returned: Any) -> None:
+        has_list = self._function.takes_lists
+        results = results_of(returned, len(call.places)) if has_list else (returned,)
+        answers = [UnitResult(inline_value(dumps(each, self._definitions))) for each in results]
+        with self._monitor.lock:
+            self._execution.returned(call, answers, time.monotonic())
+
+    def _raised(self, call: Call, error: BaseException) -> None:
+        if self._function.is_fatal(error):
+            self._monitor.fail(error)
+        elif isinstance(error, RetryAfter):
+            with self._monitor.lock:
+                self._execution.postponed(call, error.seconds, time.monotonic())
+        else:
+            now = time.monotonic()
+            is_overdue = 0 < self._at_most_s <= now - call.began_at
+            may_retry = is_overdue or isinstance(error, self._function.retry_on)
+            failure = UnitResult(inline_value(encode_failure(error)), failed=True)
+            with self._monitor.lock:
+                is_final = isinstance(error, GiveUp) or not may_retry
+                self._execution.raised(call, failure, now, is_final=is_final)

@@ -1,0 +1,75 @@
+"""Which units of a batch run now, from the statuses that their workers have stored."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from raycons.batches.core.bitmaps import PAGE
+from raycons.batches.core.durations import Durations
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import UnitSelection
+
+# A straggler has run for so many times as long as 90 percent of the attempts that have ended.
+STRAGGLER_FACTOR = 3
+STRAGGLER_S = 5.0  # and at least so long
+
+
+class RunningUnit(NamedTuple):
+    """A unit that runs."""
+
+    number: int  # in the order of the inputs, from 0
+    input: Any  # an `Unreadable` if this program lacks its class
+    attempt: int  # from 1
+    age_s: float  # of this attempt
+    host: str
+    pid: int
+    is_straggler: bool  # it has run far longer than most units took
+
+
+def straggler_age_s(durations: Durations) -> float:
+    """The age from which a unit is a straggler.
+
+    >>> straggler_age_s(Durations()), straggler_age_s(Durations({16: 11}))  # 11 took 16 s
+    (inf, 48.0)
+    """
+    usual_s = durations.quantile(0.9)
+    return float("inf") if usual_s is None else max(STRAGGLER_FACTOR * usual_s, STRAGGLER_S)
+
+
+async def running_units(
+    records: BatchRecords,
+    selection: UnitSelection,
+    load: Callable[[bytes], Any] = bytes,
+    limit: int | None = None,
+) -> list[RunningUnit]:
+    """The oldest `limit` units that run, the oldest first; `load` gets each pickled input."""
+    statuses, pace = await records.statuses(), await records.pace()
+    if (await records.description())[1].is_stopped:
+        return []
+    calls = sorted(
+        (began_at, status.page * PAGE + place, number)
+        for number, status in statuses.items()
+        for places, began_at in status.calls
+        for place in places
+        if selection.pages.get(status.page, 0) >> place & 1
+    )
+    found, now, straggler_s = [], time.time(), straggler_age_s(pace.durations)
+    first, inputs = 0, list[bytes]()
+    for began_at, unit, number in sorted(calls[:limit], key=lambda call: call[1]):
+        if not first <= unit < first + len(inputs):
+            first, inputs = await records.inputs_with(unit)
+        status, age_s = statuses[number], max(now - began_at, 0.0)
+        found.append(
+            RunningUnit(
+                selection.position(unit),
+                load(await records.unpacked(inputs[unit - first])),
+                status.tries.get(unit % PAGE, 0) + 1,
+                age_s,
+                status.host,
+                status.pid,
+                is_straggler=age_s >= straggler_s,
+            )
+        )
+    return sorted(found, key=lambda each: -each.age_s)

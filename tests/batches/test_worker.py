@@ -1,0 +1,238 @@
+"""How a worker calls the user's function: with lists, side by side, and with checkpoints."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+import pytest
+
+import raycons
+from raycons import aio
+from raycons.batches.core.bitmaps import range_bitmap
+from raycons.batches.core.planner import Run
+from raycons.batches.running.worker import BatchWorker
+from raycons.batches.running_units import running_units
+from raycons.batches.storage.catalogue import BatchCatalog
+from raycons.batches.storage.outcomes import describe_failure
+from raycons.batches.storage.records import BatchRecords
+from raycons.batches.storage.selection import UnitSelection
+from raycons.client.blocking import BlockingClient
+from raycons.serialization.pickles import loads
+from tests.batches.in_memory import create_batch, in_memory_client, results, run_all
+
+DEADLINE_S = 20.0
+
+seen: list[Any] = []  # workers find this module in this process
+gate = threading.Event()
+
+
+@pytest.fixture
+def client() -> Iterator[BlockingClient]:
+    seen.clear()
+    gate.clear()
+    with in_memory_client() as client:
+        yield client
+
+
+def mapped(client: BlockingClient, function: Any, total: int, **options: Any) -> list[Any]:
+    id = create_batch(client, "a", function, range(total), **options)
+    run_all(client, id, total)
+    return results(client, id)
+
+
+def doubled(numbers: list[int]) -> Any:
+    seen.append(numbers)
+    if 5 in numbers:
+        raise KeyError(5)
+    return 2 * np.array(numbers)
+
+
+def test_a_list_that_raises_is_halved_until_the_bad_input_is_alone(client: BlockingClient) -> None:
+    found = mapped(client, doubled, 8, batch_size=8)
+    assert isinstance(found.pop(5), KeyError)
+    assert found == [0, 2, 4, 6, 8, 12, 14]
+    assert seen == [[*range(8)], [0, 1, 2, 3], [4, 5, 6, 7], [4, 5], [4], [5], [6, 7]]
+
+
+def test_a_function_gets_lists_although_an_earlier_release_has_dropped_the_size(
+    client: BlockingClient,
+) -> None:
+    id = create_batch(client, "a", doubled, range(2), batch_size=8)
+    client.run(
+        lambda it: BatchCatalog(it).change(
+            id, lambda now: msgspec.structs.replace(now, batch_size=0)
+        )
+    )
+    run_all(client, id, 2)
+    assert seen == [[0], [1]]
+
+
+@pytest.mark.parametrize(
+    ("function", "words"),
+    [
+        (lambda numbers: [], "it returned 0 for 1"),
+        (lambda numbers: [0, *numbers], "it returned 2 for 1"),
+        (lambda numbers: None, "it returned a NoneType"),
+        (lambda numbers: "x" * len(numbers), "it returned a str"),
+        (dict.fromkeys, "it returned a dict"),
+        (np.sum, "it returned a int64"),
+    ],
+)
+def test_a_call_needs_one_result_for_each_input(
+    client: BlockingClient, function: Callable[[Any], Any], words: str
+) -> None:
+    for error in mapped(client, function, 4, batch_size=4, attempts=3):
+        assert isinstance(error, raycons.GiveUp)
+        assert "with batch_size" in str(error) and words in str(error)
+
+
+def test_an_input_that_a_call_leaves_out_fails_alone(client: BlockingClient) -> None:
+    found = mapped(client, lambda numbers: [n for n in numbers if n != 2], 4, batch_size=4)
+    assert isinstance(found.pop(2), raycons.GiveUp)
+    assert found == [0, 1, 3]
+
+
+def hopeless_or_limited(number: int) -> int:
+    seen.append((number, raycons.current_unit().attempt))
+    if number == 0:
+        raise raycons.GiveUp("no such page")
+    raise raycons.RetryAfter(7)
+
+
+def test_give_up_ends_the_attempts_and_retry_after_costs_none(client: BlockingClient) -> None:
+    id = create_batch(client, "a", hopeless_or_limited, range(2), attempts=5)
+    report = BatchWorker(client, id).carry_out(Run(1, 0, 0b11, {1: 4}))
+    assert (report.recorded, report.raised, seen) == (0b01, 0b10, [(0, 1), (1, 5)])
+    _, status = client.run(lambda it: BatchRecords(it, id).status(1))
+    assert status is not None and status.postponed == {1: 7.0}
+
+
+class Counted:
+    """Returns the most calls that ran at once, when three have met."""
+
+    def __init__(self) -> None:
+        self.running: set[int] = set()
+        self.barrier = threading.Barrier(3, timeout=DEADLINE_S)
+
+    def __call__(self, number: int) -> int:
+        self.running.add(number)
+        self.barrier.wait()
+        count = len(self.running)
+        self.barrier.wait()
+        self.running.remove(number)
+        return count
+
+
+class AsyncCounted:
+    """The same with coroutines, whose barrier works on one loop only."""
+
+    def __init__(self) -> None:
+        self.running: set[int] = set()
+        self.barrier = asyncio.Barrier(3)
+
+    async def __call__(self, number: int) -> int:
+        self.running.add(number)
+        await asyncio.wait_for(self.barrier.wait(), DEADLINE_S)
+        count = len(self.running)
+        await asyncio.wait_for(self.barrier.wait(), DEADLINE_S)
+        self.running.remove(number)
+        return count
+
+
+@pytest.mark.parametrize("kind", [Counted, AsyncCounted])
+def test_the_runs_of_a_worker_share_its_concurrency(client: BlockingClient, kind: Any) -> None:
+    id = create_batch(client, "a", kind, range(12), concurrency=3)
+    runs = [Run(n, 0, range_bitmap(3 * n, 3 * n + 3), {}) for n in range(4)]
+    worker = BatchWorker(client, id)
+    with ThreadPoolExecutor(2) as threads:
+        [*threads.map(worker.carry_out, runs)]
+    assert results(client, id) == [3] * 12
+
+
+async def hangs(number: int) -> int:
+    try:
+        await asyncio.sleep(3600 if number == 1 else 0)
+    finally:
+        seen.append(number)
+    return number
+
+
+@pytest.mark.parametrize("function", [hangs, lambda number: hangs(number)])  # noqa: PLW0108
+def test_an_overdue_coroutine_is_cancelled(client: BlockingClient, function: Any) -> None:
+    first, error, last = mapped(client, function, 3, at_most_s=0.3, attempts=2)
+    assert (first, last, sorted(seen)) == (0, 2, [0, 1, 1, 2])
+    assert isinstance(error, TimeoutError)
+    assert f"at_most=0.3 s, in hangs at {__file__}:" in str(error)
+    assert "await asyncio.sleep(3600" in describe_failure(error)[1]
+
+
+def waits(number: int) -> int:
+    if number == 2:
+        gate.wait(DEADLINE_S)
+    return number
+
+
+def test_while_a_unit_hangs_the_others_are_stored_and_it_is_visible(client: BlockingClient) -> None:
+    id = create_batch(client, "a", waits, range(5))
+
+    async def look(it: Any) -> Any:
+        records = BatchRecords(it, id)
+        async with asyncio.timeout(DEADLINE_S):
+            while not ((status := (await records.status(1))[1]) and status.given_back):  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        return await running_units(records, UnitSelection([(0, 5)]), loads)
+
+    with ThreadPoolExecutor(1) as threads:
+        report = threads.submit(
+            BatchWorker(client, id).carry_out, Run(1, 0, range_bitmap(0, 5), {})
+        )
+        (unit,) = client.run(look)
+        assert results(client, id) == [0, 1]
+        gate.set()
+    assert unit[:3] == (2, 2, 1) and unit.age_s > 1
+    assert report.result().recorded == 0b111
+
+
+def trains(number: int) -> Any:
+    unit = raycons.current_unit()
+    seen.append((unit.number, unit.attempt, unit.checkpoint))
+    unit.save({"epoch": unit.attempt})
+    with pytest.raises(raycons.ValueTooLarge, match="write it to a file"):
+        unit.save(bytes(2 << 20))
+    if unit.attempt < 3:
+        raise ConnectionError
+    return unit.checkpoint
+
+
+async def trains_async(number: int) -> Any:
+    unit = aio.current_unit()
+    seen.append((unit.number, unit.attempt, unit.checkpoint))
+    await unit.save({"epoch": unit.attempt})
+    if unit.attempt < 3:
+        raise ConnectionError
+    return unit.checkpoint
+
+
+@pytest.mark.parametrize("function", [trains, trains_async])
+def test_the_next_attempt_has_the_checkpoint_and_the_result_ends_it(
+    client: BlockingClient, function: Any
+) -> None:
+    id = create_batch(client, "a", function, [Path("input")], attempts=3)
+    run_all(client, id, 1)
+    assert results(client, id) == [{"epoch": 3}]
+    assert seen == [(0, 1, None), (0, 2, {"epoch": 1}), (0, 3, {"epoch": 2})]
+    assert client.run(lambda it: BatchRecords(it, id).checkpoint(0)) == (0, None)
+
+
+def test_only_a_single_unit_has_a_current_unit(client: BlockingClient) -> None:
+    (error,) = mapped(client, lambda numbers: raycons.current_unit(), 1, batch_size=2)
+    assert "contradicts batch_size" in str(error)
+    with pytest.raises(raycons.BadArgument, match=r"only in the function of a cluster\.map"):
+        raycons.current_unit()
