@@ -48,5 +48,8 @@ def test_only_the_process_of_a_gateway_loads_the_gateway() -> None:
 
 def test_no_modules_import_each_other_in_a_circle() -> None:
     graph = grimp.build_graph("raycons", exclude_type_checking_imports=True, cache_dir=None)
-    imports = {name: graph.find_modules_directly_imported_by(name) for name in graph.modules}
+    # The class of an actor, which Ray pickles by value, imports from its own module.
+    imports = {
+        name: graph.find_modules_directly_imported_by(name) - {name} for name in graph.modules
+    }
     graphlib.TopologicalSorter(imports).prepare()  # raises CycleError, with the circle

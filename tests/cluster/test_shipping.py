@@ -55,7 +55,7 @@ def test_what_is_sent_is_the_whole_package(tmp_path: Path) -> None:
     assert content == shipping._zipped()  # Ray keeps one of each
     zipfile.ZipFile(BytesIO(content)).extractall(tmp_path)
     load = "import raycons.member.process.hosting as it; print(it.__file__)"
-    assert run_bare(load, tmp_path) == str(tmp_path / "raycons" / "member" / "hosting.py")
+    assert run_bare(load, tmp_path) == str(tmp_path / "raycons" / "member/process/hosting.py")
     assert (tmp_path / "raycons" / "runtime-env.yaml").exists()
 
 
