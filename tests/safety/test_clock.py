@@ -67,18 +67,18 @@ def test_no_part_of_the_package_asks_a_wall_clock() -> None:
     files = [file for file in sorted(PACKAGE.rglob("*.py")) if [*names_of_wall_clocks(file)]]
     allowed = (
         "cli/transactions.py",
-        "client/queues/items.py",
-        "client/queues/rules.py",
-        "cluster/backup.py",
-        "cluster/holders.py",
+        "queues/items.py",
+        "queues/rules.py",
+        "backups/saving.py",
+        "cluster/store_holders.py",
         "databases/other_clusters.py",
         "databases/records.py",
         "databases/registration.py",
         "member/clock.py",
-        "programs/actors.py",
-        "programs/runner.py",
+        "actors/handles.py",
+        "actors/runner.py",
     )
-    assert files == [PACKAGE / file for file in allowed]
+    assert {str(file.relative_to(PACKAGE)) for file in files} == {*allowed}
 
 
 def test_members_and_clients_ask_one_clock_only() -> None:
