@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from raycons.consensus.contract import Entry
 
-from .shown import show_configuration, show_entries, show_message
+from .notation import show_configuration, show_entries, show_message
 from .world import FAILED
 
 if TYPE_CHECKING:

@@ -37,7 +37,7 @@ from raycons.consensus.quorum import ReplicaId
 
 from .disk import Image
 from .expectations import Expectations
-from .shown import kind, show_message
+from .notation import kind, show_message
 from .world import Link, World
 
 

@@ -13,7 +13,7 @@ from raycons.consensus.configuration import Configuration, Peer, Role
 from raycons.consensus.membership import BadChange
 from raycons.consensus.quorum import has_quorum
 
-from .shown import show_configuration
+from .notation import show_configuration
 
 
 def voters(*ids: int) -> Configuration:

@@ -41,7 +41,7 @@ from raycons.consensus.raft.messages import Appended, VoteReply
 from raycons.consensus.raft.replica import RaftReplica
 
 from .disk import Disk, Image, State
-from .shown import kind
+from .notation import kind
 
 Link = tuple[ReplicaId, ReplicaId]
 PIECE = 2  # commands in one piece of a snapshot

@@ -13,7 +13,7 @@ from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
 
-from .local_cluster import eventually, local_cluster, play
+from .local_cluster import eventually, local_cluster, run_async
 
 
 async def break_down(member: MemberProcess) -> None:
@@ -41,7 +41,7 @@ def test_in_memory_it_goes_on_with_what_it_held(
                 await eventually(members.leader, "it leads again")
                 assert await kv.get("a") == b"1"
 
-    play(story)
+    run_async(story)
 
 
 def test_in_memory_it_begins_a_new_life(
@@ -64,7 +64,7 @@ def test_in_memory_it_begins_a_new_life(
                 await break_down(member)
                 await eventually(lambda: member.state is MemberState.SERVING)
 
-    play(story)
+    run_async(story)
 
 
 @pytest.mark.parametrize(("steady_s", "pause_s"), [(0.0, 0.01), (60.0, 0.3)])
@@ -87,5 +87,5 @@ def test_on_disk_its_process_ends_the_later_the_sooner_it_broke(
             assert hosting.boottime() - broke_at >= pause_s
             await member.close()
 
-    play(story)
+    run_async(story)
     assert ends == [70]

@@ -18,7 +18,7 @@ from raycons.member.clock import boottime
 from raycons.store.contract import Space
 from tests.recording import Recordings
 
-from .local_cluster import LocalCluster, eventually, local_cluster, play
+from .local_cluster import LocalCluster, eventually, local_cluster, run_async
 
 PACKAGE = Path(raycons.__file__).parent
 WALL_CLOCKS = {"time", "time_ns", "now", "utcnow", "today", "localtime", "gmtime", "CLOCK_REALTIME"}
@@ -144,7 +144,7 @@ def test_a_wall_clock_that_jumps_expires_nobody(
             for id in members.members:  # a follower may not have applied the newest yet
                 assert sessions(members, id) in (set(), opened)
 
-    play(story)
+    run_async(story)
     # One clock for all: it knows of suspension, and nobody can set it.
     assert {clock for _, clock in asked} == {getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)}
     assert {"raycons.member.shell", "raycons.client.shell"} <= {module for module, _ in asked}
@@ -184,4 +184,4 @@ def test_replicated_time_goes_on_after_a_reboot(
                 before = after
                 await members.stop(1)
 
-    play(story)
+    run_async(story)

@@ -18,7 +18,7 @@ from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
 from raycons.store.memory import MemoryStore
 
-from .local_cluster import eventually, local_cluster, member_spec, play
+from .local_cluster import eventually, local_cluster, member_spec, run_async
 
 
 class FailingOnce(MemoryStore):
@@ -85,7 +85,7 @@ ENDS = """
         stores = []
         local_cluster.wrap_stores(pytest.MonkeyPatch(), lambda id, store: stores.append(Full(store))
                          or stores[-1])
-        await members.found([1])
+        await members.bootstrap([1])
         kv = AsyncKv(members.client())
         await kv.put("key", b"acknowledged")
         stores[0].full = True
@@ -125,7 +125,7 @@ def test_a_member_that_is_out_of_room_says_so_and_comes_back(
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found([1])
+            await members.bootstrap([1])
             await members.stop(1)
             original = directory.MemberDirectory.open_store
 
@@ -141,4 +141,4 @@ def test_a_member_that_is_out_of_room_says_so_and_comes_back(
             assert directory.MemberDirectory.open_store is original
             await eventually(lambda: member.state is MemberState.SERVING)
 
-    play(story)
+    run_async(story)

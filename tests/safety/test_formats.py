@@ -25,7 +25,7 @@ from raycons.transport.greeting import MAGIC
 from raycons.transport.inlet import FrameReceiver
 from raycons.transport.tcp import TcpMemberTransport
 
-from .local_cluster import SECRET, UUID, LocalCluster, eventually, local_cluster, play
+from .local_cluster import SECRET, UUID, LocalCluster, eventually, local_cluster, run_async
 
 # Only a connection's loss could bring an election on meanwhile, not a busy machine.
 PATIENT = RaftSettings(election_timeout_s=2.0)
@@ -89,7 +89,7 @@ async def impostor(
 
 async def three_and_an_impostor(members: LocalCluster) -> tuple[int, int, TcpMemberTransport]:
     """The leader, a follower that was replaced by an impostor, and the impostor's transport."""
-    await members.found()
+    await members.bootstrap()
     await AsyncKv(members.client()).put("key", b"value")
     leader = members.leader()
     replaced = next(id for id in members.members if id != leader)
@@ -108,12 +108,12 @@ def test_unknown_kinds_of_a_peer_are_counted_and_skipped(tmp_path: Path) -> None
             leader, replaced, speaker = await three_and_an_impostor(members)
             for _ in range(3):
                 speaker.send(leader, 0, (FROM_THE_FUTURE, b"news"))
-            await members.counted(leader, "dropped_unknown_kind", 3)
+            await members.wait_for_counter(leader, "dropped_unknown_kind", 3)
             assert replaced in members.status(leader)["connections"]
             await AsyncKv(members.client()).put("key", b"later")
             await speaker.close()
 
-    play(story)
+    run_async(story)
 
 
 @pytest.mark.parametrize(
@@ -134,13 +134,13 @@ def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> No
             await AsyncKv(members.client()).put("key", b"later")
             await speaker.close()
 
-    play(story)
+    run_async(story)
 
 
 def test_what_only_peers_say_has_no_effect_from_a_client(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found()
+            await members.bootstrap()
             client = members.client()
             await AsyncKv(client).put("key", b"value")
             leader = members.leader()
@@ -151,7 +151,7 @@ def test_what_only_peers_say_has_no_effect_from_a_client(tmp_path: Path) -> None
             assert members.leader() == leader
             assert members.status(leader)["term"] == term
 
-    play(story)
+    run_async(story)
 
 
 # --- another protocol version ---------------------------------------------------------------------
@@ -168,7 +168,7 @@ def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
 ) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path, raft=PATIENT) as members:
-            await members.found()
+            await members.bootstrap()
             await AsyncKv(members.client()).put("key", b"value")
             leader, address = members.leader(), members.addresses()[members.leader()]
             terms = {id: members.status(id)["term"] for id in members.members}
@@ -183,7 +183,7 @@ def test_a_peer_of_an_unknown_version_gets_ours_and_causes_no_election(
             assert {id: members.status(id)["term"] for id in members.members} == terms
             assert members.leader() == leader
 
-    play(story)
+    run_async(story)
 
 
 class NewVersion:
@@ -213,7 +213,7 @@ class NewVersion:
 def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path, raft=PATIENT) as members:
-            await members.found()
+            await members.bootstrap()
             client = members.client()
             await AsyncKv(client).put("key", b"value")
             await client.close()  # it would learn the address, and dial it too
@@ -237,7 +237,7 @@ def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -
             assert members.leader() == leader
             newer.close()
 
-    play(story)
+    run_async(story)
 
 
 # --- what frames and entries carry ----------------------------------------------------------------
@@ -259,7 +259,7 @@ def test_frames_carry_version_kind_group_and_incarnation(
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found()
+            await members.bootstrap()
             follower = next(id for id in members.members if id != members.leader())
             await members.stop(follower)
             await members.reopen(follower)
@@ -270,13 +270,13 @@ def test_frames_carry_version_kind_group_and_incarnation(
                 assert (version, group, incarnation) == (PROTOCOL_VERSION, 0, own)
                 assert kind in raft.CODES.values()
 
-    play(story)
+    run_async(story)
 
 
 def test_entries_carry_kind_machine_and_version(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found([1])
+            await members.bootstrap([1])
             await AsyncKv(members.client()).put("key", b"value")
             store = members.members[1].local.store
             assert store is not None
@@ -287,4 +287,4 @@ def test_entries_carry_kind_machine_and_version(tmp_path: Path) -> None:
             assert {entry[2] for entry in stored} == {EntryKind.NOOP, EntryKind.COMMAND}
             assert {(entry[3], entry[4]) for entry in stored} == {(0, 1)}  # machine, version
 
-    play(story)
+    run_async(story)

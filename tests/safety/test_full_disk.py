@@ -19,7 +19,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.store.room import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
 
-from .local_cluster import eventually, local_cluster, play
+from .local_cluster import eventually, local_cluster, run_async
 
 HEAD = ActorMetadata(kind="A", version=0, parameters=[], epoch=1, made=True, host="here", pid=1)
 PARTS = 40  # in which the keys are deleted
@@ -38,7 +38,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found()
+            await members.bootstrap()
             kv = AsyncKv(members.client())
             await kv.put("old", b"1")
             left[1] = SpaceLevel.NONE
@@ -59,7 +59,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
             await kv.put("new", b"3")
             assert await kv.get("old") is None
 
-    play(story)
+    run_async(story)
 
 
 def test_what_frees_space_may_store_small_records(
@@ -75,7 +75,7 @@ def test_what_frees_space_may_store_small_records(
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found()
+            await members.bootstrap()
             client = members.client()
             records, actor = TransactionRecords(client), ActorStorage(AsyncKv(client), "a")
             batch = WriteBatch()
@@ -108,7 +108,7 @@ def test_what_frees_space_may_store_small_records(
             assert (type(put), decided) == (NoRoom, Outcome.COMMIT)
             assert await records.abort_if_undecided(TransactionId("3")) is Outcome.ABORT
 
-    play(story)
+    run_async(story)
 
 
 @pytest.mark.long
@@ -118,7 +118,7 @@ def test_a_disk_that_three_members_filled_is_freed_through_them(
 ) -> None:
     ended: list[int] = []  # members whose disk had no room at all
     monkeypatch.setattr(os, "_exit", ended.append)
-    monkeypatch.setattr(play.__module__ + ".DEADLINE_S", 80.0)  # for the whole of it, twice
+    monkeypatch.setattr(run_async.__module__ + ".DEADLINE_S", 80.0)  # for the whole of it, twice
 
     async def fill(kv: AsyncKv, first: int) -> int:
         for number in count(first):
@@ -131,7 +131,7 @@ def test_a_disk_that_three_members_filled_is_freed_through_them(
     async def story(disk: Path) -> None:
         async with local_cluster(disk) as members:
             members.root = lambda id: disk  # type: ignore[method-assign]  # one host
-            await members.found()
+            await members.bootstrap()
             kv = AsyncKv(members.client())
             put = await fill(kv, 0)
             for part in range(PARTS - 1):
@@ -150,4 +150,4 @@ def test_a_disk_that_three_members_filled_is_freed_through_them(
         assert ended == []
 
     with mounted(tmp_path / "disk", size_mib=600) as disk:
-        play(lambda: story(disk))
+        run_async(lambda: story(disk))

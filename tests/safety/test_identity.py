@@ -24,7 +24,7 @@ from raycons.store.rocks import RocksStore
 from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
 from raycons.transport.greeting import MAX_GREETING_BYTES, encode_greeting
 
-from .local_cluster import CLUSTER, LocalCluster, eventually, local_cluster, member_spec, play
+from .local_cluster import CLUSTER, LocalCluster, eventually, local_cluster, member_spec, run_async
 
 
 async def opened(member: MemberProcess) -> MemberProcess:
@@ -54,7 +54,7 @@ def test_a_constructor_run_again_on_a_lost_disk_makes_nothing(tmp_path: Path) ->
             with pytest.raises(StoreError, match="vacant, not newly made"):
                 await again.begin(Configuration((), 0), {})
 
-    play(story)
+    run_async(story)
 
 
 def plant_making_constructor(patch: Patch) -> None:
@@ -88,7 +88,7 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
             await members.wait_for_counter(leader, "rejected_admission")
             assert members.status(lost)["connections"] == []
 
-    play(story)
+    run_async(story)
 
 
 def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None:
@@ -110,7 +110,7 @@ def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None
             assert members.status(lost)["commit"] == 0
             assert members.leader() not in (0, lost)
 
-    play(story)
+    run_async(story)
 
 
 def flip_a_bit(store: Path) -> None:
@@ -157,7 +157,7 @@ def test_a_damaged_log_retires_the_identity_for_good(tmp_path: Path) -> None:
             assert mended.state is MemberState.RETIRED
             await AsyncKv(members.client()).put("the rest", b"serves")
 
-    play(story)
+    run_async(story)
 
 
 def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> None:
@@ -183,7 +183,7 @@ def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> No
             assert "checksum" in identity.retired
             assert str(members.store_path(hurt)) in identity.retired
 
-    play(story)
+    run_async(story)
 
 
 # --- copies of a store ----------------------------------------------------------------------------
@@ -213,7 +213,7 @@ def test_a_disk_image_from_yesterday_does_not_serve(tmp_path: Path) -> None:
             await members.reopen(copied)
             await members.connected(leader, copied)
 
-    play(story)
+    run_async(story)
 
 
 def test_a_store_is_known_by_the_openings_on_the_way() -> None:
@@ -267,7 +267,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
             assert copied in members.status(leader)["connections"]
             await twin.close()
 
-    play(story)
+    run_async(story)
 
 
 def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
@@ -291,7 +291,7 @@ def test_the_age_of_a_peer_is_remembered_over_a_restart(tmp_path: Path) -> None:
                 await members.wait_for_counter(other, "rejected_admission")
             assert members.status(copied)["connections"] == []
 
-    play(story)
+    run_async(story)
 
 
 def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: Path) -> None:
@@ -319,7 +319,7 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
             record = msgspec.msgpack.decode(synced[-1] or b"")
             assert record[:3] == [5, 3, 77]
 
-    play(story)
+    run_async(story)
 
 
 def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
@@ -332,7 +332,7 @@ def test_one_process_at_a_time_holds_a_store(tmp_path: Path) -> None:
             for task in twin._tasks:
                 task.cancel()
 
-    play(story)
+    run_async(story)
 
 
 def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -> None:
@@ -347,4 +347,4 @@ def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -
         path = directory.replica_path(tmp_path, CLUSTER, 1)
         assert directory.read_identity(path) == before
 
-    play(story)
+    run_async(story)

@@ -14,7 +14,7 @@ from raycons.kv.handle import AsyncKv
 from raycons.member.clock import boottime
 from tests.recording import Recordings
 
-from .local_cluster import LocalCluster, eventually, local_cluster, play
+from .local_cluster import LocalCluster, eventually, local_cluster, run_async
 
 LEASE_S = 0.2
 READS = 100
@@ -52,7 +52,7 @@ def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
         asked, timer = await rounds(LEASE_S)
         assert asked <= timer + 5
 
-    play(story)
+    run_async(story)
 
 
 def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
@@ -77,4 +77,4 @@ def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
             await kv.put("a", b"2")
             assert await kv.get("a") == b"2"
 
-    play(story)
+    run_async(story)

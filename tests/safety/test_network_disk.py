@@ -11,7 +11,7 @@ from raycons.cluster.hosts import look_here
 from raycons.errors import StoreError
 from raycons.store import directory, filesystem
 
-from .local_cluster import local_cluster, play
+from .local_cluster import local_cluster, run_async
 
 
 def test_an_override_in_the_environment_reaches_all_of_a_member(
@@ -33,10 +33,10 @@ def test_an_override_in_the_environment_reaches_all_of_a_member(
             await members.reopen(1)
 
     assert "RAYCONS_ALLOW_NETWORK_FILE_SYSTEM=1" in look_here("prod", str(root), "n").problem
-    play(refused)
+    run_async(refused)
     monkeypatch.setenv("RAYCONS_ALLOW_NETWORK_FILE_SYSTEM", "1")
     assert look_here("prod", str(root), "n").problem == ""
-    play(made_and_opened_again)
+    run_async(made_and_opened_again)
     monkeypatch.delenv("RAYCONS_ALLOW_NETWORK_FILE_SYSTEM")
     with pytest.raises(StoreError, match=f"other hosts may write .{here}"):
         directory.open(root, "prod", 1)

@@ -25,7 +25,7 @@ from raycons.member.protocol import GROUP
 from raycons.store.directory import DATABASE, SETTINGS
 from raycons.store.memory import MemoryStore
 
-from .local_cluster import CLUSTER, UUID, local_cluster, play
+from .local_cluster import CLUSTER, UUID, local_cluster, run_async
 
 
 class Power:
@@ -77,7 +77,7 @@ def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
 
     async def before() -> None:
         async with local_cluster(tmp_path, settings=encode_settings(settings)) as members:
-            await members.found([1])
+            await members.bootstrap([1])
             assert write_marker(marker) == ""
             await AsyncKv(members.client()).put(b"a", b"1")
 
@@ -86,12 +86,12 @@ def test_a_cluster_outlives_a_power_loss_right_after_its_first_write(
             await members.reopen(1)
             assert await AsyncKv(members.client()).get(b"a") == b"1"
 
-    play(before)
+    run_async(before)
     power.fail(tmp_path)
     assert read_marker(CLUSTER) == marker
     (store,) = look_here(CLUSTER, str(tmp_path / "host-1"), "n1").stores
     assert store.settings == settings
-    play(after)
+    run_async(after)
 
 
 def test_a_member_writes_lost_settings_again(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_a_member_writes_lost_settings_again(tmp_path: Path) -> None:
 
     async def story() -> None:
         async with local_cluster(tmp_path, settings=settings) as members:
-            await members.found([1])
+            await members.bootstrap([1])
             file = members.store_path(1) / SETTINGS
             for lost in (b"", bytes(100)):  # ext4 leaves the one, xfs the other
                 await members.stop(1)
@@ -107,7 +107,7 @@ def test_a_member_writes_lost_settings_again(tmp_path: Path) -> None:
                 await members.reopen(1)
                 assert file.read_bytes() == settings
 
-    play(story)
+    run_async(story)
 
 
 ASKED = ClusterSettings()
@@ -159,7 +159,7 @@ def test_quorums_that_name_replaced_members_are_as_asked_for(shape: Shape, known
 def test_a_store_that_is_held_says_so_and_the_others_speak(tmp_path: Path) -> None:
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
-            await members.found([1])
+            await members.bootstrap([1])
             root = str(members.root(1))
             (held,) = origins_here(CLUSTER, root, UUID, "n1")
             assert "held by process" in str(held)
@@ -169,4 +169,4 @@ def test_a_store_that_is_held_says_so_and_the_others_speak(tmp_path: Path) -> No
             assert origin.configuration.voters == {1}
             assert origins_here(CLUSTER, root, "another", "n1") == []
 
-    play(story)
+    run_async(story)

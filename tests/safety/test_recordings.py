@@ -15,7 +15,7 @@ import pytest
 from raycons.kv.handle import AsyncKv
 from tests.recording import Recordings
 
-from .local_cluster import LocalCluster, local_cluster, play
+from .local_cluster import LocalCluster, local_cluster, run_async
 
 
 class Careless:
@@ -51,7 +51,7 @@ def test_a_stale_read_of_a_member_that_was_cut_off_fails_the_test(tmp_path: Path
             await only_one_without_the_news(members, recordings)
             await recordings.wrap(Careless(AsyncKv(members.client()))).get("x")
 
-    play(story)
+    run_async(story)
     with pytest.raises(pytest.fail.Exception) as failed:
         recordings.assert_linearizable()
     told = str(failed.value)
@@ -71,7 +71,7 @@ def test_a_linearizable_read_waits_for_the_others(tmp_path: Path, recordings: Re
                 await members.reopen(other)
             assert await read == b"new"
 
-    play(story)
+    run_async(story)
 
 
 def test_a_history_without_operations_fails_the_test(tmp_path: Path) -> None:

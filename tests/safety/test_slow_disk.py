@@ -19,7 +19,7 @@ from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from tests.recording import Recordings
 
-from .local_cluster import DEADLINE_S, eventually, local_cluster, play, wrap_stores
+from .local_cluster import DEADLINE_S, eventually, local_cluster, run_async, wrap_stores
 
 
 class StuckStore:
@@ -72,7 +72,7 @@ def test_with_a_stuck_disk_nobody_waits_and_another_leads(
             commit = members.status(members.leader())["commit"]
             await eventually(lambda: members.status(first)["applied"] >= commit)
 
-    play(story)
+    run_async(story)
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ CARELESS = """
 
     def started(network, id):
         for peer in {str(peer) for peer in network._endpoints if peer != id}:
-            network._attempt_later((id, int(peer)))
+            network._reconnect_later((id, int(peer)))
 
     Network.started = started
 """

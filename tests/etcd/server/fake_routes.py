@@ -119,7 +119,7 @@ class FakeHandlers:
 
 
 class RunningServer(FakeHandlers):
-    """Toys behind a port."""
+    """The fake handlers behind a port."""
 
     server: Server
     loop: asyncio.AbstractEventLoop

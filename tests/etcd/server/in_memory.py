@@ -26,7 +26,7 @@ from raycons.etcd.server.http2 import Http2
 from raycons.etcd.server.limits import ServerLimits
 from raycons.etcd.server.routing import route
 
-from .fake_handlers import ECHO, Toys
+from .fake_routes import ECHO, FakeHandlers
 
 GREETING = encode_frame(SETTINGS, 0, 0)
 
@@ -70,8 +70,8 @@ def goaway_of(data: bytes) -> tuple[int, str]:
     return int.from_bytes(payload[:4]), frames.ErrorCode(int.from_bytes(payload[4:8])).name
 
 
-class InMemorySession(Toys):
-    """Toys behind a session. As in the shell, `take` is called only after `wake`."""
+class InMemorySession(FakeHandlers):
+    """The fake handlers behind a session. As in the shell, `take` is called only after `wake`."""
 
     def __init__(self, protocol: Any = Http2, **limits: Any) -> None:
         super().__init__()

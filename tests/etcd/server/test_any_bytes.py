@@ -23,8 +23,8 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.http2 import Http2
 
-from .fake_handlers import CHAT, ECHO, FAIL, HOLD
-from .wires import GREETING, Wire, fields, parsed, prefixed
+from .fake_routes import CHAT, ECHO, FAIL, HOLD
+from .in_memory import GREETING, InMemorySession, fields, parsed, prefixed
 
 JSON = {
     "/v3/kv/put": b'{"key":"YQ==","value":"Yg==","lease":"7","prevKv":true}',
@@ -90,7 +90,7 @@ CONVERSATIONS = {Http2: http2_frames, Http1: http1_parts}
 @settings(max_examples=60)
 @given(seed=st.integers(), cuts=st.sampled_from([1, 3, 30, 1000]))
 def test_any_split_gives_the_same_result(protocol: type, seed: int, cuts: int) -> None:
-    random, whole, split = Random(seed), Wire(protocol), Wire(protocol)
+    random, whole, split = Random(seed), InMemorySession(protocol), InMemorySession(protocol)
     data = b"".join(CONVERSATIONS[protocol](random))
     parts = filter(None, pieces(data, random, cuts))
     assert b"".join(map(split.exchange, parts)) == whole.exchange(data)
@@ -127,7 +127,9 @@ def test_no_bytes_raise_or_leak(
 ) -> None:
     for seed in seeds:
         random = Random(seed)
-        wire = Wire(protocol, streams=3, message_bytes=random.choice([20, 1000]), request_s=2)
+        wire = InMemorySession(
+            protocol, streams=3, message_bytes=random.choice([20, 1000]), request_s=2
+        )
         output = b""
         data = corrupted(CONVERSATIONS[protocol](random), random)
         for now, part in enumerate(pieces(data, random, 4)):

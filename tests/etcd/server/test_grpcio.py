@@ -15,7 +15,7 @@ from raycons.errors import BadArgument
 from raycons.etcd.server.listening import TlsFiles, listen
 from tests.etcd.certificates import Authority, Pair
 
-from .fake_handlers import (
+from .fake_routes import (
     CHAT,
     CRASH,
     DEADLINE_S,
@@ -25,7 +25,7 @@ from .fake_handlers import (
     LOOPS,
     WHO,
     ZEROS,
-    Running,
+    RunningServer,
     running,
 )
 
@@ -33,13 +33,13 @@ OPTIONS = [("grpc.max_receive_message_length", -1), ("grpc.enable_http_proxy", 0
 
 
 @pytest.fixture(params=LOOPS)
-def fake_handlers(request: pytest.FixtureRequest) -> Iterator[Running]:
+def fake_handlers(request: pytest.FixtureRequest) -> Iterator[RunningServer]:
     with running(request.param) as fake_handlers:
         yield fake_handlers
 
 
 @pytest.fixture
-def channel(fake_handlers: Running) -> Iterator[grpc.Channel]:
+def channel(fake_handlers: RunningServer) -> Iterator[grpc.Channel]:
     with grpc.insecure_channel(f"127.0.0.1:{fake_handlers.server.port}", OPTIONS) as channel:
         yield channel
 
@@ -84,7 +84,7 @@ def test_errors_arrive_with_code_and_text(channel: grpc.Channel) -> None:
 
 
 def test_a_handler_sees_metadata_and_cancellation(
-    fake_handlers: Running, channel: grpc.Channel
+    fake_handlers: RunningServer, channel: grpc.Channel
 ) -> None:
     future = channel.unary_unary(HOLD).future(b"", metadata=[("token", "secret")])
     call = fake_handlers.held.get(timeout=DEADLINE_S)
@@ -94,7 +94,7 @@ def test_a_handler_sees_metadata_and_cancellation(
 
 
 def test_closing_cancels_calls_and_frees_the_port(
-    fake_handlers: Running, channel: grpc.Channel
+    fake_handlers: RunningServer, channel: grpc.Channel
 ) -> None:
     future = channel.unary_unary(HOLD).future(b"", timeout=DEADLINE_S)
     call = fake_handlers.held.get(timeout=DEADLINE_S)
@@ -108,7 +108,9 @@ def test_closing_cancels_calls_and_frees_the_port(
     assert fake_handlers.held.empty()
 
 
-def secure(fake_handlers: Running, authority: Authority, pair: Pair | None = None) -> grpc.Channel:
+def secure(
+    fake_handlers: RunningServer, authority: Authority, pair: Pair | None = None
+) -> grpc.Channel:
     paths = [authority.certificate, *reversed(pair or ())]
     credentials = grpc.ssl_channel_credentials(*(Path(path).read_bytes() for path in paths))
     return grpc.secure_channel(f"127.0.0.1:{fake_handlers.server.port}", credentials, OPTIONS)

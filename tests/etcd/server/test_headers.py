@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from raycons.etcd.server.frames import ProtocolViolation
 from raycons.etcd.server.headers import HpackDecoder, encode, response_head, timeout_s
 
-from .wires import block, fields
+from .in_memory import block, fields
 
 # Few values, so that blocks repeat; one of them looks like the start of the field of the timeout.
 VALUES = st.sampled_from(["", "1", "22", "x" * 200, "\x10\x0cgrpc-timeout\x021S"])

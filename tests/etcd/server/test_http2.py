@@ -15,8 +15,18 @@ from raycons.etcd.server.frames import DATA, END_HEADERS, END_STREAM, HEADERS, e
 from raycons.etcd.server.streams import STREAM_WINDOW
 from tests.work import counted_calls
 
-from .fake_handlers import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
-from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
+from .fake_routes import CHAT, CRASH, DEADLINE_S, ECHO, FAIL, HOLD, ZEROS
+from .in_memory import (
+    GREETING,
+    Client,
+    InMemorySession,
+    block,
+    goaway_of,
+    opening,
+    parsed,
+    prefixed,
+    request,
+)
 
 DONE = (0, b"")
 
@@ -31,7 +41,7 @@ def test_padding_priority_continuation_and_trailers_change_nothing() -> None:
     client.h2.send_data(stream, prefixed(b"hello")[3:], pad_length=0)
     client.h2.send_headers(stream, [("late", "field")], end_stream=True)
     client.h2.ping(b"12345678")
-    client.talk()
+    client.exchange_until_idle()
     assert (client.bodies[stream], client.status(stream)) == (prefixed(b"hello"), DONE)
     assert client.bodies[urgent] == prefixed(b"now")
     (pong,) = [each for each in client.events if isinstance(each, h2.events.PingAckReceived)]
@@ -63,7 +73,7 @@ def test_a_handler_that_crashes_is_logged_and_ends_only_its_call(
     assert client.status(client.call(CRASH))[0] == Code.INTERNAL
     assert "IndexError" in caplog.text
     client.held.get_nowait().reply(b"late")
-    client.talk()
+    client.exchange_until_idle()
     assert client.bodies[held] == prefixed(b"late")
 
 
@@ -72,7 +82,7 @@ def test_a_handler_gets_exactly_one_whole_request_or_none(body: bytes) -> None:
     client = Client()
     stream = client.open()
     client.h2.send_data(stream, body, end_stream=True)
-    client.talk()
+    client.exchange_until_idle()
     assert (client.status(stream)[0], client.seen) == (Code.INTERNAL, [])
 
 
@@ -102,7 +112,7 @@ def test_a_call_ends_once() -> None:
     first, second = client.held.get_nowait(), client.held.get_nowait()
     client.h2.reset_stream(cancelled)
     first.reply(b"a")
-    client.talk()
+    client.exchange_until_idle()
     for call in first, second:
         call.reply(b"b")
         call.send(b"c")
@@ -121,18 +131,18 @@ def test_a_stalled_stream_holds_up_no_other_and_ends_after_its_data() -> None:
     assert client.bodies[client.call(ZEROS, b"1000000")] == prefixed(bytes(1_000_000))
     assert stalled not in client.ended
     client.h2.increment_flow_control_window(300_005 - 65535, stalled)
-    client.talk()
+    client.exchange_until_idle()
     assert (client.bodies[stalled], client.status(stalled)) == (prefixed(bytes(300_000)), DONE)
 
 
 def test_small_replies_obey_the_windows_of_their_stream_and_of_the_connection() -> None:
     client = Client()
     client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 3})
-    client.talk()
+    client.exchange_until_idle()
     stream = client.call(ECHO, b"in threes")
     assert (client.bodies[stream], client.status(stream)) == (prefixed(b"in threes"), DONE)
     calls = b"".join(request(stream, ZEROS, b"10000") for stream in range(1, 21, 2))
-    output = Wire().exchange(GREETING + calls)
+    output = InMemorySession().exchange(GREETING + calls)
     assert sum(len(payload) for kind, _, _, payload in parsed(output) if kind == DATA) == 65535
 
 
@@ -141,7 +151,7 @@ def test_a_small_reply_overtakes_a_large_one() -> None:
     large, small = client.call(HOLD), client.call(HOLD)
     client.held.get_nowait().reply(bytes(1_000_000))
     client.held.get_nowait().reply(b"small")
-    client.talk()
+    client.exchange_until_idle()
     ends = [each.stream_id for each in client.events if isinstance(each, h2.events.StreamEnded)]
     assert ends == [small, large]
 
@@ -151,12 +161,12 @@ def test_settings_change_the_windows_of_open_streams_also_below_zero() -> None:
     client.stalled.add(1)
     stream = client.call(ZEROS, b"100000")
     client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 65535 - 100})
-    client.talk()
+    client.exchange_until_idle()
     client.h2.increment_flow_control_window(100, stream)
-    client.talk()
+    client.exchange_until_idle()
     assert len(client.bodies[stream]) == 65535
     client.h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 65535 + 7})
-    client.talk()
+    client.exchange_until_idle()
     assert len(client.bodies[stream]) == 65535 + 107
 
 
@@ -174,7 +184,7 @@ def test_a_call_is_congested_until_its_client_reads_or_leaves(relief: str) -> No
             sent += 1000
             assert sent <= CONGESTED_BYTES + 65535 + 1000
         drained = asyncio.create_task(call.drained())
-        client.talk()
+        client.exchange_until_idle()
         await asyncio.sleep(0)
         assert not drained.done()
         if relief == "window":
@@ -182,7 +192,7 @@ def test_a_call_is_congested_until_its_client_reads_or_leaves(relief: str) -> No
         elif relief == "cancellation":
             client.h2.reset_stream(stream)
         client.session.set_blocked(False)
-        client.talk()
+        client.exchange_until_idle()
         await asyncio.wait_for(drained, DEADLINE_S)
         assert (len(client.bodies[stream]) == sent) == (relief != "cancellation")
 
@@ -198,13 +208,13 @@ def test_a_paused_call_slows_its_client_and_no_other_call() -> None:
     assert client.status(client.call(ZEROS, b"1")) == DONE
     client.held.get_nowait().resume()
     assert client.seen == [b"pause"]  # not from within `resume`
-    client.talk()
+    client.exchange_until_idle()
     assert not client.send(stream, data[-left:], end=True)
     assert client.seen == [*messages, b"finished"]
 
 
 def test_a_burst_of_requests_takes_several_turns_and_other_streams_go_on() -> None:
-    wire, burst = Wire(), [b"%d" % number for number in range(1500)]
+    wire, burst = InMemorySession(), [b"%d" % number for number in range(1500)]
     data = opening(1, CHAT) + encode_frame(DATA, END_STREAM, 1, prefixed(*burst))
     wire.session.receive(
         GREETING + data + opening(3, CHAT) + encode_frame(DATA, 0, 3, prefixed(b"other"))
@@ -226,28 +236,28 @@ def test_a_deadline_ends_its_call_and_never_early() -> None:
     short, long, bad = (client.call(HOLD, b"", ("grpc-timeout", t)) for t in ("250m", "1M", "1x"))
     for now, ended in (10.0, {bad}), (10.24, {bad}), (10.25, {short, bad}), (69.0, {short, bad}):
         client.calls.expire(now)
-        client.talk()
+        client.exchange_until_idle()
         assert client.ended - {1} == ended
     assert client.status(short) == (Code.DEADLINE_EXCEEDED, b"context deadline exceeded")
     assert client.cancelled.qsize() == 2
     client.h2.reset_stream(long)
-    client.talk()
+    client.exchange_until_idle()
     assert not client.calls.deadlines
 
 
 def test_closing_sends_the_replies_and_disowns_no_call() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     wire.exchange(GREETING + request(1, HOLD) + request(3, HOLD))
     wire.held.get_nowait().reply(b"committed")
     wire.session.close()
     output = wire.exchange(request(5))
     assert b"committed" in output
-    assert farewell(output) == (3, "NO_ERROR")
+    assert goaway_of(output) == (3, "NO_ERROR")
     assert (wire.cancelled.qsize(), wire.seen) == (1, [])
 
 
 def test_a_call_with_a_new_deadline_takes_few_steps() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     calls = [
         encode_frame(
             HEADERS, END_HEADERS, stream, block(ECHO, ("grpc-timeout", f"{stream}u"), ("a", "b"))

@@ -16,8 +16,8 @@ from raycons.etcd.server.contract import Code, Status
 from raycons.etcd.server.http1 import Http1
 from raycons.etcd.server.json_messages import BadJson, from_json
 
-from .fake_handlers import DEADLINE_S, LOOPS, Running, running
-from .wires import Client, Wire, fields
+from .fake_routes import DEADLINE_S, LOOPS, RunningServer, running
+from .in_memory import Client, InMemorySession, fields
 
 Connection = http.client.HTTPConnection
 WATCH = b'{"create_request":{"key":"YQ=="}}'
@@ -25,13 +25,13 @@ CHUNKED = b"POST /v3/%b HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\
 
 
 @pytest.fixture
-def fake_handlers() -> Iterator[Running]:
+def fake_handlers() -> Iterator[RunningServer]:
     with running() as fake_handlers:
         yield fake_handlers
 
 
 @pytest.fixture
-def web(fake_handlers: Running) -> Iterator[Connection]:
+def web(fake_handlers: RunningServer) -> Iterator[Connection]:
     with contextlib.closing(Connection(*fake_handlers.address, timeout=DEADLINE_S)) as connection:
         yield connection
 
@@ -136,12 +136,12 @@ def test_errors_have_the_statuses_and_the_body_of_etcd(web: Connection) -> None:
     assert ask(web, "POST /v3/lock/lock", Grpc_Timeout="1m")[0] == 504
 
 
-def test_only_some_headers_become_metadata(fake_handlers: Running, web: Connection) -> None:
+def test_only_some_headers_become_metadata(fake_handlers: RunningServer, web: Connection) -> None:
     ask(web, "POST /v3/kv/txn", Authorization="t.1", Grpc_Metadata_HasLeader="true", Cookie="c")
     assert fake_handlers.held.get_nowait().metadata == {"authorization": "t.1", "hasleader": "true"}
 
 
-def test_a_web_page_cannot_write(fake_handlers: Running, web: Connection) -> None:
+def test_a_web_page_cannot_write(fake_handlers: RunningServer, web: Connection) -> None:
     assert ask(web, "POST /v3/kv/put", Origin="http://example.org")[0] == 403
     assert ask(web, "POST /v3/kv/put", Origin="http://example.org", Host="example.org")[0] == 403
     client = Client()
@@ -150,7 +150,7 @@ def test_a_web_page_cannot_write(fake_handlers: Running, web: Connection) -> Non
 
 
 def test_a_client_that_sends_too_much_still_reads_why(
-    fake_handlers: Running, web: Connection
+    fake_handlers: RunningServer, web: Connection
 ) -> None:
     for size, counted in (3_000_000, 3_000_005), (6_000_000, 8_000_012):
         status, body = ask(
@@ -184,7 +184,7 @@ def test_a_watch_outlasts_its_request_and_ends_with_its_client(loop: str) -> Non
 
 
 def test_requests_are_read_while_responses_flow() -> None:
-    wire = Wire(Http1)
+    wire = InMemorySession(Http1)
     assert wire.exchange(CHUNKED % b"lease/keepalive" + chunk(b'{"ID"')) == b""
     output = wire.exchange(chunk(b':1} {"ID":2}{'))
     results = [chunk(b'{"result":{"ID":"%d","TTL":"5"}}\n' % lease) for lease in (1, 2, 3)]
@@ -199,7 +199,7 @@ def test_requests_are_read_while_responses_flow() -> None:
 
 
 def test_a_bad_request_ends_the_requests_of_a_stream_but_not_its_responses() -> None:
-    wire = Wire(Http1)
+    wire = InMemorySession(Http1)
     wire.exchange(CHUNKED % b"watch" + chunk(WATCH + b"x") + chunk(WATCH))
     assert wire.seen[1:] == [b"finished"]
     assert wire.cancelled.empty()
@@ -207,7 +207,7 @@ def test_a_bad_request_ends_the_requests_of_a_stream_but_not_its_responses() -> 
 
 @pytest.mark.parametrize("path", [b"watch", b"election/observe"])
 def test_an_error_in_a_stream_has_a_form_of_its_own(path: bytes) -> None:
-    wire = Wire(Http1)
+    wire = InMemorySession(Http1)
     output = wire.exchange(post(path, WATCH))
     wire.held.get_nowait().end(Status(Code.UNAVAILABLE, "no"))
     output += wire.exchange()
@@ -219,7 +219,7 @@ def test_an_error_in_a_stream_has_a_form_of_its_own(path: bytes) -> None:
 def test_a_response_that_ends_before_its_request_keeps_the_connection_if_the_rest_is_there() -> (
     None
 ):
-    wire = Wire(Http1)
+    wire = InMemorySession(Http1)
     wire.routes.streaming[METHODS["Watch"].path] = lambda call: call.end()
     assert wire.exchange(post(b"watch", WATCH) * 2).count(b"200 OK") == 2
     assert not wire.session.closed
@@ -231,21 +231,21 @@ def test_a_body_is_invited_only_if_it_may_be_read() -> None:
     head = (
         b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
     )
-    assert Wire(Http1).exchange(head % 2) == b"HTTP/1.1 100 Continue\r\n\r\n"
-    wire = Wire(Http1)
+    assert InMemorySession(Http1).exchange(head % 2) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    wire = InMemorySession(Http1)
     assert wire.exchange(head % 10**9).startswith(b"HTTP/1.1 429")
     assert wire.session.closed
 
 
 @pytest.mark.parametrize("path", [b"kv/put", b"watch"])
 def test_a_body_without_end_is_refused(path: bytes) -> None:
-    wire = Wire(Http1, message_bytes=1000)
+    wire = InMemorySession(Http1, message_bytes=1000)
     assert b" 429 " in wire.exchange(CHUNKED % path + chunk(b'{"') + chunk(b"a" * 1000) * 7)
 
 
 @pytest.mark.parametrize("start", [b"GET /hea", post(b"kv/put", b"{}")[:-1], CHUNKED % b"no"])
 def test_a_slow_request_ends_its_connection_and_silence_does_not(start: bytes) -> None:
-    wire = Wire(Http1, request_s=5)
+    wire = InMemorySession(Http1, request_s=5)
     wire.exchange(post(b"kv/put", b""))
     for second in range(17):
         assert not wire.session.closed
@@ -256,7 +256,7 @@ def test_a_slow_request_ends_its_connection_and_silence_does_not(start: bytes) -
 
 
 def test_a_client_that_does_not_read_gets_no_further_responses() -> None:
-    wire = Wire(Http1)
+    wire = InMemorySession(Http1)
     wire.session.set_blocked(True)
     assert wire.exchange(post(b"kv/put", b"") * 1200) == b""
     assert (len(wire.seen), wire.session.wants_input) == (1, False)
@@ -270,7 +270,7 @@ def test_http2_carries_json_too() -> None:
         client.h2.send_headers(stream, fields(path)[:4])
         client.send(stream, b'{"ID":1,"key":"YQ=="}', end=True)
     client.h2.send_headers(7, [(":method", "HEAD"), *fields("/health")[1:4]], end_stream=True)
-    client.talk()
+    client.exchange_until_idle()
     assert [(client.headers[n][b":status"], client.bodies[n]) for n in sorted(client.ended)] == [
         (b"200", b'{"prev_kv":{"key":"YQ=="}}'),
         (b"200", b'{"result":{"ID":"1","TTL":"5"}}\n'),

@@ -26,8 +26,8 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.listening import ServerLimits, TlsFiles
 from tests.etcd.certificates import Authority
 
-from .fake_handlers import CHAT, DEADLINE_S, ECHO, HOLD, LOOPS, ZEROS, Running, running
-from .wires import GREETING, farewell, opening, request
+from .fake_routes import CHAT, DEADLINE_S, ECHO, HOLD, LOOPS, ZEROS, RunningServer, running
+from .in_memory import GREETING, goaway_of, opening, request
 
 Dial = Callable[..., socket.socket]
 HELLO = PREFACE + GREETING
@@ -69,7 +69,7 @@ def is_served(client: socket.socket, stream: int = 1) -> None:
     await_text(client, b"served")
 
 
-def held_bytes(fake_handlers: Running) -> int:
+def held_bytes(fake_handlers: RunningServer) -> int:
     return fake_handlers.do(lambda: fake_handlers.server._connections.held_bytes)
 
 
@@ -84,7 +84,7 @@ def test_scanners_are_dismissed_and_a_silent_client_stays(loop: str, dial: Dial)
             dial(fake_handlers.address, data) for data in (b"", PREFACE[:12], b"GET / HT", PREFACE)
         ]
         *silence, goodbye = map(until_end, slow)
-        assert (silence, farewell(goodbye)) == ([b""] * 3, (0, "NO_ERROR"))
+        assert (silence, goaway_of(goodbye)) == ([b""] * 3, (0, "NO_ERROR"))
         is_served(known, 3)
 
 
@@ -109,7 +109,7 @@ def test_a_new_connection_replaces_an_idle_one_and_never_a_busy_one(loop: str, d
         is_served(recent)
         new = dial(fake_handlers.address, HELLO)
         is_served(new)
-        assert farewell(until_end(slow)[-17:]) == (3, "NO_ERROR")
+        assert goaway_of(until_end(slow)[-17:]) == (3, "NO_ERROR")
         for client in recent, new:
             client.sendall(request(3, HOLD))
             fake_handlers.held.get(timeout=DEADLINE_S)

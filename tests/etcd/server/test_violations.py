@@ -27,8 +27,18 @@ from raycons.etcd.server.frames import (
 from raycons.etcd.server.http2 import IDLE_FRAMES
 from raycons.etcd.server.limits import ServerLimits
 
-from .fake_handlers import CHAT, ECHO, FAIL, HOLD
-from .wires import GREETING, Client, Wire, block, farewell, opening, parsed, prefixed, request
+from .fake_routes import CHAT, ECHO, FAIL, HOLD
+from .in_memory import (
+    GREETING,
+    Client,
+    InMemorySession,
+    block,
+    goaway_of,
+    opening,
+    parsed,
+    prefixed,
+    request,
+)
 
 A_PING = encode_frame(PING, 0, 0, bytes(8))
 LARGEST = (2**31 - 1).to_bytes(4)
@@ -96,20 +106,20 @@ VIOLATIONS = {
     ("error", "number"), [(error, n) for error, all in VIOLATIONS.items() for n in range(len(all))]
 )
 def test_a_violation_ends_the_connection_and_disowns_no_call(error: str, number: int) -> None:
-    wire = Wire()
+    wire = InMemorySession()
     wire.exchange(GREETING + request(1, HOLD) + opening(3, CHAT))
     output = wire.exchange(VIOLATIONS[error][number])
-    assert farewell(output) == (3, error)
+    assert goaway_of(output) == (3, error)
     assert RST_STREAM not in [kind for kind, *_ in parsed(output)]
     assert (wire.session.closed, wire.cancelled.qsize()) == (True, 2)
 
 
 def test_the_preface_must_end_with_settings() -> None:
-    assert farewell(Wire().exchange(request(1))) == (0, "PROTOCOL_ERROR")
+    assert goaway_of(InMemorySession().exchange(request(1))) == (0, "PROTOCOL_ERROR")
 
 
 def test_what_the_standard_says_to_ignore_is_ignored() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     late = encode_frame(DATA, 0, 1, b"a") + encode_frame(RST_STREAM, 0, 1, bytes(4))
     late += encode_frame(WINDOW_UPDATE, 0, 1, LARGEST) + encode_frame(GOAWAY, 0, 0, bytes(8))
     unknown = encode_frame(200, 0xFF, 9, b"?") + encode_frame(SETTINGS, 0, 0, SETTING.pack(99, 1))
@@ -120,7 +130,7 @@ def test_what_the_standard_says_to_ignore_is_ignored() -> None:
 
 
 def test_only_streams_that_no_handler_has_seen_are_refused() -> None:
-    wire = Wire(streams=2)
+    wire = InMemorySession(streams=2)
     malformed = encode_frame(HEADERS, END_HEADERS, 1, b"\x82")
     output = wire.exchange(GREETING + malformed + b"".join(request(n, HOLD) for n in (3, 5, 7)))
     resets = {n: int.from_bytes(why) for kind, _, n, why in parsed(output) if kind == RST_STREAM}
@@ -135,17 +145,17 @@ def cancelled(streams: range) -> bytes:
 
 
 def test_a_client_may_cancel_all_its_calls_every_second_but_no_faster() -> None:
-    wire = Wire(streams=10)
+    wire = InMemorySession(streams=10)
     wire.exchange(GREETING)
     for second in range(5):
         wire.exchange(cancelled(range(20 * second + 1, 20 * second + 21, 2)))
         wire.session.sweep(second)
-    assert farewell(wire.exchange(cancelled(range(101, 2001, 2)))) == (141, "ENHANCE_YOUR_CALM")
+    assert goaway_of(wire.exchange(cancelled(range(101, 2001, 2)))) == (141, "ENHANCE_YOUR_CALM")
     assert wire.held.qsize() == wire.cancelled.qsize() == 50 + 21
 
 
 def test_pings_between_responses_are_no_flood() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     wire.exchange(GREETING)
     for stream in 1, 3, 5:
         wire.exchange(request(stream) + A_PING * (IDLE_FRAMES // 2))
@@ -158,14 +168,14 @@ def more_window(stream: int) -> bytes:
 
 
 def test_calls_that_all_fail_are_no_flood() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     streams = range(1, 2 * IDLE_FRAMES + 2, 2)
     wire.exchange(GREETING + b"".join(request(n, FAIL) + more_window(n) for n in streams))
     assert not wire.session.closed
 
 
 def test_opening_all_allowed_calls_and_cancelling_them_at_once_is_no_flood() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     streams = range(1, 2 * ServerLimits().streams, 2)
     wire.exchange(GREETING + b"".join(request(n, HOLD) + more_window(n) for n in streams))
     wire.exchange(
@@ -175,14 +185,14 @@ def test_opening_all_allowed_calls_and_cancelling_them_at_once_is_no_flood() -> 
 
 
 def test_a_client_that_pings_and_never_reads_is_dismissed() -> None:
-    wire = Wire()
+    wire = InMemorySession()
     wire.exchange(GREETING)
     wire.session.set_blocked(True)
     unread = b""
     for second in range(20):
         unread += wire.exchange(A_PING * IDLE_FRAMES * (second > 0))
         wire.session.sweep(second)
-    assert farewell(unread) == (0, "ENHANCE_YOUR_CALM")
+    assert goaway_of(unread) == (0, "ENHANCE_YOUR_CALM")
     assert len(unread) < 1_300_000
 
 
@@ -197,16 +207,16 @@ def test_a_slow_message_ends_its_call_and_a_silent_stream_stays() -> None:
         assert not client.ended
         client.send(slow, b"x")
         client.session.sweep(second)
-    client.talk()
+    client.exchange_until_idle()
     assert client.ended == {slow, without_body}
     assert client.status(slow) == (Code.CANCELLED, b"the request did not arrive within 5 s")
 
 
 @pytest.mark.parametrize("start", [opening(1)[:20], encode_frame(HEADERS, 0, 1, block())])
 def test_a_frame_or_block_without_end_ends_the_connection(start: bytes) -> None:
-    wire = Wire(request_s=5)
+    wire = InMemorySession(request_s=5)
     wire.exchange(GREETING + start)
     for second in range(7):
         assert not wire.session.closed
         wire.session.sweep(second)
-    assert farewell(wire.exchange()) == (0, "ENHANCE_YOUR_CALM")
+    assert goaway_of(wire.exchange()) == (0, "ENHANCE_YOUR_CALM")
