@@ -66,7 +66,7 @@ def test_1024_calls(benchmark: BenchmarkFixture, deadlines: bool) -> None:
         session, writes = Http2(opener, ServerLimits(), Peer(), lambda: None), []
         for data in reads:
             session.receive(data)
-            writes.append(session.take())
+            writes.append(session.data_to_send())
         return writes
 
     assert b"".join(benchmark(serve)).count(REPLY) == CALLS

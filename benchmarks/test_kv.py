@@ -31,7 +31,7 @@ class Applied:
     def command(self, data: bytes) -> Command:
         """The next one; state that waits to be written behind is written before, untimed."""
         while self.state.full_chunks:
-            self.state.write_out(lambda index, term, time_us: b"")
+            self.state.flush_chunk(lambda index, term, time_us: b"")
         self.index += 1
         return Command(self.index, 1, self.index, 1, data)
 

@@ -39,7 +39,7 @@ def pieces(store: Store) -> list[bytes]:
     meta = SnapshotMeta((1, 1), 0, Configuration((), 1), 0)
     stream = SnapshotStream(1, meta, view, MemberSettings().snapshot_chunk_bytes)
     found: list[bytes] = []
-    while (piece := stream.piece(len(found))) is not None:
+    while (piece := stream.chunk(len(found))) is not None:
         found.append(piece.data)
     stream.close()
     return found

@@ -39,7 +39,7 @@ class ObjectAttributes:
         self._restored: set[str] = set()  # the unstored attributes that `__restore__` creates
         self._may_hide = hasattr(type(of), "__getattr__")
 
-    def present(self) -> Mapping[str, Any]:
+    def current(self) -> Mapping[str, Any]:
         """The attributes. Those that begin with an underscore do not count, unless `is_stored`."""
         fields: dict[str, Any] = getattr(self._object, "__dict__", {})
         if not self._slots:
@@ -69,9 +69,9 @@ class ObjectAttributes:
                 "in the class, which may delete it in __upgrade__"
             )
 
-    def complete(self) -> None:
+    def add_missing(self) -> None:
         """Give the object what its class expects besides the fields."""
-        for name in _OF_PYDANTIC.keys() & self._slots.keys() - self.present().keys():
+        for name in _OF_PYDANTIC.keys() & self._slots.keys() - self.current().keys():
             self.put(name, _OF_PYDANTIC[name]())
 
     def remove(self, name: str) -> None:
@@ -88,13 +88,13 @@ class ObjectAttributes:
     def restore(self) -> None:
         """Have the object create the attributes that are not stored."""
         if hasattr(type(self._object), "__restore__"):  # the object may have any: `__getattr__`
-            before = self._unstored()
+            before = self._transient()
             self._object.__restore__()
-            for name, value in self._unstored().items():
+            for name, value in self._transient().items():
                 if value is not before.get(name, _ABSENT):
                     self._restored.add(name)
 
-    def refuse_hidden(self) -> None:
+    def check_not_hidden(self) -> None:
         """Raise BadArgument if `__getattr__` finds a public attribute in an unstored one.
 
         torch's modules keep their parameters in this way.
@@ -102,23 +102,23 @@ class ObjectAttributes:
         if not self._may_hide:
             return
         kind = type(self._object)
-        for place, held in self._unstored().items():
+        for place, held in self._transient().items():
             name = next(iter(held), None) if isinstance(held, Mapping) else None
             if isinstance(name, str) and name.isidentifier() and place not in self._restored:
-                if name[0] != "_" and self._finds(name) is held[name]:
+                if name[0] != "_" and self._lookup(name) is held[name]:
                     raise BadArgument(
                         f"{kind.__name__} keeps its attribute {name!r} in {place}, which is not "
                         "stored, because its name begins with an underscore: have the actor keep "
                         f"such an object in a field, or create {place} in __restore__"
                     )
 
-    def _finds(self, name: str) -> Any:
+    def _lookup(self, name: str) -> Any:
         try:
             return getattr(self._object, name, _ABSENT)
         except Exception:  # noqa: BLE001  many a `__getattr__` raises KeyError
             return _ABSENT
 
-    def _unstored(self) -> dict[str, Any]:
+    def _transient(self) -> dict[str, Any]:
         fields: dict[str, Any] = getattr(self._object, "__dict__", {})
         return {name: value for name, value in fields.items() if name[0] == "_"}
 

@@ -61,7 +61,7 @@ class ClassAttributes:
         self._dropped: list[str] = []  # that are still in `_events_of`
         self._find_new()
         for name, seen in list(self._seen.items()):
-            self._begin_with(name, seen.cls, seen.attribute)
+            self._note_initial(name, seen.cls, seen.attribute)
 
     def __contains__(self, name: str) -> bool:
         return name in self._seen
@@ -80,7 +80,7 @@ class ClassAttributes:
             value = vars(cls).get(attribute, _ABSENT)
             if value is last and stored is None:
                 continue
-            data = None if value is _ABSENT else self._encoded(name, value)
+            data = None if value is _ABSENT else self._encode(name, value)
             if data != stored or stored is None:
                 changed[name] = data
         while self._dropped:
@@ -90,7 +90,7 @@ class ClassAttributes:
             self._check_constants()
         return changed
 
-    def keep(self, name: str, data: bytes | None) -> None:
+    def accept_changes(self, name: str, data: bytes | None) -> None:
         """Consider this change stored."""
         cls, attribute, _, _ = self._seen[name]
         value = vars(cls).get(attribute, _ABSENT)
@@ -98,7 +98,7 @@ class ClassAttributes:
             cls, attribute, value, None if type(value) in FIXED else data
         )
 
-    def take_back(self) -> bool:
+    def undo_changes(self) -> bool:
         """Restore the last values of changed attributes; returns whether there were any."""
         changes = self.changes()
         for name in changes:
@@ -130,7 +130,7 @@ class ClassAttributes:
                 if attribute[0] != "_" and not known and _is_data(value):
                     self._seen[name] = _AttributeSnapshot(cls, attribute, _ABSENT, None)
 
-    def _begin_with(self, name: str, cls: type, attribute: str) -> None:
+    def _note_initial(self, name: str, cls: type, attribute: str) -> None:
         """Note the value that the program gives an attribute, which is not a change."""
         value = vars(cls)[attribute]
         if type(value) in FIXED:
@@ -144,7 +144,7 @@ class ClassAttributes:
         else:
             self._seen[name] = _AttributeSnapshot(cls, attribute, value, data)
 
-    def _encoded(self, name: str, value: object) -> bytes | None:
+    def _encode(self, name: str, value: object) -> bytes | None:
         """The value's bytes; None if it cannot be stored, as a cache of connections."""
         try:
             data = dumps_local(value)

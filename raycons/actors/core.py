@@ -80,7 +80,7 @@ class ActorCore:
 
     # --- the start --------------------------------------------------------------------------------
 
-    def make(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> WriteBatch:
+    def create(self, arguments: tuple[Any, ...], named: Mapping[str, Any]) -> WriteBatch:
         """Create a new actor; returns its first state."""
         self._object.__init__(*arguments, **named)
         self._fields.restore()
@@ -111,8 +111,8 @@ class ActorCore:
         fields, entries = self._fields.changes(), self._shelf.changes()
         batch = self._batch(fields, entries)
         self._check_size("__init__", batch)
-        self._fields.keep(fields)
-        self._shelf.keep(entries)
+        self._fields.accept_changes(fields)
+        self._shelf.accept_changes(entries)
         self._shelf.committed(entries)  # no call runs before they are stored
         return batch
 
@@ -141,7 +141,7 @@ class ActorCore:
                     call.id.number == 0 or entries or not all(map(is_class_attribute, fields))
                 )
                 with nullcontext() if must_store else suppress(BadArgument):
-                    call.answer = self._encoded_answer(call.method, result)
+                    call.answer = self._encode_result(call.method, result)
                 batch.size_bytes += len(call.answer)
             self._check_size(call.method, batch)
             call.result = result if type(result) in _FIXED else _copy_result(result, call.answer)
@@ -149,8 +149,8 @@ class ActorCore:
             self.fail(call, error)
             return
         call.batch, call.entries = batch, entries
-        self._fields.keep(fields)
-        self._shelf.keep(entries)
+        self._fields.accept_changes(fields)
+        self._shelf.accept_changes(entries)
         self._ended.append(call)
 
     def fail(self, call: ActorCall, error: BaseException) -> None:
@@ -163,8 +163,8 @@ class ActorCore:
             self.finish(call, None)
             call.error = call.error or error
             return
-        entries_changed = self._shelf.take_back()
-        if self._fields.take_back() or entries_changed:
+        entries_changed = self._shelf.undo_changes()
+        if self._fields.undo_changes() or entries_changed:
             self._fields.restore()
         if self.restarted and isinstance(error, AttributeError) and error.obj is self._object:
             error.add_note(
@@ -175,7 +175,7 @@ class ActorCore:
         call.error = as_raisable(call.method, error)
         self._ended.append(call)
 
-    def sweep(self) -> bool:
+    def collect_background_changes(self) -> bool:
         """Have the next commit store what threads and tasks changed; returns whether they did."""
         try:
             fields, entries = self._fields.changes(), self._shelf.changes()
@@ -184,8 +184,8 @@ class ActorCore:
         except Exception:  # noqa: BLE001  if it lasts, the next call raises it
             return False
         if batch:
-            self._fields.keep(fields)
-            self._shelf.keep(entries)
+            self._fields.accept_changes(fields)
+            self._shelf.accept_changes(entries)
             self._ended.append(ActorCall(NOBODY, "", (), {}, batch=batch, entries=entries))
         return bool(batch)
 
@@ -230,7 +230,7 @@ class ActorCore:
             batch.delete_all(prefix + b"maps/" + name.encode() + b"/")
         return batch
 
-    def _encoded_answer(self, method: str, result: Any) -> bytes:
+    def _encode_result(self, method: str, result: Any) -> bytes:
         try:
             answer = dumps_local(result)
         except Exception as error:

@@ -43,33 +43,33 @@ class DeadlockDetector:
         self._pause_s = 0.0  # until other actors are asked again
         self._asked_at = 0.0
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Look regularly while calls wait for their turn."""
         if not self._looks:
             self._looks = True
-            asyncio.get_running_loop().call_later(POLL_S, self._look)
+            asyncio.get_running_loop().call_later(POLL_S, self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._looks = False
         running = self._methods.running
         if running is None or not self._methods.queue():
             return
-        self.begin()
+        self.start()
         if running is not self._seen:
             self._seen, self._pause_s = running, 0.0
-        elif self._search is None and self._methods.awaited():
-            self._search = asyncio.create_task(self._find_circle(running))
+        elif self._search is None and self._methods.awaited_calls():
+            self._search = asyncio.create_task(self._find_cycle(running))
 
-    async def _find_circle(self, running: ActorCall) -> None:
+    async def _find_cycle(self, running: ActorCall) -> None:
         now = asyncio.get_running_loop().time()
         may_ask = now >= self._asked_at + self._pause_s
         if may_ask:
             self._asked_at = now
             self._pause_s = min(2 * self._pause_s + POLL_S, MAX_BACKOFF_S)
         try:
-            waits = self._methods.awaited()
+            waits = self._methods.awaited_calls()
             circle = await find_cycle(
-                [self._step(running, True)], waits, _forward_probe if may_ask else _no_cycle
+                [self._wait_edge(running, True)], waits, _forward_probe if may_ask else _no_cycle
             )
             if circle is not None and self._methods.running is running:
                 if circle.is_ended_by(_own_id()):
@@ -77,7 +77,7 @@ class DeadlockDetector:
         finally:
             self._search = None
 
-    async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
+    async def continue_search(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """Continue the search of another actor, whose method waits for the call `task` of this."""
         running = self._methods.running
         if running is None:
@@ -86,10 +86,12 @@ class DeadlockDetector:
         if is_queued and not any(task in self._tasks(call) for call in self._methods.queue()):
             return None  # it has ended, and will be answered
         return await find_cycle(
-            [*steps, self._step(running, is_queued)], self._methods.awaited(), _forward_probe
+            [*steps, self._wait_edge(running, is_queued)],
+            self._methods.awaited_calls(),
+            _forward_probe,
         )
 
-    def _step(self, running: ActorCall, has_queue: bool) -> WaitEdge:
+    def _wait_edge(self, running: ActorCall, has_queue: bool) -> WaitEdge:
         return WaitEdge(_own_id(), f"{self._name}.{running.method}", has_queue)
 
 

@@ -36,7 +36,7 @@ class FieldTracker:
                 self._shared.load(name, data)
             else:
                 self._set(name, data)
-        self._attributes.complete()
+        self._attributes.add_missing()
 
     def put(self, name: str, value: Any) -> None:
         """Set a field of the object, unless it has slots alone, and none of this name."""
@@ -48,32 +48,32 @@ class FieldTracker:
         self._attributes.restore()
 
     def changes(self) -> Changes:
-        """The differences from the stored fields; call `keep` or `take_back` next.
+        """The differences from the stored fields; call `accept_changes` or `undo_changes` next.
 
         Raises BadArgument for a field that cannot be stored.
         """
         attributes = self._attributes
-        attributes.refuse_hidden()
+        attributes.check_not_hidden()
         changed = self._shared.changes()
-        present = attributes.present()
+        present = attributes.current()
         for name, value in present.items():
             if name[0] == "_" and not attributes.is_stored(name):
                 continue
             if value is self._last.get(name, _ABSENT):
                 continue
-            data = self._encoded(name, value)
+            data = self._encode(name, value)
             if data != self._stored.get(name):
                 changed[name] = data
         if len(self._stored) > len(present) or not self._stored.keys() <= present.keys():
             changed.update(dict.fromkeys(self._stored.keys() - present.keys()))
         return changed
 
-    def keep(self, changes: Changes) -> None:
+    def accept_changes(self, changes: Changes) -> None:
         """Consider these changes stored."""
-        present = self._attributes.present() if changes else {}
+        present = self._attributes.current() if changes else {}
         for name, data in changes.items():
             if name in self._shared:
-                self._shared.keep(name, data)
+                self._shared.accept_changes(name, data)
             elif data is None:
                 del self._stored[name]
                 self._last.pop(name, None)
@@ -81,11 +81,11 @@ class FieldTracker:
                 self._stored[name] = data
                 self._remember(name, present[name])
 
-    def take_back(self) -> bool:
+    def undo_changes(self) -> bool:
         """Restore the stored values of changed fields; returns whether there were any."""
         attributes = self._attributes
-        present = attributes.present()
-        changed = self._shared.take_back()
+        present = attributes.current()
+        changed = self._shared.undo_changes()
         for name in [name for name in present if name not in self._stored]:
             if attributes.is_stored(name):
                 attributes.remove(name)
@@ -112,7 +112,7 @@ class FieldTracker:
         else:
             self._last.pop(name, None)
 
-    def _encoded(self, name: str, value: Any) -> bytes:
+    def _encode(self, name: str, value: Any) -> bytes:
         what = f"field {name!r} of {self._kind}"
         try:
             data = dumps_local(value)

@@ -294,7 +294,7 @@ class DurableActor:
     @property
     def _ray_actor_id(self) -> Any:
         """The id of the actor that `ray.kill` ends."""
-        host = self._present_host or running_host(self._cluster, self._name)
+        host = self._current_host or running_host(self._cluster, self._name)
         if host is None:
             raise BadArgument(f"durable actor {self._name!r} does not run")
         self._may_end = True  # and the next call must not go to a process that is about to
@@ -302,7 +302,7 @@ class DurableActor:
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Ray's own handle ends with that Ray, so it is only for messages.
-        host = self._present_host if is_ray_pickling() and not self._is_stored else None
+        host = self._current_host if is_ray_pickling() and not self._is_stored else None
         state = (self._cluster, self._name, self._label, self._methods, host, self._version)
         return DurableActor, (*state, self._options) if self._options else state
 
@@ -319,13 +319,13 @@ class DurableActor:
         return f"DurableActor({self._label})"
 
     @property
-    def _present_host(self) -> Any:
+    def _current_host(self) -> Any:
         """The host, unless this process has left the Ray in which it was found."""
         return self._host if self._connection == ray_connection_id() else None
 
     def _find_call(self) -> Any:
         """The host's method, which runs all others."""
-        host = self._present_host
+        host = self._current_host
         if host is None or self._may_end or is_actor_dead(host):
             ended, oldest = (None, 0) if self._is_stored else (host, self._version)
             host = find_host(self._cluster, self._name, oldest) or ended  # of which Ray says more
@@ -347,7 +347,7 @@ class DurableActor:
             self._last_number = max(previous + 1, time.time_ns() // 1000)
             return self._caller, self._last_number, previous
 
-    def _unsent(self, number: int, previous: int) -> None:
+    def _mark_unsent(self, number: int, previous: int) -> None:
         """Have the next call not wait for this one."""
         with self._numbering:
             if self._last_number == number:
@@ -401,7 +401,7 @@ class DurableMethod:
         try:
             return call.remote(encode_header(asked), *arguments, **named)
         except Exception:  # an argument that cannot be pickled, for example
-            actor._unsent(number, previous)
+            actor._mark_unsent(number, previous)
             raise
 
     def __call__(self, *arguments: Any, **named: Any) -> NoReturn:

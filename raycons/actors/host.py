@@ -108,8 +108,10 @@ class Host:
 
     async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """Continue the search for a circle of methods that wait for each other; see `circles`."""
-        return await self._runner.follow(task, steps)
+        return await self._runner.continue_search(task, steps)
 
     async def leave(self) -> None:
-        """End the process soon, so that Ray starts the actor again; see `ActorRunner.leave`."""
-        await self._runner.leave()
+        """End the process soon, so that Ray starts the actor again; see
+        `ActorRunner.request_exit`.
+        """
+        await self._runner.request_exit()

@@ -68,7 +68,7 @@ class MapCache:
         self.cleared: list[str] = []  # maps that this call has cleared
         self._whole: set[bytes] = set()  # maps of which all entries are known
 
-    def begin(self, name: str) -> None:
+    def add_map(self, name: str) -> None:
         """Add a new, empty map."""
         self._whole.add(name.encode())
 
@@ -76,7 +76,7 @@ class MapCache:
         """The value at a place, or _GONE."""
         if place in self._touched:
             return self._touched[place]
-        data = self._data(place)
+        data = self._load(place)
         value = _DELETED if data is None else loads(data)
         if type(value) not in _FIXED:
             self._touched[place] = value
@@ -90,16 +90,16 @@ class MapCache:
         """Whether there is a value at a place."""
         if place in self._touched:
             return self._touched[place] is not _DELETED
-        return self._data(place) is not None
+        return self._load(place) is not None
 
-    def places(self, within: bytes) -> Iterator[bytes]:
+    def stored_keys(self, within: bytes) -> Iterator[bytes]:
         """The places with this prefix and a value, in order; values may change meanwhile."""
         place, more = within, True
         while more:
             page, more = self._entries.after(place, within)
             for each, data in page:
                 if each not in self._known:
-                    self._keep(each, data)
+                    self._cache_value(each, data)
             stored = {each for each, _ in page}
             ours = {
                 each
@@ -116,14 +116,14 @@ class MapCache:
             if more:
                 place = page[-1][0]
 
-    def _data(self, place: bytes) -> bytes | None:
+    def _load(self, place: bytes) -> bytes | None:
         if place in self._known:
             self._known.move_to_end(place)
             return self._known[place]
         if place.partition(b"/")[0] in self._whole:
             return None
         data = self._entries.get(place)
-        self._keep(place, data)
+        self._cache_value(place, data)
         return data
 
     # --- the end of a call ------------------------------------------------------------------------
@@ -132,28 +132,28 @@ class MapCache:
         """The changes of this call. Raises BadArgument for a value that cannot be stored."""
         changed: Changes = {}
         for place, value in self._touched.items():
-            data = None if value is _DELETED else self._encoded(place, value)
-            if data != self._data(place):
+            data = None if value is _DELETED else self._encode(place, value)
+            if data != self._load(place):
                 changed[place] = data
         return changed
 
-    def keep(self, changes: Changes) -> None:
+    def accept_changes(self, changes: Changes) -> None:
         """The call has ended, and its changes will be committed."""
         for place, data in changes.items():
             self._uncommitted[place] = self._uncommitted.get(place, 0) + 1
-            self._keep(place, data)
-        self.forget()
+            self._cache_value(place, data)
+        self.drop_loaded()
 
-    def take_back(self) -> bool:
+    def undo_changes(self) -> bool:
         """Undo the changes of a failed call; returns whether there were any."""
         try:
             changed = bool(self.cleared or self.changes())
         except RayconsError:  # there are changes, and they cannot be stored
             changed = True
-        self.forget()
+        self.drop_loaded()
         return changed
 
-    def forget(self) -> None:
+    def drop_loaded(self) -> None:
         """Drop what the call has used; the next one loads its own values."""
         self._touched.clear()
         self.cleared.clear()
@@ -165,7 +165,7 @@ class MapCache:
             if not self._uncommitted[place]:
                 del self._uncommitted[place]
 
-    def _keep(self, place: bytes, data: bytes | None) -> None:
+    def _cache_value(self, place: bytes, data: bytes | None) -> None:
         self._known_bytes += len(data or b"") - len(self._known.pop(place, None) or b"")
         self._known[place] = data
         while len(self._known) > _CACHED or self._known_bytes > _CACHED_BYTES:
@@ -176,7 +176,7 @@ class MapCache:
             self._whole.discard(oldest.partition(b"/")[0])
             self._known_bytes -= len(held or b"")
 
-    def _encoded(self, place: bytes, value: Any) -> bytes:
+    def _encode(self, place: bytes, value: Any) -> bytes:
         key = _key_at(place)
         _pickling.into_map = True
         try:
@@ -230,28 +230,28 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         return Map(copy.deepcopy(dict(self), memo))
 
     def __getitem__(self, key: K) -> V:
-        value = _current_cache().get(self._place(key))
+        value = _current_cache().get(self._stored_key(key))
         if value is _DELETED:
             raise KeyError(key)
         return value  # type: ignore[no-any-return]
 
     def __setitem__(self, key: K, value: V) -> None:
-        shelf, place = _current_cache(), self._place(key)
+        shelf, place = _current_cache(), self._stored_key(key)
         self._length += not shelf.has(place)
         shelf.set(place, value)
 
     def __delitem__(self, key: K) -> None:
-        shelf, place = _current_cache(), self._place(key)
+        shelf, place = _current_cache(), self._stored_key(key)
         if not shelf.has(place):
             raise KeyError(key)
         self._length -= 1
         shelf.set(place, _DELETED)
 
     def __contains__(self, key: object) -> bool:
-        return _current_cache().has(self._place(key))
+        return _current_cache().has(self._stored_key(key))
 
     def __iter__(self) -> Iterator[K]:
-        for place in _current_cache().places(self._name.encode() + b"/"):
+        for place in _current_cache().stored_keys(self._name.encode() + b"/"):
             yield _key_at(place)
 
     def __len__(self) -> int:
@@ -269,9 +269,9 @@ class Map(MutableMapping[K, V], Generic[K, V]):
         self._name = secrets.token_hex(6)
         self._length = 0
         if _cache is not None:
-            _cache.begin(self._name)
+            _cache.add_map(self._name)
 
-    def _place(self, key: object) -> bytes:
+    def _stored_key(self, key: object) -> bytes:
         return self._name.encode() + b"/" + encode_key(key)
 
 

@@ -41,7 +41,7 @@ _INTERNAL = ("raycons", "uvloop", "asyncio", "AsyncIO")  # begin the names of th
 
 
 class MethodThread:
-    """Runs the user's code; other threads call `first`, `run` and `committed`."""
+    """Runs the user's code; other threads call `run_setup`, `run` and `committed`."""
 
     def __init__(self, name: str, ended: Callable[[], None]) -> None:
         """`ended` is called in this thread after each call."""
@@ -63,7 +63,7 @@ class MethodThread:
         self._quiet = threading.active_count()  # the number of threads without those
         self._has_company = False  # whether the user's code may have run between calls
 
-    async def first(self, code: Callable[[], T]) -> T:
+    async def run_setup(self, code: Callable[[], T]) -> T:
         """Run the code that loads or creates the object, before any method."""
         done: Future[T] = Future()
 
@@ -84,10 +84,10 @@ class MethodThread:
             self._woken = True
             self._loop.call_soon_threadsafe(self._wake, context=self._context)
 
-    def sweep(self, actor: ActorCore) -> None:
+    def start_background_checks(self, actor: ActorCore) -> None:
         """From now on, store what threads and tasks of the actor change between its calls."""
         self._actor = actor
-        self._loop.call_soon_threadsafe(self._sweep, context=self._context)
+        self._loop.call_soon_threadsafe(self._check_background_changes, context=self._context)
 
     def committed(self, commit: ActorCommit) -> None:
         """The commit is stored."""
@@ -97,7 +97,7 @@ class MethodThread:
         """The calls that wait until the running one has ended."""
         return list(self._inbox)
 
-    def withdraw(self, call: ActorCall) -> bool:
+    def cancel_call(self, call: ActorCall) -> bool:
         """Do not run this call; returns False if that is too late."""
         try:
             self._inbox.remove(call)
@@ -105,7 +105,7 @@ class MethodThread:
             return False
         return True
 
-    def awaited(self) -> set[AwaitedCall]:
+    def awaited_calls(self) -> set[AwaitedCall]:
         """The calls for whose answers the running method waits."""
         return awaited_calls(self._thread, self._coroutine)
 
@@ -120,9 +120,9 @@ class MethodThread:
     def _wake(self) -> None:
         self._woken = False
         if self._coroutine is None:
-            self._work_off()
+            self._drain_inbox()
 
-    def _work_off(self, ended: asyncio.Task[None] | None = None) -> None:
+    def _drain_inbox(self, ended: asyncio.Task[None] | None = None) -> None:
         """Run the calls in the inbox until one is a coroutine; the last such one has `ended`."""
         try:
             if ended is not None:
@@ -136,7 +136,7 @@ class MethodThread:
                 while self._committed:
                     self._actor.committed(self._committed.popleft())
                 if self._has_company:  # else a call that fails would undo changes of others
-                    _outside_of_loop(self._actor.sweep)
+                    _outside_of_loop(self._actor.collect_background_changes)
                 coroutine = _outside_of_loop(partial(self._actor.run, call))
                 if coroutine is None:
                     self.running = None
@@ -145,25 +145,27 @@ class MethodThread:
                     self._end = partial(self._actor.fail, call, asyncio.CancelledError())
                     waiting = self._wait(call, coroutine)  # does not begin if it is cancelled now
                     self._coroutine = self._loop.create_task(waiting, context=self._context)
-                    self._coroutine.add_done_callback(self._work_off, context=self._context)
+                    self._coroutine.add_done_callback(self._drain_inbox, context=self._context)
             if threading.active_count() > self._quiet:
                 self._has_company = True
         except BaseException:  # from `__restore__`, for example
             log.exception("event=actor-gives-up name=%s", self._name)
             os._exit(1)  # without this callback, callers would wait forever
 
-    def _sweep(self) -> None:
+    def _check_background_changes(self) -> None:
         if self._coroutine is None:
             threads = threading.enumerate()
             has_company = bool(asyncio.all_tasks(self._loop)) or any(
                 thread not in self._others and not thread.name.startswith(_INTERNAL)
                 for thread in threads
             )
-            if (has_company or self._has_company) and _outside_of_loop(self._actor.sweep):
+            if (has_company or self._has_company) and _outside_of_loop(
+                self._actor.collect_background_changes
+            ):
                 self._ended()
             self._has_company = has_company
             self._quiet = len(threads)
-        self._loop.call_later(SWEEP_S, self._sweep, context=self._context)
+        self._loop.call_later(SWEEP_S, self._check_background_changes, context=self._context)
 
     async def _wait(self, call: ActorCall, coroutine: Coroutine[Any, Any, Any]) -> None:
         """Wait for a method that is a coroutine."""

@@ -61,9 +61,9 @@ class CallSequencer(Generic[C]):
             )  # a repeated call changes nothing
             self._newest[id.caller] = max(id.number, self._newest.get(id.caller, 0))
             return [], UNKNOWN_CALLER_S if last is None and self._restarted else MISSING_S
-        return [call, *self._after(id.caller, id.number)], 0.0
+        return [call, *self._successors(id.caller, id.number)], 0.0
 
-    def holds(self, caller: str, previous: int) -> bool:
+    def is_awaited(self, caller: str, previous: int) -> bool:
         """Whether a call waits for this one of the same caller."""
         return previous in self._held.get(caller, ())
 
@@ -74,9 +74,9 @@ class CallSequencer(Generic[C]):
         if previous not in held:
             return []  # it has run already; later calls have their own timers
         due = [held.pop(before).call for before in sorted(held) if before <= previous]
-        return [*due, *self._after(id.caller, id.number)]
+        return [*due, *self._successors(id.caller, id.number)]
 
-    def _after(self, caller: str, number: int) -> list[C]:
+    def _successors(self, caller: str, number: int) -> list[C]:
         """The calls that waited for this one, directly or through each other."""
         ready: list[C] = []
         held = self._held.get(caller)
@@ -89,10 +89,10 @@ class CallSequencer(Generic[C]):
                 break
             number = following.number
             ready.append(following.call)
-        self._ran(caller, number)
+        self._mark_run(caller, number)
         return ready
 
-    def _ran(self, caller: str, number: int) -> None:
+    def _mark_run(self, caller: str, number: int) -> None:
         self._last[caller] = max(number, self._last.get(caller, 0))
         self._last.move_to_end(caller)
         if len(self._last) > _MAX_CALLERS:

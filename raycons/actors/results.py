@@ -72,7 +72,7 @@ class ResultCache:
         """Load all stored pages, in order."""
         for number, page in pages:
             self._horizon = max(self._horizon, page.horizon)
-            self._take(number, page)
+            self._index_page(number, page)
 
     def find(self, call: CallId) -> bytes | None:
         """The answer to a call; None if the call is new. Raises Refused if it was dropped."""
@@ -99,25 +99,25 @@ class ResultCache:
             oldest = self._pages.popleft()
             deleted.append(oldest.number)
             many -= len(oldest.calls)
-            large -= self._forget(oldest, over)
+            large -= self._drop_page(oldest, over)
         page = ResultPage([(*call, answer) for call, answer in answers], over)
-        self._take(number, page)
+        self._index_page(number, page)
         excess = len(over) - self._most_callers_of_page
         if excess > 0:
             for caller in heapq.nsmallest(excess, over, key=over.__getitem__):
-                self._drop(caller, over)
+                self._drop_caller(caller, over)
         while len(self._over) > self._most_callers:
-            self._drop(next(iter(self._over)), over)
+            self._drop_caller(next(iter(self._over)), over)
         page.horizon = self._horizon
         return number, page, deleted
 
-    def _drop(self, caller: str, over: dict[str, int]) -> None:
+    def _drop_caller(self, caller: str, over: dict[str, int]) -> None:
         """Drop a caller, also from the new page's `over`."""
         self._horizon = max(self._horizon, self._over.pop(caller))
         del self._written[caller]
         over.pop(caller, None)
 
-    def _take(self, number: int, page: ResultPage) -> None:
+    def _index_page(self, number: int, page: ResultPage) -> None:
         calls = []
         for caller, place, answer in page.answers:
             calls.append(CallId(caller, place))
@@ -129,7 +129,7 @@ class ResultCache:
             self._written[caller] = number
         self._pages.append(_PageInfo(number, calls, list(page.over)))
 
-    def _forget(self, page: _PageInfo, over: dict[str, int]) -> int:
+    def _drop_page(self, page: _PageInfo, over: dict[str, int]) -> int:
         """Drop a page, and add what must remain to `over`; returns the number of freed bytes."""
         for caller in page.callers:
             if self._written.get(caller) == page.number:

@@ -70,7 +70,9 @@ class ActorRunner:
         self._last_late = 0.0  # when one of these last arrived after a newer one of the same caller
         self._loop = uvloop.new_event_loop()
         self._methods = MethodThread(name, self._call_ended)
-        self._lookout = DeadlockDetector(name, self._methods, self._tasks, self._end_circle)
+        self._lookout = DeadlockDetector(
+            name, self._methods, self._ray_task_ids, self._break_deadlock
+        )
         self._asked = False  # whether the loop will begin commits
         self._leaves = False  # whether the process ends, and commits no more
         self._commits: asyncio.Task[None] | None = None
@@ -80,18 +82,18 @@ class ActorRunner:
     def start(self, open_actor: Opening) -> None:
         """Start the thread and open the actor. Raises the same as `open_actor`."""
         threading.Thread(target=self._run_loop, name="raycons-runner", daemon=True).start()
-        opening = open_actor(self._methods.first)
+        opening = open_actor(self._methods.run_setup)
         self._actor, self._storage = asyncio.run_coroutine_threadsafe(opening, self._loop).result()
         self._order = CallSequencer(restarted=self._actor.restarted)
         self._early_us = time.time_ns() // 1000 + int(MISSING_S * 1e6)
-        self._methods.sweep(self._actor)
+        self._methods.start_background_checks(self._actor)
 
     def run(self, request: CallRequest) -> None:
         """Run a call once, and set its answer; for Ray's event loop."""
         self._arrived.append(request)
         if not self._woken:
             self._woken = True
-            self._loop.call_soon_threadsafe(self._take_arrived)
+            self._loop.call_soon_threadsafe(self._drain_inbox)
 
     # --- arrivals ---------------------------------------------------------------------------------
 
@@ -99,14 +101,14 @@ class ActorRunner:
         asyncio.set_event_loop(self._loop)
         self._loop.run_forever()
 
-    def _take_arrived(self) -> None:
+    def _drain_inbox(self) -> None:
         self._woken = False
         if self._arrived:
             self._last_arrival = self._loop.time()
         while self._arrived:
-            self._take(self._arrived.popleft())
+            self._enqueue(self._arrived.popleft())
 
-    def _take(self, request: CallRequest) -> None:
+    def _enqueue(self, request: CallRequest) -> None:
         """Queue a new call. One that is repeated keeps its place in the order, but does not run."""
         call: ActorCall | None = request.call
         id = request.call.id
@@ -142,9 +144,9 @@ class ActorRunner:
         After a restart, the one before the first has probably been answered, so the wait ends when
         no calls arrive. But Ray still has to send those that are missing between others.
         """
-        if not self._order.holds(place.caller, previous):
+        if not self._order.is_awaited(place.caller, previous):
             return
-        self._take_arrived()  # the missing call may be among them
+        self._drain_inbox()  # the missing call may be among them
         now, recent = self._loop.time(), self._last_late
         if wait_s == UNKNOWN_CALLER_S and now < arrived + MISSING_S:
             recent = self._last_arrival
@@ -162,7 +164,7 @@ class ActorRunner:
         new = [call for call in calls if call is not None]
         if new:
             self._methods.run(self._actor, new)
-            self._lookout.begin()
+            self._lookout.start()
 
     def _answer(self, calls: list[ActorCall]) -> None:
         _set_results(
@@ -188,21 +190,23 @@ class ActorRunner:
 
     # --- methods that cannot end ------------------------------------------------------------------
 
-    async def follow(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
+    async def continue_search(self, task: str, steps: list[WaitEdge]) -> WaitCycle | None:
         """See Lookout; from any event loop."""
-        found = asyncio.run_coroutine_threadsafe(self._lookout.follow(task, steps), self._loop)
+        found = asyncio.run_coroutine_threadsafe(
+            self._lookout.continue_search(task, steps), self._loop
+        )
         return await asyncio.wrap_future(found)
 
-    async def leave(self) -> None:
+    async def request_exit(self) -> None:
         """End the process soon, so that Ray starts the actor again; from any event loop.
 
         The method that runs, which may hang, is answered with an error, and changes nothing. Ray
         repeats all other calls.
         """
-        ended = asyncio.run_coroutine_threadsafe(self._leave(), self._loop)
+        ended = asyncio.run_coroutine_threadsafe(self._exit(), self._loop)
         await asyncio.wrap_future(ended)
 
-    async def _leave(self) -> None:
+    async def _exit(self) -> None:
         self._leaves = True
         if self._commits is not None:
             await asyncio.wait({self._commits})
@@ -216,11 +220,11 @@ class ActorRunner:
             _set_results([(request, None, error) for request in requests])
         self._loop.call_later(EXIT_GRACE_S, os._exit, 1)
 
-    def _tasks(self, call: ActorCall) -> list[str]:
+    def _ray_task_ids(self, call: ActorCall) -> list[str]:
         """The ids that Ray gave this call, once for each time that it arrived."""
         return [_ray_task_id(request) for request in self._waiting.get(call.id, [])]
 
-    def _end_circle(self, circle: WaitCycle) -> None:
+    def _break_deadlock(self, circle: WaitCycle) -> None:
         """Answer the call for which a circle of methods waits with an error, and do not run it."""
         for call in self._methods.queue():
             requests = self._waiting.get(call.id, [])
@@ -228,7 +232,7 @@ class ActorRunner:
                 if _ray_task_id(request) != circle.task:
                     continue
                 if len(requests) == 1:  # else others wait for the same call, by its key
-                    if not self._methods.withdraw(call):
+                    if not self._methods.cancel_call(call):
                         return
                     del self._waiting[call.id]
                 requests.remove(request)
@@ -254,7 +258,7 @@ class ActorRunner:
                 if commit.batch:
                     await self._storage.commit(commit.batch)
                 else:
-                    await self._storage.check()
+                    await self._storage.check_not_superseded()
             except Exception as error:  # noqa: BLE001  nothing in memory can be relied on
                 log.warning("event=actor-gives-up name=%s error=%r", self._name, error)
                 if not isinstance(error, NotApplied | Superseded):

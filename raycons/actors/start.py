@@ -67,7 +67,7 @@ async def start_actor(
     maps.install_cache(shelf)
     actor = ActorCore(plan.kind, storage.prefix, shelf, limits)
     while True:
-        old = await storage.head()
+        old = await storage.metadata()
         state = old and (old.before or old)  # the head of the incarnation that stored the state
         if old is not None and old.kind != class_label(plan.kind):
             _check_class(old.kind, await storage.file(), plan)
@@ -75,14 +75,14 @@ async def start_actor(
         head = _next_metadata(state if is_abandoned else old, plan)
         is_upgrade = state is not None and state.made and state.version != plan.version
         begun = msgspec.structs.replace(head, before=state) if is_upgrade else head
-        if await storage.begin(begun, old):
+        if await storage.begin_incarnation(begun, old):
             break
     try:
         if state is not None and state.made:
-            stored = await asyncio.gather(storage.fields(), storage.answers(), storage.maps())
+            stored = await asyncio.gather(storage.fields(), storage.result_pages(), storage.maps())
             batch = await run_first(lambda: actor.load(state, plan.version, *stored))
         else:
-            batch = await run_first(lambda: actor.make(arguments, named))
+            batch = await run_first(lambda: actor.create(arguments, named))
     except Exception:
         with contextlib.suppress(RayconsError):
             if is_upgrade:  # the old version can start again

@@ -4,7 +4,7 @@
     raycons/actors/NAME/file             the source file of the class
     raycons/actors/NAME/fields/FIELD     a field
     raycons/actors/NAME/maps/MAP/KEY     an entry of a map
-    raycons/actors/NAME/answers/NUMBER   the answers of one commit (`answers`)
+    raycons/actors/NAME/answers/NUMBER   the answers of one commit (`result_pages`)
 
 Two copies of an actor can run at once, because Ray starts a new one when it cannot reach the other.
 Each copy writes the head when it starts, and its commits only succeed while that head is unchanged.
@@ -119,7 +119,7 @@ class ActorStorage:
         self._answers = self.prefix + b"answers/"
         self._written = 0  # the revision of the head that this copy wrote
 
-    async def head(self) -> ActorMetadata | None:
+    async def metadata(self) -> ActorMetadata | None:
         """The actor's head; None if the actor does not exist."""
         entry = await self._kv.get_entry(self._head)
         return None if entry is None else _decode_metadata(entry)
@@ -128,7 +128,9 @@ class ActorStorage:
         """The source file of the actor's class; "" if it is not known."""
         return (await self._kv.get(self.prefix + b"file") or b"").decode()
 
-    async def begin(self, head: ActorMetadata, instead_of: ActorMetadata | None) -> bool:
+    async def begin_incarnation(
+        self, head: ActorMetadata, instead_of: ActorMetadata | None
+    ) -> bool:
         """Start an incarnation; returns False if another one has replaced `instead_of`."""
         kv = self._kv
         old = None if instead_of is None else msgspec.msgpack.encode(instead_of)
@@ -144,7 +146,7 @@ class ActorStorage:
         found = await self._kv.range(prefix=start)
         return {entry.key[len(start) :].decode(): entry.value or b"" for entry in found}
 
-    async def answers(self) -> list[tuple[int, ResultPage]]:
+    async def result_pages(self) -> list[tuple[int, ResultPage]]:
         """All pages of answers."""
         start = self._answers
         return [
@@ -182,7 +184,7 @@ class ActorStorage:
         if head is not None:
             self._written = done.revision
 
-    async def check(self) -> None:
+    async def check_not_superseded(self) -> None:
         """Raise Superseded if a newer copy has started."""
         entry = await self._kv.get_entry(self._head, timeout=COMMIT_S)
         if entry is None or entry.mod_revision != self._written:

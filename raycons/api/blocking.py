@@ -143,7 +143,7 @@ async def _client_of_this_process(cluster: AsyncCluster, process: int) -> AsyncC
     if known is None:
         raise forked("a handle that came from another process")
     reopened = await reopen_client(known.charter, known.client.members, cluster.client_settings)
-    reopened.follow(cluster.passport().mark)
+    reopened.continue_session(cluster.passport().mark)
     cluster.reopened = reopened
     return reopened
 

@@ -100,7 +100,7 @@ class AsyncCoordination:
         self.check_open()
         presence = self.client.coordinator.presence
         wants = lock_claim_request("election", name, 1, 1, None)
-        return self._kept(AsyncElection(presence, name, wants, on_lost))
+        return self._keep_alive_with(AsyncElection(presence, name, wants, on_lost))
 
     def lease(self, ttl: float = 10.0, *, on_lost: OnLost | None = None) -> AsyncLease:
         """A lease for keys that are deleted when this program ends: put them with `lease=`.
@@ -112,7 +112,7 @@ class AsyncCoordination:
         """
         self.check_open()
         ttl = check_ttl(ttl, self.charter.settings.raft.election_timeout_s)
-        return self._kept(AsyncLease(self.client.coordinator.leases, ttl, on_lost))
+        return self._keep_alive_with(AsyncLease(self.client.coordinator.leases, ttl, on_lost))
 
     @overload
     def queue(
@@ -324,9 +324,11 @@ class AsyncCoordination:
 
     def _lock(self, name: str, wants: ClaimRequest, on_lost: OnLost | None) -> AsyncLock:
         self.check_open()
-        return self._kept(AsyncLock(self.client.coordinator.presence, name, wants, on_lost))
+        return self._keep_alive_with(
+            AsyncLock(self.client.coordinator.presence, name, wants, on_lost)
+        )
 
-    def _kept(self, made: H) -> H:
+    def _keep_alive_with(self, made: H) -> H:
         """Let `made` reference this handle, so that the client stays open while it is used."""
         made.holder = self
         return made

@@ -116,7 +116,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     @classmethod
     def _of(cls, connection: Connection) -> AsyncCluster:
         cluster = cls(connection.charter, connection.client)
-        cluster._fleet.take(connection.found)
+        cluster._fleet.add(connection.found)
         return cluster
 
     @property
@@ -127,18 +127,18 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
     def passport(self) -> ClusterReference:
         """What a handle in another process needs to continue this one's session."""
         client = self.reopened or self.client
-        return ClusterReference.of(self.charter, self.client_settings, client.mark)
+        return ClusterReference.of(self.charter, self.client_settings, client.session_position)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return unpickler_for("UnpickledCluster"), (self.passport(),)
 
-    def remade_kv(
+    def reduce_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.HandleOrigin`."""
         return unpickler_for("unpickle_kv" if blocking else "UnpickledKv"), (self.passport(), codec)
 
-    def remade_ticket(
+    def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """See `raycons.client.not_picklable.HandleOrigin`."""
@@ -185,17 +185,17 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         Raises Closed after `stop`; ClusterLost if the cluster is gone for good; Unavailable if it
         was stopped elsewhere, if no member can be found, or after `timeout` seconds.
         """
-        self._enter("status")
+        self._check_usable("status")
         timeout = check_seconds("timeout", timeout)
         silent = f"cluster {self.name!r} did not report its status; Ray's head may be down: retry"
         async with with_deadline(timeout, silent):
             share_s = SHARE * timeout
             self._fleet.forget_old_ray()
             had_actors = bool(self._fleet.ids)
-            named, trouble = await self._named(min(HEAD_S, share_s))
+            named, trouble = await self._members_in_ray(min(HEAD_S, share_s))
             answers, notes = await asyncio.gather(
                 collect_statuses(self.client, self._fleet, named, min(MEMBERS_S, share_s)),
-                self._notes(trouble, min(NOTES_S, share_s)),
+                self._supervisor_notes(trouble, min(NOTES_S, share_s)),
             )
             if not any(map(has_answered, answers.values())) and not self._fleet.ids:
                 # A supervisor restores members that have just ended.
@@ -206,7 +206,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             self.charter, answers, notes, self.client.leader, self._known, gateway_urls
         )
 
-    async def _named(self, seconds: float) -> tuple[list[PeerId], str]:
+    async def _members_in_ray(self, seconds: float) -> tuple[list[PeerId], str]:
         """The members that have an actor, or the reason why Ray does not list them.
 
         `seconds` are for a connection to Ray's head, and again for its answer.
@@ -223,7 +223,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             pass
         return [], head_down_note(joined_head())
 
-    async def _notes(self, trouble: str, seconds: float) -> tuple[str, ...]:
+    async def _supervisor_notes(self, trouble: str, seconds: float) -> tuple[str, ...]:
         """What the supervisor reports, or the reason why Ray cannot reach it."""
         import ray
 
@@ -244,7 +244,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         Raises NoSuchMember; BadArgument for a member without a state, with separate roles;
         Unavailable if the member does not answer within `timeout` seconds.
         """
-        self._enter("digest")
+        self._check_usable("digest")
         member, timeout = _member_id(member), check_seconds("timeout", timeout)
         async with with_deadline(
             timeout, f"member {member} of cluster {self.name!r} did not answer"
@@ -264,7 +264,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         Raises NoSuchMember; BadArgument for a member that cannot lead, with separate roles;
         Unavailable if the member does not catch up within `timeout` seconds.
         """
-        self._enter("transfer_leader")
+        self._check_usable("transfer_leader")
         to, timeout = _member_id(to), check_seconds("timeout", timeout)
         clock = asyncio.get_running_loop().time
         deadline = clock() + timeout
@@ -273,7 +273,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             role = duty.name.lower()
             raise BadArgument(f"member {to} cannot lead: its role is {role}; name a proposer")
         left_s = max(0.001, deadline - clock())
-        managed = await self.client.manage(TransferLeadership(to), timeout_s=left_s)
+        managed = await self.client.change_members(TransferLeadership(to), timeout_s=left_s)
         return managed.value
 
     async def backup(
@@ -289,7 +289,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """
         from raycons.backups.saving import save
 
-        self._enter("backup")
+        self._check_usable("backup")
         return await save(self.charter, self.client, Path(file), progress)
 
     async def add_member(self, *, timeout: float = 60.0) -> PeerId:
@@ -299,7 +299,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         OutcomeUnknown if it has not ended by then, or if the supervisor was lost meanwhile:
         `members` shows the result.
         """
-        self._enter("add_member")
+        self._check_usable("add_member")
         id: PeerId = await self._ask_supervisor("add_member", timeout=timeout)
         return id
 
@@ -308,7 +308,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
         Raises NoSuchMember; LastVoter for the only voter; the same as `add_member`.
         """
-        self._enter("remove_member")
+        self._check_usable("remove_member")
         await self._ask_supervisor("remove_member", _member_id(id), timeout=timeout)
 
     async def members(self, *, timeout: float | None = None) -> tuple[PeerId, ...]:
@@ -316,7 +316,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
 
         Raises Unavailable if no leader answers within `timeout` seconds; None: as for keys.
         """
-        self._enter("members")
+        self._check_usable("members")
         return tuple(sorted((await self._configuration(timeout)).ids))
 
     async def fault(
@@ -331,7 +331,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
         """
         import ray
 
-        self._enter("fault")
+        self._check_usable("fault")
         member, timeout = _member_id(member), check_seconds("timeout", timeout)
         silent = f"member {member} of cluster {self.name!r} did not answer; status() may say why"
         clock = asyncio.get_running_loop().time
@@ -407,7 +407,7 @@ class AsyncCluster(AsyncCoordination, AsyncLimiters):
             )
             self.client.drop()
 
-    def _enter(self, method: str) -> None:
+    def _check_usable(self, method: str) -> None:
         """Raise InsideForkedProcess, or Closed, if `method` cannot run."""
         refuse_fork(f"{method}()")
         self.check_open()

@@ -63,7 +63,7 @@ class UnpickledCluster(AsyncCluster):
             raise self._refusal
         refuse_fork("a handle from another process")
         self._used = client_for(self._passport)
-        self._used.client.follow(self._passport.mark)
+        self._used.client.continue_session(self._passport.mark)
         return self._used.client
 
     @property
@@ -83,13 +83,13 @@ class UnpickledCluster(AsyncCluster):
         if self._used is not None:
             self._passport = self.passport()  # a closed handle can still be passed on
             used, self._used = self._used, None
-            used.leave()
+            used.release()
 
     def __del__(self) -> None:
         # A task cannot be expected to close its arguments, so there is no warning. The end of
         # the process closes everything, and the modules that `leave` needs may be gone by then.
         if not self._closed and self._used is not None and not self._is_ending():
-            self._used.leave()
+            self._used.release()
 
 
 class UnpickledKv(AsyncKv[V]):

@@ -37,13 +37,13 @@ class PooledClient:
         self.client = AsyncClient(
             self._reach.transport,
             {},
-            self._find,
+            self._find_addresses,
             passport.settings,
             cluster=passport.charter.uuid,
             home=local_host(),
         )
 
-    def fits(self, passport: ClusterReference) -> bool:
+    def matches(self, passport: ClusterReference) -> bool:
         """Whether a handle with this passport can use it on the running loop.
 
         Without a connection it cannot tell whether the cluster is gone for good; a new client can.
@@ -57,22 +57,22 @@ class PooledClient:
         )
 
     @property
-    def stranded(self) -> bool:
+    def is_loop_closed(self) -> bool:
         """Whether its loop has ended, as after `asyncio.run`, so that it cannot end itself."""
         return self._loop.is_closed()
 
-    def take(self) -> None:
+    def acquire(self) -> None:
         """Another handle uses it."""
         if self._ending is not None:
             self._ending.cancel()
             self._ending = None
 
-    def leave(self) -> None:
+    def release(self) -> None:
         """The handle is closed or gone; from any thread."""
         with contextlib.suppress(RuntimeError):  # the loop is closed
-            self._loop.call_soon_threadsafe(self._left)
+            self._loop.call_soon_threadsafe(self._released)
 
-    def _left(self) -> None:
+    def _released(self) -> None:
         if in_worker() and not self.client.closed:
             self._begin(self.client.end_claims())
             self._ending = self._loop.call_later(KEEP_S, self._end)
@@ -91,11 +91,11 @@ class PooledClient:
 
     # --- finding the members ----------------------------------------------------------------------
 
-    async def _find(self) -> Mapping[PeerId, Address]:
+    async def _find_addresses(self) -> Mapping[PeerId, Address]:
         """The members' addresses."""
         charter = self._reach.charter
         try:
-            return await self._reach.search()
+            return await self._reach.find_addresses()
         except ClusterLost:
             raise
         except Unavailable as error:
@@ -115,12 +115,12 @@ _pool: list[PooledClient] = []
 def client_for(passport: ClusterReference) -> PooledClient:
     """The client for a new handle with this passport, on the running loop."""
     for spare in [*_pool]:  # loops in other threads add and remove theirs meanwhile
-        if spare.stranded:
+        if spare.is_loop_closed:
             with contextlib.suppress(ValueError):  # another thread has removed it
                 _pool.remove(spare)
-        elif spare.fits(passport):
+        elif spare.matches(passport):
             _pool.remove(spare)
-            spare.take()
+            spare.acquire()
             return spare
     return PooledClient(passport)
 

@@ -125,7 +125,7 @@ class BackupReader:
     def check(self, progress: Callable[[int], None] = lambda _: None) -> None:
         """Raise StoreCorrupt unless the file is whole; `progress` gets the bytes checked so far."""
         if not self._matches_digest(progress):
-            raise self._damaged()
+            raise self._corrupt_error()
 
     def count(self) -> int:
         """The number of pieces."""
@@ -136,7 +136,7 @@ class BackupReader:
             number += 1
         return number
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """The pieces of the state."""
         self._in.seek(self._first_piece)
         while frame := self._frame():
@@ -162,7 +162,7 @@ class BackupReader:
             return
         is_similar = sum(map(operator.eq, magic, MAGIC)) > len(MAGIC) // 2
         if is_similar and (MAGIC.startswith(magic) or self._matches_digest()):
-            raise self._damaged()
+            raise self._corrupt_error()
         raise BadArgument(f"{self._file} is not a backup of this or an earlier version of raycons")
 
     def _matches_digest(self, progress: Callable[[int], None] = lambda _: None) -> bool:
@@ -175,7 +175,7 @@ class BackupReader:
             progress(self._in.tell())
         return digest.digest() == self._in.read()
 
-    def _damaged(self) -> StoreCorrupt:
+    def _corrupt_error(self) -> StoreCorrupt:
         return StoreCorrupt(f"{self._file} is damaged or incomplete: use another backup")
 
     def _header(self) -> BackupHeader:

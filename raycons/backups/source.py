@@ -19,7 +19,7 @@ class BackupSource:
         """`name` is that of the new cluster, if the backup has another."""
         self._reader = BackupReader(Path(file))
         self._name = name
-        self._pieces = self._reader.pieces()
+        self._pieces = self._reader.chunks()
         self._left = self._reader.count()
 
     def next_piece(self) -> tuple[bytes, bool]:

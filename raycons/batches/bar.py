@@ -34,7 +34,7 @@ class Display(Protocol):
     def unhide(self) -> None:
         """Show again what was hidden."""
 
-    def keep(self) -> None:
+    def persist(self) -> None:
         """Leave the bar where it is, for good."""
 
 
@@ -66,7 +66,7 @@ class ProgressBar:
         """Show this progress for good, and no other after it."""
         if self._screen is not None:
             self._screen.draw(self._name, progress)
-            self._screen.keep()
+            self._screen.persist()
         self._screen, self.due_at, self.was_shown = None, None, False
 
 
@@ -124,7 +124,7 @@ class TerminalDisplay:
         """See Screen."""
         self._write(f"\r{self._line}\x1b[K")
 
-    def keep(self) -> None:
+    def persist(self) -> None:
         """See Screen."""
         self._write("\n")
 
@@ -155,7 +155,7 @@ class NotebookDisplay:
     def hide(self) -> None:
         """Other output appears below it."""
 
-    unhide = keep = hide
+    unhide = persist = hide
 
 
 class LogDisplay:
@@ -177,7 +177,7 @@ class LogDisplay:
     def hide(self) -> None:
         """Its lines stay."""
 
-    unhide = keep = hide
+    unhide = persist = hide
 
 
 def _fraction_done(progress: Progress) -> float:

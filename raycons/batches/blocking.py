@@ -83,7 +83,7 @@ class Batch(NotPicklable, Generic[R]):
     def watch(self, *, timeout: float | None = None) -> Progress:
         watching = self._wait(lambda batch: _progress_poller(batch, timeout))
         with watching.bar as bar:
-            while not (progress := self._client.run(lambda _: watching.look())).finished:
+            while not (progress := self._client.run(lambda _: watching.poll())).finished:
                 bar.show(progress)
             bar.end(progress)
         return progress
@@ -106,7 +106,7 @@ class Batch(NotPicklable, Generic[R]):
             self._batch = AsyncBatch(client, *self._parts)
         return self._batch
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return SEND_INSTEAD
 
 

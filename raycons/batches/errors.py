@@ -41,7 +41,7 @@ async def first_errors(
             continue  # it was retried meanwhile
         if unit >= first_input + len(inputs):
             first_input, inputs = await records.inputs_with(unit)
-        _, error, traceback = _TextOnly(io.BytesIO(await records.unpacked(answer.data))).load()
+        _, error, traceback = _TextOnly(io.BytesIO(await records.unpack(answer.data))).load()
         pickled = inlined_value(inputs[unit - first_input]) or b""
         found.append(UnitError(selection.position(unit), pickled, error, traceback))
     return sorted(found)

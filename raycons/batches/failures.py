@@ -28,7 +28,7 @@ async def list_failures(records: BatchRecords, selection: UnitSelection) -> list
     found: dict[int, UnitResult] = {}
     for page, coverage in (await records.pages()).items():
         if failed := coverage.failed & selection.pages.get(page, 0):
-            async for _, record in records.answers_of(page):
+            async for _, record in records.results_of(page):
                 found |= {
                     unit: answer
                     for unit, answer in enumerate(record.answers, record.first)
@@ -50,7 +50,7 @@ async def retry_failures(
     if count:
         until = await records.revision()
         # First of all: the conductor goes on with the release if this program ends in it.
-        await batches.change(
+        await batches.update(
             records.id, lambda now: msgspec.structs.replace(now, retried=max(now.retried, until))
         )
         await clear_failures(records, until)
@@ -64,7 +64,7 @@ async def clear_failures(records: BatchRecords, until: int) -> None:
     """
     for page, coverage in (await records.pages()).items():
         if coverage.failed:
-            async for revision, record in records.answers_of(page):
+            async for revision, record in records.results_of(page):
                 if revision <= until:
                     answers = enumerate(record.answers, record.first % PAGE)
                     failed = sum(1 << place for place, answer in answers if answer.failed)
@@ -79,19 +79,19 @@ async def remove_results(
     if not state.coverage.recorded & ~units:  # one write instead of one for each record
         long = [
             answer.data
-            async for _, record in records.answers_of(page)
+            async for _, record in records.results_of(page)
             for answer in record.answers
             if inlined_value(answer.data) is None
         ]
         if await records.clear(page, state, condition):
             for packed in long:
-                await records.drop_long(packed)
+                await records.delete_large(packed)
             return
-    async for revision, record in records.answers_of(page):
+    async for revision, record in records.results_of(page):
         if await _remove_from_record(records, page, record, revision, units, condition):
             for place, answer in enumerate(record.answers, record.first % PAGE):
                 if units >> place & 1:
-                    await records.drop_long(answer.data)
+                    await records.delete_large(answer.data)
 
 
 async def _remove_from_record(

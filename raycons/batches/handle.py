@@ -138,7 +138,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         """
         watching = ProgressPoller(self, timeout)
         with watching.bar as bar:
-            while not (progress := await watching.look()).finished:
+            while not (progress := await watching.poll()).finished:
                 bar.show(progress)
             bar.end(progress)
         return progress
@@ -162,7 +162,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
 
     async def durations(self, *, timeout: float | None = None) -> Durations:
         """How long the attempts took that have ended, as of some seconds ago."""
-        return (await retry_until_timeout(self._records.pace, timeout)).durations
+        return (await retry_until_timeout(self._records.throughput, timeout)).durations
 
     async def retry(self, *, timeout: float | None = None) -> int:
         """Run the failed units again, and go on after `cancel`; returns how many had failed."""
@@ -189,8 +189,8 @@ class AsyncBatch(NotPicklable, Generic[R]):
         found = []
         for place, unit, answer in await list_failures(self._records, await self._selection()):
             (packed,) = await self._records.inputs(unit, unit + 1)
-            value = decode_or_unreadable(await self._records.unpacked(packed))
-            error = decode_failure(await self._records.unpacked(answer.data))
+            value = decode_or_unreadable(await self._records.unpack(packed))
+            error = decode_failure(await self._records.unpack(answer.data))
             found.append(FailedUnit(place, value, error))
         return found
 
@@ -205,7 +205,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
         return count
 
     async def _change(self, **fields: Any) -> None:
-        await BatchCatalog(self._client).change(
+        await BatchCatalog(self._client).update(
             self._records.id, lambda before: msgspec.structs.replace(before, **fields)
         )
 
@@ -214,7 +214,7 @@ class AsyncBatch(NotPicklable, Generic[R]):
             self._selected = await self._records.selection(self._description)
         return self._selected
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return SEND_INSTEAD
 
 
@@ -231,7 +231,7 @@ class ProgressPoller:
         self._batch = batch
         self._outlook: LivenessCheck | None = None
 
-    async def look(self) -> Progress:
+    async def poll(self) -> Progress:
         """The next progress; raises BadArgument if the batch will not come to its end."""
         async with time_limit(self._timeout_s, self._since, "its end"):
             if self._outlook is None:
@@ -328,7 +328,7 @@ async def find_batch(client: AsyncClient, cluster: str, name: str) -> tuple[str,
         raise BadArgument(f"there is no batch {name!r}: cluster.map({name!r}, ...) starts it")
     id, _ = found
     records = BatchRecords(client, id)
-    description = await records.whole_description()
+    description = await records.read_full_spec()
     if not description.is_stopped:
         if not (await progress_of(records, await records.selection(description))).finished:
             await ensure_coordinator(client, cluster)

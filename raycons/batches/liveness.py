@@ -28,23 +28,23 @@ class LivenessCheck:
 
         Logs why no unit can run, if there is a reason.
         """
-        _, description = await self._records.description()
+        _, description = await self._records.read_spec()
         if description.selection != self._known:
-            await self._compare(description)
+            await self._check_spec(description)
         if description.is_cancelled and await self._missing():
             raise BatchCancelled(
                 f"batch {description.name!r} was cancelled: retry(), or the same map, goes on"
             )
         if description.paused and await self._missing():
             raise await paused_error(self._records, description)
-        trouble = (await self._records.pace()).trouble
+        trouble = (await self._records.throughput()).trouble
         if trouble and trouble != self._trouble:
             log.warning(
                 "event=batch-waits batch=%s reason=%s", printable(description.name), trouble
             )
         self._trouble = trouble
 
-    async def _compare(self, description: BatchSpec) -> None:
+    async def _check_spec(self, description: BatchSpec) -> None:
         present = await self._records.selection(description)
         if any(units & ~present.pages[page] for page, units in (await self._missing()).items()):
             raise inputs_replaced_error(description)

@@ -29,7 +29,7 @@ async def pause(
 
     if failure:
         await BatchRecords(client, id).put_pause_failure(reason, failure)
-    await BatchCatalog(client).change(id, paused)
+    await BatchCatalog(client).update(id, paused)
 
 
 async def paused_error(records: BatchRecords, spec: BatchSpec) -> BatchPaused:

@@ -41,8 +41,8 @@ class Progress(_ProgressFields):
 
 async def progress_of(records: BatchRecords, selection: UnitSelection) -> Progress:
     """The progress of the selected units; raises BatchDeleted."""
-    pages, pace = await asyncio.gather(records.pages(), records.pace())
-    _, description = await records.description()  # last: the pages of a deleted batch look empty
+    pages, pace = await asyncio.gather(records.pages(), records.throughput())
+    _, description = await records.read_spec()  # last: the pages of a deleted batch look empty
     wanted = [(each, selection.pages.get(page, 0)) for page, each in pages.items()]
     recorded = sum((page.recorded & units).bit_count() for page, units in wanted)
     failed = sum((page.failed & units).bit_count() for page, units in wanted)
@@ -79,8 +79,8 @@ class RateMeter:
     """The recent rate of a batch, whether its units take microseconds or hours.
 
     >>> speedometer = RateMeter(now=0.0)
-    >>> speedometer.count(1, now=600.0)
-    >>> speedometer.count(1, now=1200.0)
+    >>> speedometer.record(1, now=600.0)
+    >>> speedometer.record(1, now=1200.0)
     >>> 3600 * speedometer.units_per_s(now=1440.0)
     5.0
     """
@@ -90,7 +90,7 @@ class RateMeter:
         self._runs: deque[tuple[float, int]] = deque()  # when each ended, and its units
         self._units = 0  # of them all
 
-    def count(self, units: int, now: float) -> None:
+    def record(self, units: int, now: float) -> None:
         """A run has ended with so many answers."""
         self._runs.append((now, units))
         self._units += units

@@ -120,7 +120,7 @@ async def store_first_version(draft: BatchRecords, description: BatchSpec) -> No
 
 async def has_other_python(records: BatchRecords) -> bool:
     """Whether another version of Python may have stored some of a batch's inputs."""
-    _, data = await records.code()
+    _, data = await records.code_record()
     return data is None or msgspec.msgpack.decode(data, type=_VersionRecord).pythons != {PYTHON}
 
 
@@ -146,7 +146,7 @@ class Provenance:
             with suppress(BatchDeleted):  # another change has just replaced the list
                 return cls(records, state, await _earlier_results(records, state))
 
-    async def stale(self, wanted: CodeVersion, selection: UnitSelection) -> StaleResultCount:
+    async def count_stale(self, wanted: CodeVersion, selection: UnitSelection) -> StaleResultCount:
         """Count the selected answers that are not of this version."""
         if self._present.matches(wanted) and not self._earlier:
             return StaleResultCount()
@@ -192,7 +192,7 @@ class CodeVersionFence:
         while True:
             state = await _finished(self._records)
             function = await self._records.function()
-            if (await self._records.code())[0] == state.revision:
+            if (await self._records.code_record())[0] == state.revision:
                 self._version, self._revision = state.record.present, state.revision
                 return function
 
@@ -229,9 +229,9 @@ async def _finished(records: BatchRecords) -> _VersionState:
 async def _read(records: BatchRecords) -> _VersionState:
     """The record and the description, as they were at one moment."""
     while True:
-        revision, data = await records.code()
-        described_at, description = await records.description()
-        if (await records.code())[0] == revision:
+        revision, data = await records.code_record()
+        described_at, description = await records.read_spec()
+        if (await records.code_record())[0] == revision:
             record = _VersionRecord(CodeVersion(description.source))
             if data is not None:
                 record = msgspec.msgpack.decode(data, type=_VersionRecord)
@@ -254,7 +254,7 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
         listed = [_without(each, selection.pages) for each in listed]
     listed = [each for each in listed if each.pages]
     data = zlib.compress(msgspec.msgpack.encode(listed))
-    earlier = await records.packed_separately(data) if listed else b""
+    earlier = await records.pack_separately(data) if listed else b""
     # The description again: its conductor, of any release, then looks for units without an answer.
     is_done = await records.put_code(
         msgspec.msgpack.encode(_VersionRecord(present, earlier, pythons=state.record.pythons)),
@@ -262,14 +262,14 @@ async def _finish(records: BatchRecords, state: _VersionState, previous: CodeVer
         state.description if state.record.redo else None,
         state.described_at,
     )
-    await records.drop_long(state.record.earlier if is_done else earlier)
+    await records.delete_large(state.record.earlier if is_done else earlier)
 
 
 async def _earlier_results(records: BatchRecords, state: _VersionState) -> list[_EarlierResults]:
     """The listed answers, without the failures that were retried since."""
     if not state.record.earlier:
         return []
-    data = zlib.decompress(await records.unpacked(state.record.earlier))
+    data = zlib.decompress(await records.unpack(state.record.earlier))
     listed = msgspec.msgpack.decode(data, type=list[_EarlierResults])
     return [
         _without(

@@ -34,11 +34,11 @@ class _PendingResults:
         self._left = {**selection.pages}
 
     @cached_property
-    def numbers(self) -> dict[int, int]:
+    def positions(self) -> dict[int, int]:
         """The numbers of the inputs, by unit."""
         return {unit: number for number, unit in enumerate(self.units)}
 
-    def of(self, record: ResultRecord) -> ResultList:
+    def pending_in(self, record: ResultRecord) -> ResultList:
         """Those in a record that were not taken."""
         left = self._left.get(record.first // PAGE, 0) >> record.first % PAGE
         return [
@@ -47,7 +47,7 @@ class _PendingResults:
             if left >> place & 1
         ]
 
-    def take(self, answers: Iterable[tuple[int, UnitResult]]) -> None:
+    def mark_delivered(self, answers: Iterable[tuple[int, UnitResult]]) -> None:
         """Note that these were taken."""
         for unit, _ in answers:
             self._left[unit // PAGE] ^= 1 << unit % PAGE
@@ -76,16 +76,16 @@ class ResultReader(ABC):
         """The name of the batch."""
         return self._description.name
 
-    def number_of(self, unit: int) -> int:
+    def position_of(self, unit: int) -> int:
         """The place in the list of inputs, from 0, of a unit that `next` has returned."""
         assert self._wanted is not None
-        return self._wanted.numbers[unit] if self._description.is_keyed else unit
+        return self._wanted.positions[unit] if self._description.is_keyed else unit
 
-    async def again(self, unit: int) -> UnitResult:
+    async def next_result_of(self, unit: int) -> UnitResult:
         """The next answer of a unit whose answer was removed after `next` had returned it."""
         assert self._wanted is not None
         while (record := await self._records.record_with(unit)) is None:
-            if not await self._records.wait_for_answer(unit):
+            if not await self._records.wait_for_result(unit):
                 await self._wanted.outlook.check()
         return record.answers[unit - record.first]
 
@@ -109,7 +109,7 @@ class OrderedReader(ResultReader):
                 return answers
             unit = wanted.units[self._place]
             if not await self._fetch(wanted, unit):
-                if not await self._records.wait_for_answer(unit):
+                if not await self._records.wait_for_result(unit):
                     await wanted.outlook.check()
         return []
 
@@ -122,12 +122,12 @@ class OrderedReader(ResultReader):
             answers.append((unit, self._kept.pop(unit)))
             self._kept_bytes -= len(answers[-1][1].data)
         self._place += len(answers)
-        wanted.take(answers)
+        wanted.mark_delivered(answers)
         return answers
 
     async def _fetch(self, wanted: _PendingResults, unit: int) -> bool:
         """Fetch the answer of a unit, and those beside it; returns whether there is one."""
-        records = await self._records.answers_from(unit) if unit == self._end else []
+        records = await self._records.results_from(unit) if unit == self._end else []
         if not records:  # failed units that ran again may have their answers in another record
             record = await self._records.record_with(unit)
             if record is None:
@@ -136,7 +136,7 @@ class OrderedReader(ResultReader):
         if self._kept_bytes > KEPT_BYTES:
             self._kept, self._kept_bytes = {}, 0
         for record in records:
-            for other, answer in wanted.of(record):
+            for other, answer in wanted.pending_in(record):
                 if other not in self._kept:
                     self._kept[other] = answer
                     self._kept_bytes += len(answer.data)
@@ -150,15 +150,15 @@ class AsCompletedReader(ResultReader):
     def __init__(self, records: BatchRecords, description: BatchSpec) -> None:
         super().__init__(records, description)
         self._count = 0  # of the answers that were read
-        self._news = records.news()
+        self._news = records.result_feed()
 
     async def _next(self, wanted: _PendingResults) -> ResultList:
         while self._count < len(wanted.units):
             record = await self._news.next()
             if record is None:
                 await wanted.outlook.check()
-            elif answers := wanted.of(record):  # failed units that ran again come once more
-                wanted.take(answers)
+            elif answers := wanted.pending_in(record):  # failed units that ran again come once more
+                wanted.mark_delivered(answers)
                 self._count += len(answers)
                 return answers
         return []

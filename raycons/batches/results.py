@@ -111,7 +111,9 @@ class Results(AsyncIterator[R]):
             try:
                 return decode_result(data)  # type: ignore[no-any-return]
             except Exception as cause:  # noqa: BLE001  a module is missing, or a user's class raises
-                error = unreadable_result(self._reading.number_of(unit), self._reading.name, cause)
+                error = unreadable_result(
+                    self._reading.position_of(unit), self._reading.name, cause
+                )
         if self._raises:
             raise error
         return error  # type: ignore[return-value]
@@ -122,10 +124,10 @@ class Results(AsyncIterator[R]):
         while self._answers and not self.is_ready:
             unit, answer = self._answers[0]
             try:
-                data = await retry_until_leader(partial(self._records.long, answer.data))
+                data = await retry_until_leader(partial(self._records.get_large, answer.data))
                 self._answers[0] = unit, UnitResult(inline_value(data), answer.failed)
             except BatchDeleted:  # the batch, or only this answer: another program has it run again
-                present = await retry_until_leader(partial(self._reading.again, unit))
+                present = await retry_until_leader(partial(self._reading.next_result_of, unit))
                 if present == answer:
                     raise
                 self._answers[0] = unit, present

@@ -45,8 +45,8 @@ async def running_units(
     limit: int | None = None,
 ) -> list[RunningUnit]:
     """The oldest `limit` units that run, the oldest first; `load` gets each pickled input."""
-    statuses, pace = await records.statuses(), await records.pace()
-    if (await records.description())[1].is_stopped:
+    statuses, pace = await records.statuses(), await records.throughput()
+    if (await records.read_spec())[1].is_stopped:
         return []
     calls = sorted(
         (began_at, status.page * PAGE + place, number)
@@ -64,7 +64,7 @@ async def running_units(
         found.append(
             RunningUnit(
                 selection.position(unit),
-                load(await records.unpacked(inputs[unit - first])),
+                load(await records.unpack(inputs[unit - first])),
                 status.tries.get(unit % PAGE, 0) + 1,
                 age_s,
                 status.host,

@@ -87,7 +87,7 @@ class BatchStarter:
             return
         self._lease = AsyncLease(self._client.coordinator.leases, LEASE_S, None)
         await self._lease.begin()
-        self._draft = await self._batches.draft(self._lease)
+        self._draft = await self._batches.begin_draft(self._lease)
         self._intake = InputMatcher(self._draft, is_keyed=self._wanted.is_keyed)
 
     def add(self, value: Any) -> bool:
@@ -95,7 +95,7 @@ class BatchStarter:
 
         This runs code of the user, so blocking programs call it in their own thread.
         """
-        added = self._recognition.input(value)
+        added = self._recognition.digest_input(value)
         self._added.append(added)
         self._added_bytes += len(added.pickled)
         return len(self._added) >= PAGE or self._added_bytes >= MAX_BUFFERED_BYTES
@@ -103,7 +103,7 @@ class BatchStarter:
     async def flush(self) -> None:
         """Store the inputs that were added, or find them."""
         added, self._added, self._added_bytes = self._added, [], 0
-        await self._intake.take(added)
+        await self._intake.add_inputs(added)
 
     async def end(self) -> tuple[str, BatchSpec]:
         """All inputs were added. Returns the identity and the description of the batch.
@@ -115,19 +115,19 @@ class BatchStarter:
         await self._intake.end()
         while self._found is None:
             assert self._draft is not None
-            await self._draft.put_pace(Throughput())
+            await self._draft.put_throughput(Throughput())
             await store_first_version(self._draft, self._wanted)
-            made = await self._described(self._draft)
-            if await self._batches.make(self._draft, made):
+            made = await self._spec_with_inputs(self._draft)
+            if await self._batches.commit_draft(self._draft, made):
                 self._found = self._draft
-                return self._draft.id, self._whole(made)
+                return self._draft.id, self._full_spec(made)
             if await self._find():  # another program was faster
                 async for each in stored_inputs(self._draft, is_keyed=made.is_keyed):
-                    await self._intake.take([each])
+                    await self._intake.add_inputs([each])
                 await self._intake.end()
-        if not self._wanted.is_keyed and (difference := await self._intake.missing()):
-            raise self._changed(difference)
-        return self._found.id, self._whole(await self._renew(self._found))
+        if not self._wanted.is_keyed and (difference := await self._intake.first_missing()):
+            raise self._changed_error(difference)
+        return self._found.id, self._full_spec(await self._update_batch(self._found))
 
     async def close(self) -> None:
         """Delete what was stored without becoming a batch."""
@@ -137,7 +137,7 @@ class BatchStarter:
         with suppress(LeaseEnded):
             await lease.end()
         if self._found is not self._draft:
-            await self._batches.sweep()
+            await self._batches.delete_abandoned_drafts()
 
     async def _find(self) -> bool:
         """Whether there is a batch of this name, whose units are those of the inputs then."""
@@ -148,21 +148,21 @@ class BatchStarter:
         is_keyed = description.is_keyed
         if is_keyed != self._wanted.is_keyed:
             has = "has" if is_keyed else "has no"
-            raise self._refused(f"{has} keys; start it as before, with or without key=")
+            raise self._refusal_error(f"{has} keys; start it as before, with or without key=")
         self._found = BatchRecords(self._client, id)
-        refuse = None if is_keyed else self._changed
+        refuse = None if is_keyed else self._changed_error
         is_mixed = await has_other_python(self._found)
         self._intake = InputMatcher(
             self._found, is_keyed=is_keyed, refuse=refuse, has_other_python=is_mixed
         )
         await self._intake.begin()
         with suppress(BatchDeleted):
-            await self._found.description()  # otherwise some units may have been missing
+            await self._found.read_spec()  # otherwise some units may have been missing
             return True
         self._found = None
         return await self._find()
 
-    async def _renew(self, records: BatchRecords) -> BatchSpec:
+    async def _update_batch(self, records: BatchRecords) -> BatchSpec:
         """Use the present inputs, function and options."""
         version, selection = (
             CodeVersion.of(self._wanted),
@@ -172,22 +172,27 @@ class BatchStarter:
         # Count again after the change: workers of the previous function store answers until then.
         while True:
             provenance = await Provenance.read(records)
-            self.stale, before = await provenance.stale(version, selection), provenance.description
+            self.stale, before = (
+                await provenance.count_stale(version, selection),
+                provenance.description,
+            )
             if any(self.stale) and self._if_changed == "raise":
                 raise self._has_stale()
             redo = any(self.stale) and self._if_changed == "redo"
             if is_stored and not redo:
                 return renewed
-            renewed = await self._described(records, before)
+            renewed = await self._spec_with_inputs(records, before)
             is_stored = await provenance.replace(renewed, redo=redo)
             for old, new in (
                 (before.selection, renewed.selection),
                 (before.function, renewed.function),
             ):
                 if old != new:
-                    await records.drop_long(old if is_stored else new)
+                    await records.delete_large(old if is_stored else new)
 
-    async def _described(self, records: BatchRecords, before: BatchSpec | None = None) -> BatchSpec:
+    async def _spec_with_inputs(
+        self, records: BatchRecords, before: BatchSpec | None = None
+    ) -> BatchSpec:
         """The description with the present inputs."""
         wanted = msgspec.structs.replace(self._wanted, total=len(self._intake.units))
         if before is not None:
@@ -197,7 +202,7 @@ class BatchStarter:
                 wanted, function=before.function, program=before.program
             )
         else:
-            function = await records.packed_separately(self._function)
+            function = await records.pack_separately(self._function)
             wanted = msgspec.structs.replace(wanted, function=function)
         if not wanted.is_keyed:
             return wanted
@@ -205,12 +210,12 @@ class BatchStarter:
         with suppress(
             BatchDeleted
         ):  # another program has replaced the selection, or the batch is gone
-            if before is not None and await records.unpacked(before.selection) == units:
+            if before is not None and await records.unpack(before.selection) == units:
                 return msgspec.structs.replace(wanted, selection=before.selection)
-        return msgspec.structs.replace(wanted, selection=await records.packed_separately(units))
+        return msgspec.structs.replace(wanted, selection=await records.pack_separately(units))
 
-    def _whole(self, description: BatchSpec) -> BatchSpec:
-        """See `BatchRecords.whole_description`."""
+    def _full_spec(self, description: BatchSpec) -> BatchSpec:
+        """See `BatchRecords.read_full_spec`."""
         if not description.is_keyed:
             return description
         selection = inline_value(encode(self._intake.units))
@@ -222,10 +227,10 @@ class BatchStarter:
             'if_changed="redo" to run these inputs again, or "keep" to accept them'
         )
 
-    def _changed(self, difference: str) -> BadArgument:
-        return self._refused(f"began with other inputs: {difference}")
+    def _changed_error(self, difference: str) -> BadArgument:
+        return self._refusal_error(f"began with other inputs: {difference}")
 
-    def _refused(self, reason: str) -> BadArgument:
+    def _refusal_error(self, reason: str) -> BadArgument:
         name = self._wanted.name
         return BadArgument(
             f"batch {name!r} {reason}. Choose another name, or delete it with its results: "

@@ -127,7 +127,7 @@ def _serve(name: str | None, settings: EtcdSettings, form: Format) -> NoReturn:
         emit({"name": charter.name, "url": url}, form, lambda: url)
         while True:
             time.sleep(POLL_S)
-            background().run(lookout.look())
+            background().run(lookout.poll())
             _interrupt_at_sigterm()
     finally:
         background().run(listening.close())

@@ -98,14 +98,14 @@ class BackgroundLoop:
             raise
         return call.outcome()
 
-    def finish(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run_detachable(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt only ends the wait: the coroutine goes on."""
         call = BlockingCall(coroutine)
         self.start(call)
         call.wait()
         return call.outcome()
 
-    def run_to_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def run_uninterruptible(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Like `run`, but an interrupt is raised only after the coroutine has ended."""
         call = BlockingCall(coroutine)
         self.start(call)

@@ -47,7 +47,7 @@ def _forget_after_fork() -> None:
     # during the fork. It must not use the parent's session either: if both sent a command with the
     # same number, the cluster would take the second one for a retry of the first.
     for client in _clients:
-        client._forget()
+        client._reset()
 
 
 os.register_at_fork(after_in_child=_forget_after_fork)
@@ -78,7 +78,7 @@ class BlockingClient(NotPicklable):
         self._closed = False
         # Ranges whose `count` was not read yet, by `id`: it must still be known after `close`.
         self.uncounted: weakref.WeakValueDictionary[int, Any] = weakref.WeakValueDictionary()
-        self._forget()
+        self._reset()
         _clients.add(self)
 
     def __del__(self, _is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
@@ -86,7 +86,7 @@ class BlockingClient(NotPicklable):
         if self._client is not None and self._owns and not _is_finalizing():
             self._client.drop()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         """Reset to the state of a new client; called by the constructor, and in a forked child."""
         self._lock = threading.Lock()
         self._client: AsyncClient | None = None
@@ -106,20 +106,20 @@ class BlockingClient(NotPicklable):
         client, loop = self._connected()
         return Acquisition(loop, call(client), give_back)
 
-    def surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
+    def prepare_release(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
         """Prepare a call that will give up what this thread is about to acquire."""
         client, loop = self._connected()
         return PreparedRelease(loop, partial(call, client))
 
-    def finish(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    def run_detachable(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt only ends the wait: the call goes on."""
         client, loop = self._connected()
-        return loop.finish(call(client))
+        return loop.run_detachable(call(client))
 
-    def run_to_end(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
+    def run_uninterruptible(self, call: Callable[[AsyncClient], Coroutine[Any, Any, T]]) -> T:
         """Like `run`, but an interrupt is raised only after the call has ended."""
         client, loop = self._connected()
-        return loop.run_to_end(call(client))
+        return loop.run_uninterruptible(call(client))
 
     def count_pages(self) -> None:
         """Count the ranges whose `count` was not read yet, while there is a connection."""

@@ -57,7 +57,7 @@ class Discovery:
     async def _find_members(self, rediscover: Rediscover) -> None:
         try:
             found = await rediscover()
-            self._core.absence = self._why_unreachable()
+            self._core.absence = self._unreachable_reason()
             if found:
                 self._begin_turn()
                 self._core.update_addresses(found, boottime())
@@ -74,11 +74,11 @@ class Discovery:
                 _log.info("cannot find the members: %s", error)
             if isinstance(error, errors.Unreachable):
                 self._begin_turn()
-                self._core.search_in_vain(boottime())
+                self._core.discovery_failed(boottime())
         finally:
             self._search = None
 
-    def _why_unreachable(self) -> str:
+    def _unreachable_reason(self) -> str:
         """Why this client cannot reach the known members; empty if unknown."""
         reasons = {id: self._transport.why_unreachable(id) for id in self._core.routing.addresses}
         known = [f"member {id} ({why})" for id, why in reasons.items() if why is not None]

@@ -25,12 +25,12 @@ def not_picklable_error(handle: object, advice: str) -> BadArgument:
 class HandleOrigin(Protocol):
     """The cluster that made a handle."""
 
-    def remade_kv(
+    def reduce_kv(
         self, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """A function, and its arguments, that make the same handle in another process."""
 
-    def remade_ticket(
+    def reduce_ticket(
         self, queue: str, id: int, codec: Any, *, blocking: bool
     ) -> tuple[Callable[..., Any], tuple[Any, ...]]:
         """The same for the ticket of an item."""
@@ -41,7 +41,7 @@ class NotPicklable:
 
     def __reduce__(self) -> NoReturn:
         """Refuse, but not with a TypeError, which Ray would replace by pages of its own text."""
-        raise not_picklable_error(self, self._named())
+        raise not_picklable_error(self, self._display_name())
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return BY_NAME

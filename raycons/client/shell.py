@@ -104,7 +104,7 @@ class AsyncClient(NotPicklable):
         self.routing = self._core.routing  # for others to read
         self._turn_begun = False
         self._answered = False  # this turn began with answers, and has no new operation yet
-        self._alarm = ResettableTimer(self._loop, self._ring)
+        self._alarm = ResettableTimer(self._loop, self._on_timer)
         self._closed = False
         self._process = os.getpid()
         self._closing: asyncio.Task[None] | None = None  # closes a client that was dropped
@@ -163,7 +163,7 @@ class AsyncClient(NotPicklable):
         return range_result(await self._outcome(self.begin_read(query, level, timeout_s)))
 
     # One more coroutine would take a tenth of an operation's time. So frequent operations await the
-    # future directly, `begin(...).done`, and pass its exception to `ended`.
+    # future directly, `begin(...).done`, and pass its exception to `handle_wait_error`.
 
     def begin(
         self,
@@ -214,13 +214,13 @@ class AsyncClient(NotPicklable):
         self._join_turn()
         return self._core.ask(question, self._deadline(timeout_s), done)
 
-    def holds(self, data: bytes) -> None:
+    def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when it connects to them."""
         if not self._closed:
             self._begin_turn()
-            self._core.holds(data)
+            self._core.report_held_leases(data)
 
-    def ended(self, pending: PendingOperation, error: BaseException) -> None:
+    def handle_wait_error(self, pending: PendingOperation, error: BaseException) -> None:
         """Handle the `error` that ended the wait for an operation; raises a more precise one if
         known.
         """
@@ -231,7 +231,7 @@ class AsyncClient(NotPicklable):
         elif isinstance(error, errors.RayconsError):
             raise errors.ClusterLost(*self._lost.args) from error  # with a cause of its own
 
-    async def manage(
+    async def change_members(
         self, action: Action, based_on: int = 0, timeout_s: float | None = None
     ) -> MembershipChanged:
         """Change the members, unless the configuration has changed since index `based_on`.
@@ -242,7 +242,7 @@ class AsyncClient(NotPicklable):
         """
         done = self._own_future()
         self._join_turn()
-        pending = self._core.manage(action, based_on, self._deadline(timeout_s), done)
+        pending = self._core.change_members(action, based_on, self._deadline(timeout_s), done)
         managed: MembershipChanged = await self._outcome(pending)
         return managed
 
@@ -288,13 +288,13 @@ class AsyncClient(NotPicklable):
         return self._coordinator
 
     @property
-    def mark(self) -> SessionPosition:
+    def session_position(self) -> SessionPosition:
         """What this client has seen or written, for another one that continues its session."""
-        return self._core.seen.mark
+        return self._core.seen.position
 
-    def follow(self, mark: SessionPosition) -> None:
+    def continue_session(self, mark: SessionPosition) -> None:
         """Continue the session of another client; call it on this client's loop."""
-        self._core.seen.follow(mark, boottime())
+        self._core.seen.merge(mark, boottime())
 
     @property
     def closed(self) -> bool:
@@ -316,7 +316,7 @@ class AsyncClient(NotPicklable):
         """The members that this client is connected to."""
         return list(self._core.routing.connected)
 
-    def another(self) -> AsyncClient | None:
+    def clone(self) -> AsyncClient | None:
         """A new client of the known members, on the running loop; None if none were ever found."""
         late = self._transport
         make = late.make if isinstance(late, DeferredClientTransport) else self._make_transport
@@ -331,7 +331,7 @@ class AsyncClient(NotPicklable):
         if self._closed or os.getpid() != self._process:
             return
         if asyncio.get_running_loop() is not self._loop:
-            await self._close_at_home()
+            await self._close_on_loop()
             return
         for call in self.before_close:
             await call(self._lost)
@@ -349,7 +349,7 @@ class AsyncClient(NotPicklable):
         self._closed = True
         self._alarm.cancel()
         self._discovery.cancel()
-        self._carry_out(self._core.close(boottime()))
+        self._perform(self._core.close(boottime()))
         await asyncio.sleep(0)  # lets the transport send the end of the session
         await self._transport.close()
 
@@ -367,7 +367,7 @@ class AsyncClient(NotPicklable):
     def _close_soon(self) -> None:
         self._closing = self._loop.create_task(self.close())
 
-    async def _close_at_home(self) -> None:
+    async def _close_on_loop(self) -> None:
         if not self._loop.is_running():
             self.drop()  # takes effect if the loop runs again
             return
@@ -389,7 +389,7 @@ class AsyncClient(NotPicklable):
     def received(self, member: PeerId, message: Any) -> None:
         """See ClientHandler."""
         if not self._turn_begun:
-            self._begin_turn(self._answers_taken)
+            self._begin_turn(self._end_turn_after_callers)
             self._answered = True
         if type(message) is ArchiveNews:
             self._archive_news(message)
@@ -426,27 +426,27 @@ class AsyncClient(NotPicklable):
             self._begin_turn()
         self._answered = False
 
-    def _answers_taken(self) -> None:
+    def _end_turn_after_callers(self) -> None:
         """End the turn once the callers that were just answered have run: they may submit more."""
         self._loop.call_soon(self._end_turn)
 
     def _send_frame(self, pending: PendingOperation) -> None:
         """Send a full frame now, so that the leader works while this turn gathers the next."""
-        self._carry_out(self._core.send_frame(pending, boottime()))
+        self._perform(self._core.send_frame(pending, boottime()))
         self._transport.flush()
 
     def _end_turn(self) -> None:
         self._turn_begun = self._answered = False
         if self._closed:
             return
-        self._carry_out(self._core.end_of_turn(boottime()))
+        self._perform(self._core.end_of_turn(boottime()))
         self._transport.flush()
         due = self._core.next_deadline()
         # A timer that fires too early does no harm, and deadlines mostly move later.
         if due < self._alarm.due:
             self._alarm.set(due)
 
-    def _carry_out(self, outputs: list[Output]) -> None:
+    def _perform(self, outputs: list[Output]) -> None:
         for output in outputs:
             if type(output) is Transmit:
                 self._transport.send(output.member, output.message)
@@ -455,7 +455,7 @@ class AsyncClient(NotPicklable):
             elif type(output) is DiscoverMembers:
                 self._discovery.start()
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         if self._closed or self._lost is not None:
             return
         self._begin_turn()
@@ -480,7 +480,7 @@ class AsyncClient(NotPicklable):
         try:
             result = await pending.done
         except BaseException as error:
-            self.ended(pending, error)
+            self.handle_wait_error(pending, error)
             raise
         if type(result) is commands.Failed:
             raise outcome.failure_to_exception(result)

@@ -43,7 +43,7 @@ class ResettableTimer:
         """Ring at `due`, in place of the time that was set before."""
         self.cancel()
         self.due = due
-        self._timer = call_later(self._loop, max(0.0, due - boottime()), self._ring)
+        self._timer = call_later(self._loop, max(0.0, due - boottime()), self._fire)
 
     def cancel(self) -> None:
         """Do not ring."""
@@ -51,6 +51,6 @@ class ResettableTimer:
             self._timer.cancel()
         self._timer, self.due = None, math.inf
 
-    def _ring(self) -> None:
+    def _fire(self) -> None:
         self._timer, self.due = None, math.inf
         self._call()

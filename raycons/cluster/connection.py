@@ -175,7 +175,7 @@ async def open_client(
     client = AsyncClient(
         reach.transport,
         addresses(serving_members(known)),
-        reach.search,
+        reach.find_addresses,
         settings,
         cluster=charter.uuid,
         home=local_host(),
@@ -208,7 +208,7 @@ class ClusterLocator:
         self._transport = DeferredClientTransport(handler, self._make)
         return self._transport
 
-    async def search(self) -> Mapping[PeerId, Address]:
+    async def find_addresses(self) -> Mapping[PeerId, Address]:
         """The members' addresses; raises the same as `find_live_members`."""
         try:
             async with self.asking:

@@ -43,7 +43,7 @@ class ClusterSpec(msgspec.Struct, frozen=True, kw_only=True):
     secret: bytes
     settings: ClusterSettings
 
-    def spec(self, id: PeerId, duty: Duty = Duty.ALL) -> MemberSpec:
+    def member_spec(self, id: PeerId, duty: Duty = Duty.ALL) -> MemberSpec:
         """The constructor argument of one member; `duty` is for a store that is about to be
         created.
         """
@@ -91,19 +91,19 @@ class MemberActors:
     async def refresh(self) -> None:
         """Look up all of the cluster's actors by name."""
         self.forget_old_ray()
-        await self.meet(await call_in_thread(running_members, self.charter.name))
+        await self.look_up(await call_in_thread(running_members, self.charter.name))
 
     def forget_old_ray(self) -> None:
         """Forget the actors if they belong to a Ray that this process has left."""
         if self._joined and self._joined != ray_connection_id():
             self._handles.clear()
 
-    async def meet(self, ids: Iterable[PeerId]) -> None:
+    async def look_up(self, ids: Iterable[PeerId]) -> None:
         """Look up the actors of these members, unless they are known."""
         unknown = [id for id in ids if id not in self._handles]
-        self.take(await find_members(self.charter.name, self.charter.uuid, unknown))
+        self.add(await find_members(self.charter.name, self.charter.uuid, unknown))
 
-    def take(self, found: Mapping[PeerId, FoundMember]) -> None:
+    def add(self, found: Mapping[PeerId, FoundMember]) -> None:
         """Add these actors."""
         self._joined = ray_connection_id()
         self._handles.update((id, each.handle) for id, each in found.items())
@@ -117,28 +117,28 @@ class MemberActors:
         """
         actor = member_class(member_name(self.charter.name, id), node)
         try:
-            handle = actor.remote(self.charter.spec(id, duty))
+            handle = actor.remote(self.charter.member_spec(id, duty))
         except ValueError as error:
             raise ClusterError(f"replica {id} still has an actor under its name") from error
         self._handles[id] = handle
-        return await self._introduced(handle, f"replica {id} did not start")
+        return await self._member_info(handle, f"replica {id} did not start")
 
-    async def make(self, id: PeerId) -> MemberInfo:
+    async def create_store(self, id: PeerId) -> MemberInfo:
         """Let a vacant member create its store."""
-        return await self._once(
+        return await self._call_once(
             id,
             lambda member: member.make.remote(),
             MemberState.MADE,
             f"replica {id} could not create its store",
         )
 
-    async def load(self, id: PeerId, number: int, piece: Any) -> None:
+    async def load_chunk(self, id: PeerId, number: int, piece: Any) -> None:
         """Give a member with a new store a piece of a backup."""
         member = self._handles[id]
         failure = f"replica {id} could not be restored"
         await self._call(member.load.remote(number, piece), MAKE_S, failure)
 
-    async def begin(
+    async def bootstrap(
         self,
         id: PeerId,
         configuration: Configuration,
@@ -149,14 +149,14 @@ class MemberActors:
 
         `base` is the last log entry that the state of a backup includes, if one was loaded.
         """
-        return await self._once(
+        return await self._call_once(
             id,
             lambda member: member.begin.remote(configuration, addresses, *base),
             MemberState.SERVING,
             f"replica {id} could not begin to serve",
         )
 
-    async def _once(
+    async def _call_once(
         self, id: PeerId, ask: Callable[[Any], Any], reached: MemberState, failure: str
     ) -> MemberInfo:
         """Call something that a member does only once.
@@ -175,14 +175,14 @@ class MemberActors:
                 if not (lost or _is_lost(error)):
                     raise
                 lost = True
-                introduction = await self._introduced(member, failure)
+                introduction = await self._member_info(member, failure)
                 if introduction.state is reached:
                     return introduction
                 if not _is_lost(error):
                     raise
         raise ClusterError(f"{failure}: Ray lost {CALLS} calls")
 
-    async def _introduced(self, member: Any, failure: str) -> MemberInfo:
+    async def _member_info(self, member: Any, failure: str) -> MemberInfo:
         """A member's introduction; the question is repeated if Ray loses it."""
         for left in reversed(range(CALLS)):
             try:
@@ -194,7 +194,7 @@ class MemberActors:
                 await asyncio.sleep(PAUSE_S)
         raise AssertionError("unreachable")
 
-    async def remember(self, hosts: Iterable[str]) -> dict[str, str]:
+    async def write_markers(self, hosts: Iterable[str]) -> dict[str, str]:
         """Let every living host record the cluster, and the hosts of its members.
 
         Returns the nodes that did not, with the reasons.
@@ -205,14 +205,14 @@ class MemberActors:
         marker = ClusterMarker(name=self.charter.name, uuid=self.charter.uuid, path=settings.path)
         return await write_markers(marker.with_hosts(hosts))
 
-    async def locate(self, addresses: dict[PeerId, Address]) -> None:
+    async def send_addresses(self, addresses: dict[PeerId, Address]) -> None:
         """Send every member the addresses of the others; a member that misses this finds them
         itself.
         """
         for handle in self._handles.values():
             handle.locate.remote(addresses)
 
-    async def keep_gateways(self, id: PeerId, order: str) -> bool:
+    async def store_gateway_config(self, id: PeerId, order: str) -> bool:
         """Let a member keep the settings of the etcd gateways; returns whether it confirmed it."""
         if (member := self._handles.get(id)) is None:
             return False
@@ -273,7 +273,7 @@ class MemberActors:
             await asyncio.wait_for(_await(handle.close.remote()), CLOSE_S)
         ray.kill(handle, no_restart=True)
 
-    async def gone(self) -> None:
+    async def wait_for_names_released(self) -> None:
         """Wait until Ray has released the names of ended actors. Raises ClusterError at a
         deadline.
         """
@@ -346,7 +346,7 @@ async def find_member_actors(name: str) -> MemberActors | None:
     if not found:
         return None
     fleet = MemberActors(cluster_spec_of(name, next(iter(found.values())).introduction))
-    fleet.take(found)
+    fleet.add(found)
     return fleet
 
 

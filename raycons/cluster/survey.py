@@ -126,7 +126,7 @@ async def _fetch_status(
 
 async def _status_via_ray(fleet: MemberActors, id: PeerId, named: bool, longest_s: float) -> Status:
     if named:
-        await fleet.meet([id])
+        await fleet.look_up([id])
     return await fleet.status(id, longest_s)
 
 

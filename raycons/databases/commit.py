@@ -68,7 +68,7 @@ class TwoPhaseCommit:
     async def run(self) -> None:
         """Commit; raises an error that says what is certain."""
         names = list(self._participants)
-        wrote = await self._ask_who_has_written()
+        wrote = await self._find_writers()
         self._writers = [name for name in names if name in wrote]
         in_entry = bool(self._conditions or self._steps) or not all(
             self._participants[name].commits_alone for name in self._writers
@@ -76,24 +76,24 @@ class TwoPhaseCommit:
         if not self._errors and (in_entry or len(self._writers) > 1):
             await self._begin()
         if self._errors:
-            await self.undo()
-            raise self._nothing_committed()
+            await self.roll_back()
+            raise self._aborted_error()
         readers = [name for name in names if name not in self._writers]
         voters = readers
         if self._writers or in_entry:  # the others wait: they may keep locks and notifications
             voters = [name for name in readers if self._participants[name].commit_validates_reads]
         self._core = Coordinator(self._writers, voters, in_entry=in_entry)
-        await self._carry_out(self._core.begin())
+        await self._execute_all(self._core.begin())
         late = [name for name in readers if name not in voters]
         if late:
             await self._end(late)
         self._raise_unless_committed()
 
-    async def undo(self) -> None:
+    async def roll_back(self) -> None:
         """Roll back, before anything is prepared."""
         await self._end(self._participants)
 
-    async def _ask_who_has_written(self) -> set[str]:
+    async def _find_writers(self) -> set[str]:
         wrote: set[str] = set()
 
         async def ask(name: str, participant: Participant) -> None:
@@ -122,13 +122,15 @@ class TwoPhaseCommit:
         async def end(name: str) -> None:
             try:
                 async with asyncio.timeout(self._timeout_s):
-                    await self._ending(name, self._answer.outcome)()
+                    await self._end_unprepared(name, self._answer.outcome)()
             except Exception as error:  # noqa: BLE001 - its database ends what is not prepared
                 log.warning("event=not-ended participant=%s error=%s", name, error)
 
         await gather(map(end, names))
 
-    def _ending(self, name: str, outcome: Outcome | None) -> Callable[[], Awaitable[object]]:
+    def _end_unprepared(
+        self, name: str, outcome: Outcome | None
+    ) -> Callable[[], Awaitable[object]]:
         """Ends a participant that has nothing prepared."""
         participant = self._participants[name]
         if outcome is Outcome.COMMIT and participant.commits_alone:
@@ -137,27 +139,29 @@ class TwoPhaseCommit:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    async def _carry_out(self, requests: Sequence[Request]) -> None:
+    async def _execute_all(self, requests: Sequence[Request]) -> None:
         while requests:
-            requests = [*chain(*await gather(map(self._do, requests)))]
+            requests = [*chain(*await gather(map(self._execute, requests)))]
 
-    async def _do(self, request: Request) -> Sequence[Request]:
+    async def _execute(self, request: Request) -> Sequence[Request]:
         """Carry out a request and report its result; returns what follows."""
         core = self._core
         match request:
             case End(name):
-                return core.voted(name, await self._vote(name, self._ending(name, Outcome.COMMIT)))
+                return core.voted(
+                    name, await self._vote(name, self._end_unprepared(name, Outcome.COMMIT))
+                )
             case Prepare(name):
                 prepare = self._participants[name].prepare
                 return core.voted(name, await self._vote(name, lambda: prepare(self._name(name))))
             case CommitAlone(name):
-                return core.committed_alone(await self._commit_alone(name))
+                return core.committed_alone(await self._commit_one_phase(name))
             case Decide(outcome):
                 return await self._decide(outcome)
             case Finish(name, outcome):
                 return core.finished(name, done=await self._finish(name, outcome))
             case Leave():
-                self._registration.leave()
+                self._registration.unregister()
             case Answer():
                 self._answer = request
         return ()
@@ -171,9 +175,9 @@ class TwoPhaseCommit:
             return Vote.LOST if isinstance(error, Away) or _is_unanswered(error) else Vote.NO
         return Vote.YES
 
-    async def _commit_alone(self, name: str) -> Outcome | None:
+    async def _commit_one_phase(self, name: str) -> Outcome | None:
         try:
-            await self._until_answered(name, self._participants[name].commit_alone)
+            await self._retry_until_answered(name, self._participants[name].commit_alone)
             return Outcome.COMMIT
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
             if isinstance(error, errors.OutcomeUnknown) or _is_unanswered(error):
@@ -187,7 +191,7 @@ class TwoPhaseCommit:
         participant = self._participants[name]
         finish = participant.commit if outcome is Outcome.COMMIT else participant.roll_back
         try:
-            await self._until_answered(name, lambda: finish(self._name(name)))
+            await self._retry_until_answered(name, lambda: finish(self._name(name)))
         except EndedOtherwise as error:
             self._ended_otherwise[name] = error  # there is nothing left to finish
         except Exception as error:  # noqa: BLE001 - a participant may raise anything
@@ -195,7 +199,7 @@ class TwoPhaseCommit:
             return False  # the resolver tries again
         return True
 
-    async def _until_answered(self, name: str, call: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_until_answered(self, name: str, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call until it is answered; raises TimeoutError if it is not."""
 
         def unanswered(away: Away) -> None:
@@ -229,7 +233,7 @@ class TwoPhaseCommit:
         except Exception as error:  # noqa: BLE001 - after any error, something may be prepared
             self._errors[""] = error
             if isinstance(error, errors.Conflict):
-                self._registration.doubt()
+                self._registration.invalidate_databases()
             if isinstance(error, errors.RayconsError) and not _may_be_written(error):
                 return self._core.refused()
             return self._core.unanswered()
@@ -247,7 +251,7 @@ class TwoPhaseCommit:
 
     def _raise_unless_committed(self) -> None:
         if self._ended_otherwise:
-            raise self._partly_committed()
+            raise self._partly_committed_error()
         waits_for = " and ".join(sorted(self._answer.unfinished))
         match self._answer.outcome:
             case Outcome.COMMIT if waits_for:
@@ -257,7 +261,7 @@ class TwoPhaseCommit:
                     f"`raycons transactions` shows {self._id} until then"
                 )
             case Outcome.ABORT:
-                raise self._nothing_committed()
+                raise self._aborted_error()
             case None:
                 raise self._error_of(errors.OutcomeUnknown)(
                     f"nobody knows yet whether the transaction is committed ({self._reason()}): "
@@ -274,7 +278,7 @@ class TwoPhaseCommit:
         is_late = any(isinstance(each, Away | TimeoutError) for each in self._errors.values())
         return kind.timed_out if is_late else kind
 
-    def _partly_committed(self) -> errors.PartlyCommitted:
+    def _partly_committed_error(self) -> errors.PartlyCommitted:
         committed = self._answer.outcome is Outcome.COMMIT
         said = " and ".join(
             f"{name} ({self._participants[name].address}: {error})"
@@ -285,7 +289,7 @@ class TwoPhaseCommit:
             f"in {said}; compare what it should have changed in {' and '.join(self._writers)}"
         )
 
-    def _nothing_committed(self) -> errors.RayconsError:
+    def _aborted_error(self) -> errors.RayconsError:
         """The error for a transaction that is rolled back; its class depends on the reason."""
         reason = next(iter(self._errors.values()), None)
         kind: type[errors.RayconsError] = errors.Refused

@@ -48,7 +48,7 @@ class DatabaseRegistry:
         self._records = records
 
     def is_due(self, participant: Participant) -> bool:
-        """Whether `introduce` has to run before a transaction with this participant."""
+        """Whether `register` has to run before a transaction with this participant."""
         last = self.offers.get(participant.address)
         if last is None or last.identity != participant.identity:
             return True
@@ -56,7 +56,7 @@ class DatabaseRegistry:
             return True
         return participant.precedence >= last.precedence and _state(participant) != last.state
 
-    async def introduce(
+    async def register(
         self, participant: Participant, reaches: ReachabilityCheck, timeout_s: float
     ) -> None:
         """Store how to reach a database, unless the cluster has a better way.
@@ -85,7 +85,7 @@ class DatabaseRegistry:
             failure,
         )
 
-    def warn(self, participants: Iterable[Participant]) -> None:
+    def warn_of_unreachable(self, participants: Iterable[Participant]) -> None:
         """Warn of the databases from which the resolver is locked out."""
         for each in filter(self._is_locked_out, participants):
             offer = self.offers.get(each.address)

@@ -41,7 +41,7 @@ class WriteBuffer:
         """What has to hold when the transaction is decided."""
         return [*self._read.values()]
 
-    def _noted(self, key: Key, entry: Entry[bytes] | None) -> bytes | None:
+    def _track_read(self, key: Key, entry: Entry[bytes] | None) -> bytes | None:
         """Require that `key` remains as it was read."""
         revision = 0 if entry is None else entry.mod_revision
         self._read.setdefault(key_bytes(key), self._key(key).mod_revision == revision)
@@ -59,7 +59,7 @@ class KeyValue(WriteBuffer):
         """The value of `key`, or None. If another program changes it, the commit fails."""
         if key_bytes(key) in self._written:
             return self._written[key_bytes(key)][1]
-        return self._noted(key, self._kv.get_entry(key))
+        return self._track_read(key, self._kv.get_entry(key))
 
 
 class AsyncKeyValue(WriteBuffer):
@@ -73,4 +73,4 @@ class AsyncKeyValue(WriteBuffer):
         """The value of `key`, or None. If another program changes it, the commit fails."""
         if key_bytes(key) in self._written:
             return self._written[key_bytes(key)][1]
-        return self._noted(key, await self._kv.get_entry(key))
+        return self._track_read(key, await self._kv.get_entry(key))

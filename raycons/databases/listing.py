@@ -58,7 +58,7 @@ def transactions(cluster: Cluster, *, resolve: bool = False) -> TransactionListi
         try:
             if resolve:
                 await rounds.resolve(patience_s=0.0)
-            survey = await rounds.look()
+            survey = await rounds.list_open()
             owners = await rounds.records.coordinators()
             silent, stored = rounds.silent, await rounds.records.databases()
         finally:

@@ -37,7 +37,7 @@ class UnreachableDatabases:
         self.reasons = {_address(each.key): (each.value or b"").decode() for each in found}
         return found.revision
 
-    async def note(self, reasons: Mapping[str, str], now: float) -> None:
+    async def store(self, reasons: Mapping[str, str], now: float) -> None:
         """Store that the resolver reaches all databases but these. Only the resolver calls it."""
         self._since = {address: self._since.get(address, now) for address in reasons}
         for address, reason in reasons.items():
@@ -50,14 +50,14 @@ class UnreachableDatabases:
             del self.reasons[address]
 
     @property
-    def followed(self) -> bool:
+    def is_watching(self) -> bool:
         """Whether `reasons` changes with the notes."""
         return self._following is not None and not self._following.done()
 
-    async def follow(self, used: Container[str], until: asyncio.Event) -> None:
+    async def start_watching(self, used: Container[str], until: asyncio.Event) -> None:
         """Keep `reasons` current in the background, and log new notes about the `used` ones."""
         self.stop()
-        self._following = asyncio.create_task(self._follow(await self.read(), used, until))
+        self._following = asyncio.create_task(self._keep_watching(await self.read(), used, until))
 
     def stop(self) -> None:
         """Stop following."""
@@ -65,7 +65,7 @@ class UnreachableDatabases:
         if following is not None:
             following.cancel()
 
-    async def _follow(self, after: int, used: Container[str], until: asyncio.Event) -> None:
+    async def _keep_watching(self, after: int, used: Container[str], until: asyncio.Event) -> None:
         tasks = asyncio.create_task(self._watch(after, used)), asyncio.create_task(until.wait())
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -70,22 +70,22 @@ class Postgres(Participant):
         """Commit or roll back what is prepared; returns whether anything was."""
         try:
             async with self._using:
-                return await self._finish_over_own(f"{command} '{name}'", name)
+                return await self._finish_on_own_connection(f"{command} '{name}'", name)
         except psycopg.errors.UndefinedObject:
             return False
         except psycopg.errors.ObjectNotInPrerequisiteState as error:
             raise Away("another program is finishing it") from error
 
-    async def _finish_over_own(self, command: str, name: str) -> bool:
+    async def _finish_on_own_connection(self, command: str, name: str) -> bool:
         if name not in self._roles:
             await self._list()
         role = self._roles.get(name)
         if role:
-            await self._over_own(f"SET ROLE {role}")
+            await self._run_on_own_connection(f"SET ROLE {role}")
         if role is not None:
-            await self._over_own(command)
+            await self._run_on_own_connection(command)
         if role:
-            await self._over_own("RESET ROLE")
+            await self._run_on_own_connection("RESET ROLE")
         return role is not None
 
     async def prepared(self) -> Sequence[Prepared]:
@@ -94,13 +94,13 @@ class Postgres(Participant):
             return await self._list()
 
     async def _list(self) -> Sequence[Prepared]:
-        rows = await self._over_own(LIST)
+        rows = await self._run_on_own_connection(LIST)
         self._roles = {str(name): str(role) for name, _, role in rows}
         return [Prepared(str(name), float(age_s or 0)) for name, age_s, _ in rows]
 
-    async def _over_own(self, command: str) -> list[Row]:
+    async def _run_on_own_connection(self, command: str) -> list[Row]:
         """Run a command over a connection of this object's own."""
-        return await self._reach.ask(command)
+        return await self._reach.query(command)
 
     async def close(self) -> None:
         """See Participant."""

@@ -53,7 +53,7 @@ class RecoveryConnection:
         self._password = password
         self._connection: psycopg.AsyncConnection[Any] | None = None
 
-    async def ask(self, command: str) -> list[Row]:
+    async def query(self, command: str) -> list[Row]:
         """The rows of the answer. Raises Away if there is none, and psycopg's error if refused.
 
         One command runs at a time.
@@ -81,9 +81,11 @@ class RecoveryConnection:
             options.pop("passfile", None)  # then libpq looks for the one of this user
         if self._password:
             options["password"] = await fetch_password(self._password)
-        return await self._first(await conninfo_attempts_async(options))
+        return await self._first_matching(await conninfo_attempts_async(options))
 
-    async def _first(self, places: Iterable[Mapping[str, Any]]) -> psycopg.AsyncConnection[Any]:
+    async def _first_matching(
+        self, places: Iterable[Mapping[str, Any]]
+    ) -> psycopg.AsyncConnection[Any]:
         """The first connection to the right database; the others are given up."""
         trying: set[asyncio.Task[psycopg.AsyncConnection[Any]]] = set()
         errors: list[BaseException] = []

@@ -50,7 +50,7 @@ UNREACHED = ROOT + b"unreached/"
 MARKS = ROOT + b"marks"
 FORGOTTEN = ROOT + b"forgotten"
 
-MARK_EVERY_S = 3600.0  # how often `forget` should run
+MARK_EVERY_S = 3600.0  # how often `delete_decisions` should run
 BATCH_SIZE = 500  # the most keys that one transaction deletes
 
 
@@ -102,7 +102,7 @@ class TransactionRecords:
         if not commits or {type(step.operation) for step in steps} == {Delete}:
             allow_on_full_disk(txn)
         if not self._forgetting_began:
-            await self.forgotten()
+            await self.last_deleted()
         done = await txn.commit(timeout=timeout_s)
         if done.succeeded:
             return outcome
@@ -135,13 +135,13 @@ class TransactionRecords:
 
     async def open(self) -> dict[TransactionId, list[str]]:
         """The committed transactions that may not have ended everywhere, with their databases."""
-        return await self._held(OPEN)
+        return await self._read_outcomes(OPEN)
 
     async def aborted(self) -> dict[TransactionId, list[str]]:
         """The same for aborted ones, as far as their coordinators knew."""
-        return await self._held(ABORTED)
+        return await self._read_outcomes(ABORTED)
 
-    async def _held(self, prefix: bytes) -> dict[TransactionId, list[str]]:
+    async def _read_outcomes(self, prefix: bytes) -> dict[TransactionId, list[str]]:
         found = await self.kv.range(prefix=prefix)
         return {_last(entry): msgspec.msgpack.decode(entry.value or b"") for entry in found}
 
@@ -149,7 +149,7 @@ class TransactionRecords:
         """Note that these transactions have ended everywhere."""
         await self._delete([prefix + id.encode() for id in ids for prefix in (OPEN, ABORTED)])
 
-    async def forget(self, still_open: Collection[TransactionId]) -> None:
+    async def delete_decisions(self, still_open: Collection[TransactionId]) -> None:
         """Delete decisions that nobody can ask for any more."""
         now, marks = time.time(), await self._marks()
         up_to = forgettable(marks, now)
@@ -162,7 +162,7 @@ class TransactionRecords:
                 if _last(entry) not in still_open:
                     old.append(entry.key)
         if old:
-            await self._refuse_up_to(old[-1])
+            await self._reject_up_to(old[-1])
             await self._delete(old)
         if marks and now - marks[-1].at < MARK_EVERY_S / 2:
             return  # the resolver has restarted
@@ -170,7 +170,7 @@ class TransactionRecords:
         revision = (await self.kv.range(prefix=MARKS)).revision
         await self.kv.put(MARKS, msgspec.msgpack.encode([*kept, Mark(now, revision)]))
 
-    async def _refuse_up_to(self, decided: bytes) -> None:
+    async def _reject_up_to(self, decided: bytes) -> None:
         """Delete this decision, and accept no new one about it or about earlier transactions."""
         kv, last = self.kv, decided.removeprefix(DECIDED)
         forgotten = kv.key(FORGOTTEN)
@@ -179,7 +179,7 @@ class TransactionRecords:
             allow_on_full_disk(txn)
             await txn.then(kv.op.put(FORGOTTEN, last), kv.op.delete(decided)).commit()
 
-    async def forgotten(self) -> TransactionId:
+    async def last_deleted(self) -> TransactionId:
         """The last transaction whose decision was deleted, or "".
 
         `decide` needs the record of it, because an absent value is not less than any other. So it
@@ -201,10 +201,10 @@ class TransactionRecords:
 
     # --- who takes part ---------------------------------------------------------------------------
 
-    async def enter(self, id: CoordinatorId, lease: LeaseLike) -> None:
+    async def register_coordinator(self, id: CoordinatorId, lease: LeaseLike) -> None:
         """List this process as a coordinator, for as long as the lease lasts."""
         key = COORDINATORS + id.encode()
-        await self.kv.put(key, msgspec.msgpack.encode(LeaseOwner.here()), lease=lease)
+        await self.kv.put(key, msgspec.msgpack.encode(LeaseOwner.this_process()), lease=lease)
 
     async def coordinators(self) -> dict[CoordinatorId, LeaseOwner]:
         """The living coordinators."""

@@ -49,11 +49,11 @@ class CoordinatorRegistration:
         Unavailable if the resolver has never reached a database, and warns if it no longer does.
         """
         databases = self._databases
-        entered = self._is_listed() and databases.lockouts.followed
+        entered = self._is_listed() and databases.lockouts.is_watching
         if not entered or any(map(databases.is_due, participants)):
             async with self._changing:
                 await self._announce(participants, timeout_s)
-        databases.warn(participants)
+        databases.warn_of_unreachable(participants)
         self._last = new_transaction(self._id, self._last, time.time_ns() // 1_000_000)
         return self._last
 
@@ -61,50 +61,50 @@ class CoordinatorRegistration:
         if self._resolver_reaches is None:
             async with asyncio.timeout(timeout_s):
                 self._resolver_reaches = await self._start_resolver()
-        await self._enter(timeout_s)
+        await self._register(timeout_s)
         for each in filter(self._databases.is_due, participants):
-            await self._databases.introduce(each, self._resolver_reaches, timeout_s)
-        await self._enter(timeout_s)  # the lease may have ended meanwhile
+            await self._databases.register(each, self._resolver_reaches, timeout_s)
+        await self._register(timeout_s)  # the lease may have ended meanwhile
 
     def _is_listed(self) -> bool:
         return self._lease is not None and not self._lease.lost.is_set()
 
-    async def _enter(self, timeout_s: float) -> None:
+    async def _register(self, timeout_s: float) -> None:
         """Have the cluster list this process, and follow the resolver's lockouts meanwhile."""
         databases = self._databases
         async with asyncio.timeout(timeout_s):
             lease = self._lease
             if lease is None or lease.lost.is_set():
                 databases.lockouts.stop()
-                lease = self._lease = await self._list()
-            if not databases.lockouts.followed:
-                await databases.lockouts.follow(databases.offers, until=lease.lost)
+                lease = self._lease = await self._register_new_id()
+            if not databases.lockouts.is_watching:
+                await databases.lockouts.start_watching(databases.offers, until=lease.lost)
 
-    async def _list(self) -> AsyncLease:
+    async def _register_new_id(self) -> AsyncLease:
         """Have the cluster list this process under a new id, for as long as the lease lasts."""
         # The cluster accepts no decision about earlier ones: begin later, even by a slow clock.
-        self._id, self._last = secrets.token_hex(6), await self.records.forgotten()
+        self._id, self._last = secrets.token_hex(6), await self.records.last_deleted()
         lease = AsyncLease(self._client.coordinator.leases, TTL_S, None)
         await lease.begin()
         try:
-            await self.records.enter(self._id, lease)
+            await self.records.register_coordinator(self._id, lease)
         except BaseException:
-            self._end_later(lease)
+            self._revoke_later(lease)
             raise
         return lease
 
-    def doubt(self) -> None:
+    def invalidate_databases(self) -> None:
         """Store the databases again, because somebody may have had the cluster forget them."""
         self._databases.offers.clear()
 
-    def leave(self) -> None:
+    def unregister(self) -> None:
         """Leave all transactions in progress to the resolver; later ones have a new coordinator."""
         self._databases.lockouts.stop()
         lease, self._lease = self._lease, None
         if lease is not None:
-            self._end_later(lease)
+            self._revoke_later(lease)
 
-    def _end_later(self, lease: AsyncLease) -> None:
+    def _revoke_later(self, lease: AsyncLease) -> None:
         """End a lease without waiting: the cluster may not answer."""
         self._leaving = asyncio.ensure_future(_revoke(lease))
 

@@ -66,39 +66,41 @@ class RecoveryRounds:
         self._asked: set[str] = set()  # the databases whose answer is not dealt with yet
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def look(self) -> Survey:
+    async def list_open(self) -> Survey:
         """What is open now."""
         records = self.records
         open, aborted = await records.open(), await records.aborted()
         databases = await records.databases()
-        self._leave(at for at, (known, _) in self._reached.items() if databases.get(at) != known)
+        self._disconnect(
+            at for at, (known, _) in self._reached.items() if databases.get(at) != known
+        )
         self.silent = {at: reason for at, reason in self.silent.items() if at in databases}
         survey = Survey(records.cluster, databases, open, aborted)
         recorded = [*open.values(), *aborted.values()]
         chosen = self.attention.choose(time.monotonic(), databases, recorded, self.silent)
         chosen -= self._asked
         self._asked |= chosen
-        tasks = {at: self._begin(self._ask(survey, at, databases[at])) for at in chosen}
+        tasks = {at: self._begin(self._list_prepared(survey, at, databases[at])) for at in chosen}
         self._current = survey
         await self._wait(task for at, task in tasks.items() if at not in self.silent)
         self._current = None
-        await self._decide(survey)
+        await self._add_decisions(survey)
         self.attention.surveyed(time.monotonic(), survey)
-        self._leave(self._reached.keys() - self.attention.holding - self._asked)
+        self._disconnect(self._reached.keys() - self.attention.holding - self._asked)
         return survey
 
     async def resolve(self, patience_s: float = PATIENCE_S) -> Survey:
         """Finish what can be finished; returns what was open before."""
-        survey = await self.look()
+        survey = await self.list_open()
         steps = survey.steps(patience_s)
-        await self._wait([self._begin(self._carry_out(survey, step)) for step in steps])
+        await self._wait([self._begin(self._execute_step(survey, step)) for step in steps])
         return survey
 
     async def close(self) -> None:
         """Close the connections to the databases."""
         for task in self._tasks:
             task.cancel()
-        self._leave(self._reached)
+        self._disconnect(self._reached)
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     # --- tasks ------------------------------------------------------------------------------------
@@ -122,7 +124,7 @@ class RecoveryRounds:
             for each in done:
                 each.result()
 
-    def _leave(self, addresses: Iterable[str]) -> None:
+    def _disconnect(self, addresses: Iterable[str]) -> None:
         """Close the connections to these databases."""
         for address in [*addresses]:
             _, participant = self._reached.pop(address)
@@ -130,7 +132,7 @@ class RecoveryRounds:
 
     # --- databases --------------------------------------------------------------------------------
 
-    async def _ask(self, survey: Survey, address: str, pickled: bytes) -> None:
+    async def _list_prepared(self, survey: Survey, address: str, pickled: bytes) -> None:
         """Add to the survey what a database lists, or note that it is silent."""
         try:
             if address not in self._reached:  # its driver may be missing here
@@ -147,25 +149,25 @@ class RecoveryRounds:
             if self.silent.pop(address, None):
                 log.info("event=database-back address=%s", address)
             if survey is not self._current:  # the round went on without this answer
-                await self._decide(survey)
-                await asyncio.gather(*(self._carry_out(survey, step) for step in survey.steps()))
+                await self._add_decisions(survey)
+                await asyncio.gather(*(self._execute_step(survey, step) for step in survey.steps()))
         finally:
             self._asked.discard(address)
 
-    async def _decide(self, survey: Survey) -> None:
+    async def _add_decisions(self, survey: Survey) -> None:
         """Add the decisions to the survey."""
         undecided = survey.undecided()
         if undecided:
             decisions = await self.records.decisions(undecided)
             survey.decided(decisions, await self.records.coordinators())
 
-    async def _carry_out(self, survey: Survey, step: Step) -> None:
+    async def _execute_step(self, survey: Survey, step: Step) -> None:
         match step:
             case Settle(id):
                 outcome = await self.records.abort_if_undecided(id)
                 log.info("event=settled transaction=%s outcome=%s", id, outcome)
                 steps = survey.settled(id, outcome)
-                await asyncio.gather(*(self._carry_out(survey, each) for each in steps))
+                await asyncio.gather(*(self._execute_step(survey, each) for each in steps))
             case FinishPrepared(database, name, outcome):
                 if database not in self._reached:
                     return  # another survey has found it finished
@@ -193,14 +195,14 @@ class ResolverLoop:
         while True:
             try:
                 async with await open_connection(self._cluster) as connection:
-                    await self._go_round(connection.client)
+                    await self._run_rounds(connection.client)
             except RayconsError as error:
                 log.warning("event=resolving-postponed cluster=%s error=%s", self._cluster, error)
             except Exception:
                 log.exception("event=resolving-failed cluster=%s", self._cluster)
             await asyncio.sleep(ROUND_S)
 
-    async def _go_round(self, client: AsyncClient) -> None:
+    async def _run_rounds(self, client: AsyncClient) -> None:
         rounds, forget_at = RecoveryRounds(client, PROMPT_S), 0.0
         watching = asyncio.create_task(_watch_coordinators(rounds))
         lockouts = UnreachableDatabases(rounds.records.kv)
@@ -211,9 +213,11 @@ class ResolverLoop:
                 self.silent = rounds.silent
                 with contextlib.suppress(RayconsError):  # a full disk must not end the rounds
                     unreached = {at: why for at, why in self.silent.items() if NO_ROOM not in why}
-                    await lockouts.note(unreached, time.monotonic())
+                    await lockouts.store(unreached, time.monotonic())
                 if time.monotonic() >= forget_at:
-                    await rounds.records.forget({each.id for each in survey.transactions()})
+                    await rounds.records.delete_decisions(
+                        {each.id for each in survey.transactions()}
+                    )
                     forget_at = time.monotonic() + MARK_EVERY_S
                 await asyncio.sleep(ROUND_S)
         finally:

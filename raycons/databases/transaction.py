@@ -207,13 +207,13 @@ class Transaction(_Transaction):
         async def end(client: AsyncClient) -> None:  # it goes on after Ctrl-C
             ending = self._ending(client, self._cluster.name)
             try:
-                await (ending.run() if failed is None else ending.undo())
+                await (ending.run() if failed is None else ending.roll_back())
                 self._committed = failed is None
             except CommitUnfinished:
                 self._committed = True
                 raise
 
-        self._cluster._client.run_to_end(end)
+        self._cluster._client.run_uninterruptible(end)
 
 
 class AsyncTransaction(_Transaction):
@@ -267,7 +267,7 @@ class AsyncTransaction(_Transaction):
     ) -> None:
         async with self._opened:
             ending = self._ending(self._cluster.client, self._cluster.name)
-            await _shielded(ending.run() if error is None else ending.undo())
+            await _shielded(ending.run() if error is None else ending.roll_back())
         _raise_conflict(error)
 
 

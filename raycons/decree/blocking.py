@@ -46,7 +46,7 @@ class _Handle(NotPicklable):
     def _wait(self, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
         return background().run(call(self._handle))
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return PICKLE_ADVICE
 
     def __repr__(self) -> str:
@@ -105,7 +105,7 @@ class Synod(NotPicklable, Generic[V]):
     def __repr__(self) -> str:
         return repr(self._synod)
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return PICKLE_ADVICE
 
 

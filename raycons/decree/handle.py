@@ -79,7 +79,7 @@ class AsyncHandle(NotPicklable):
             self._synod.kills.append((self.name, time_of_day()))
             await call_in_thread(ray.kill, self._actor, no_restart=no_restart)
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return PICKLE_ADVICE
 
     def __repr__(self) -> str:
@@ -269,7 +269,7 @@ class AsyncSynod(NotPicklable, Generic[V]):
         counts = f"{len(self.acceptors)} acceptors, {len(self.proposers)} proposers"
         return f"Synod({self.name}: {counts}, {len(self.learners)} learners)"
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return PICKLE_ADVICE
 
 

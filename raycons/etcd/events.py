@@ -98,7 +98,9 @@ async def read_previous(store: EtcdStore, notices: Sequence[WatchEvent]) -> None
 async def _read_previous(store: EtcdStore, notice: WatchEvent) -> None:
     while notice.lacks_previous:
         try:
-            found = await store.show(EtcdRange(notice.event.key, revision=notice.revision - 1))
+            found = await store.read_range(
+                EtcdRange(notice.event.key, revision=notice.revision - 1)
+            )
         except StatusError as error:
             if error.status != statuses.COMPACTED:
                 raise

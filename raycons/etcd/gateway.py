@@ -166,21 +166,23 @@ class Gateway:
                 for name in METHODS
                 if name not in streams
             },
-            **{name: partial(self._single, name, serve) for name, serve in served.items()},
+            **{name: partial(self._unary, name, serve) for name, serve in served.items()},
             "Range": kv.range,
             "Put": kv.put,
         }
-        guarded = {METHODS[name].path: self._guarded(name, each) for name, each in single.items()}
+        guarded = {
+            METHODS[name].path: self._with_checks(name, each) for name, each in single.items()
+        }
         return Routes(
             {**guarded, **HEALTH_ROUTES},
             {
-                METHODS[name].path: self._guarded(name, partial(self._streaming, name, serve))
+                METHODS[name].path: self._with_checks(name, partial(self._streaming, name, serve))
                 for name, serve in streams.items()
             },
             HttpEndpoints(store, identity, self._monitor, self._hub, self._started).by_path(),
         )
 
-    def _guarded(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
+    def _with_checks(self, name: str, handle: Callable[..., T]) -> Callable[..., T]:
         count = self._started[METHODS[name].path] = [0]
         admit = self._users.admit if self._users.enabled and name != "Authenticate" else None
         is_leaderless = self._store.leaderless.is_set
@@ -198,7 +200,7 @@ class Gateway:
 
         return guarded
 
-    def _single(self, name: str, serve: _Unary, call: Call, data: bytes) -> None:
+    def _unary(self, name: str, serve: _Unary, call: Call, data: bytes) -> None:
         method = METHODS[name]
         self._serve(call, serve(call, parse_message(method.request, data)), method.responses_stream)
 

@@ -54,7 +54,7 @@ class WatchSink(Protocol):
     def has_room(self) -> bool:
         """Whether to send more."""
 
-    async def room(self) -> None:
+    async def wait_writable(self) -> None:
         """Wait until it has room."""
 
     def deliver(self, watcher: Watcher, delivery: WatchResponseBody) -> None:
@@ -114,20 +114,20 @@ class WatchHub:
         self._ensure_following(watcher, now)
         # The leader decides whether a revision of the past is compacted.
         if watcher.after < now or not self._admit(watcher):
-            self._lag(watcher, ask_leader=watcher.after < now)
+            self._mark_lagging(watcher, ask_leader=watcher.after < now)
 
     def remove(self, watcher: Watcher) -> None:
         """End a watch; nothing more is sent for it."""
         self.watchers -= 1
         if watcher.current:
-            self._dismiss(watcher)
+            self._remove_current(watcher)
         elif watcher.catching_up is not None:
             watcher.catching_up.cancel()
         watcher.current, watcher.catching_up = False, None
         if not self.watchers:
             self._stop()
 
-    async def reach(self, revision: int) -> None:
+    async def wait_for_revision(self, revision: int) -> None:
         """Wait until current watchers have every change up to this revision."""
         while self._following is not None and self.revision < revision:
             await self._next_round()
@@ -139,7 +139,7 @@ class WatchHub:
             self._with_previous[watcher.span] += watcher.style.previous
         return watcher.current
 
-    def _dismiss(self, watcher: Watcher) -> None:
+    def _remove_current(self, watcher: Watcher) -> None:
         self._current.remove(watcher.span, watcher)
         self._with_previous[watcher.span] -= watcher.style.previous
         if watcher.span not in self._current.under:
@@ -150,9 +150,9 @@ class WatchHub:
             self._following is not None and covering_range(watcher.span, self._hull) == self._hull
         )
 
-    def _lag(self, watcher: Watcher, *, ask_leader: bool = False) -> None:
+    def _mark_lagging(self, watcher: Watcher, *, ask_leader: bool = False) -> None:
         if watcher.current:
-            self._dismiss(watcher)
+            self._remove_current(watcher)
             watcher.current, watcher.after = False, max(watcher.after, self.revision)
         watcher.catching_up = self._tasks.start(self._catch_up(watcher, ask_leader))
 
@@ -161,7 +161,7 @@ class WatchHub:
     async def _catch_up(self, watcher: Watcher, ask_leader: bool) -> None:
         try:
             while ask_leader or not self._admit(watcher):
-                await watcher.outlet.room()
+                await watcher.outlet.wait_writable()
                 if self._following is not None and not self._covers(watcher):
                     self._wanted = covering_range(watcher.span, self._wanted)
                     await self._next_round()
@@ -180,7 +180,7 @@ class WatchHub:
 
     async def _from_leader(self, watcher: Watcher) -> None:
         async with watcher.outlet.turn:
-            await watcher.outlet.room()
+            await watcher.outlet.wait_writable()
             async with self._asking:
                 events, reached, more = await self._store.events(
                     watcher.span, watcher.after, waits=False
@@ -188,12 +188,12 @@ class WatchHub:
                 # An answer from the history is expensive, so it is kept for a while.
                 notices = watch_events(events)
                 try:
-                    await self._send_late(watcher, notices, reached)
+                    await self._send_backlog(watcher, notices, reached)
                     async with asyncio.timeout(_GRACE_S) as limit:
                         while watcher.after < reached:
-                            await watcher.outlet.room()
+                            await watcher.outlet.wait_writable()
                             del notices[: bisect_right(notices, watcher.after, key=_REVISION)]
-                            await self._send_late(watcher, notices, reached)
+                            await self._send_backlog(watcher, notices, reached)
                 except TimeoutError:
                     if not limit.expired():
                         raise
@@ -202,11 +202,13 @@ class WatchHub:
             self._ensure_following(watcher, reached)
 
     async def _from_recent(self, watcher: Watcher) -> None:
-        if await self._send_late(watcher, self._recent, self.revision):
+        if await self._send_backlog(watcher, self._recent, self.revision):
             self._recent_bytes = sum(notice.size_bytes for notice in self._recent)
-            self._remember([])
+            self._cache_recent([])
 
-    async def _send_late(self, watcher: Watcher, notices: list[WatchEvent], reached: int) -> bool:
+    async def _send_backlog(
+        self, watcher: Watcher, notices: list[WatchEvent], reached: int
+    ) -> bool:
         """Send the next of these, which are all changes up to revision `reached`.
 
         Returns whether it had to read previous values.
@@ -250,14 +252,14 @@ class WatchHub:
         if self._following is None:
             self._hull = self._wanted = covering_range(watcher.span)
             self.revision = now
-            self._forget_recent()
+            self._clear_recent()
             self._following = self._tasks.start(self._follow())
 
     def _stop(self) -> None:
         if self._following is not None:
             self._following.cancel()
         self._following = None
-        self._forget_recent()
+        self._clear_recent()
         self._end_round()
 
     async def _next_round(self) -> None:
@@ -265,14 +267,14 @@ class WatchHub:
         ended = self._round_ended
         if not self._hurried:
             self._hurried = True
-            self._hurry(ended)
+            self._request_progress(ended)
         await ended.wait()
 
-    def _hurry(self, ended: asyncio.Event) -> None:
+    def _request_progress(self, ended: asyncio.Event) -> None:
         if not ended.is_set():
             if self._asker:
-                self._store.hurry(self._asker)
-            asyncio.get_running_loop().call_later(_PROGRESS_RETRY_S, self._hurry, ended)
+                self._store.request_progress(self._asker)
+            asyncio.get_running_loop().call_later(_PROGRESS_RETRY_S, self._request_progress, ended)
 
     def _end_round(self) -> None:
         self._hurried = False
@@ -287,12 +289,12 @@ class WatchHub:
                 # Only now, at the newest revision: an older one may be compacted.
                 if self._wanted != self._hull:
                     self._hull = self._wanted
-                    self._forget_recent()
+                    self._clear_recent()
                 self._end_round()
         except Exception:  # noqa: BLE001 - each watcher finds out by itself what is wrong
             for watchers in [*self._current.under.values()]:
                 for watcher in [*watchers]:
-                    self._lag(watcher, ask_leader=True)
+                    self._mark_lagging(watcher, ask_leader=True)
             self._stop()
 
     async def _next_changes(self) -> tuple[list[WatchEvent], int]:
@@ -305,7 +307,7 @@ class WatchHub:
 
     async def _distribute(self, notices: list[WatchEvent], reached: int) -> None:
         by_span = self._by_span(notices)
-        while lacking := self._lacking_previous(by_span):
+        while lacking := self._missing_prev_kv(by_span):
             await read_previous(self._store, lacking)
             by_span = self._by_span(notices)  # watchers may have come and gone
         for span, own in by_span.items():
@@ -323,9 +325,9 @@ class WatchHub:
                 else:
                     responses = shared[style] = response_bodies(own, style)
                 if not self._send(watcher, responses):
-                    self._lag(watcher)
+                    self._mark_lagging(watcher)
         self.revision = reached
-        self._remember(notices)
+        self._cache_recent(notices)
 
     def _by_span(self, notices: list[WatchEvent]) -> dict[Span, list[WatchEvent]]:
         by_span: dict[Span, list[WatchEvent]] = defaultdict(list)
@@ -334,7 +336,7 @@ class WatchHub:
                 by_span[span].append(notice)
         return by_span
 
-    def _lacking_previous(self, by_span: dict[Span, list[WatchEvent]]) -> list[WatchEvent]:
+    def _missing_prev_kv(self, by_span: dict[Span, list[WatchEvent]]) -> list[WatchEvent]:
         lacking = (
             notice
             for span, notices in by_span.items()
@@ -344,7 +346,7 @@ class WatchHub:
         )
         return [*dict.fromkeys(lacking)]
 
-    def _remember(self, notices: list[WatchEvent]) -> None:
+    def _cache_recent(self, notices: list[WatchEvent]) -> None:
         self._recent += notices
         self._recent_bytes += sum(notice.size_bytes for notice in notices)
         while self._recent_bytes > RECENT_BYTES:
@@ -353,5 +355,5 @@ class WatchHub:
             self._recent_bytes -= sum(notice.size_bytes for notice in self._recent[:kept])
             del self._recent[:kept]
 
-    def _forget_recent(self) -> None:
+    def _clear_recent(self) -> None:
         self._recent, self._recent_bytes, self._recent_after = [], 0, self.revision

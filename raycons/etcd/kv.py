@@ -61,7 +61,7 @@ class KvService:
             )
 
     async def _range(self, request: Message) -> bytes:
-        found = await self._store.show(query_for(request), serializable=request.serializable)
+        found = await self._store.read_range(query_for(request), serializable=request.serializable)
         response = _RangeResponse()
         fill_range(response, request, found)
         return self._with_header(response, found.revision)
@@ -114,7 +114,7 @@ class KvService:
         done = await self._store.submit(EtcdCompact(request.revision))
         if request.physical:
             with after_effect():
-                await self._store.sweep()
+                await self._store.wait_for_sweep()
         return self._header(done.revision)
 
     def _with_header(self, response: Message, revision: int) -> bytes:

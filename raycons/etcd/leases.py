@@ -41,7 +41,7 @@ _Leases = message_class("LeaseLeasesResponse")
 class _LeaseIdCache(dict[int, int]):
     """The lease that each name stood for when a connection last used it."""
 
-    def note(self, name: int, lease: int) -> None:
+    def put(self, name: int, lease: int) -> None:
         self.pop(name, None)
         if lease:
             self[name] = lease
@@ -72,13 +72,13 @@ class LeaseService:
     async def grant(self, call: Call, request: Message) -> bytes:
         """LeaseGrant."""
         name, granted = await grant(self._store, request.TTL, request.ID)
-        _lease_id_cache(call).note(name, granted.lease)
+        _lease_id_cache(call).put(name, granted.lease)
         return self._response(name, granted)
 
     async def revoke(self, call: Call, request: Message) -> bytes:
         """LeaseRevoke."""
         ended: EtcdLeaseResult = await self._store.submit(EtcdLeaseRevoke(request.ID))
-        _lease_id_cache(call).note(request.ID, 0)
+        _lease_id_cache(call).put(request.ID, 0)
         if not ended.lease:
             raise StatusError(statuses.LEASE_NOT_FOUND)
         return self._header(ended.revision)
@@ -93,9 +93,9 @@ class LeaseService:
                 results = await asyncio.gather(*map(self._store.submit, renewals))
                 for asked, renewed in zip(renewals, results, strict=True):
                     if not renewed.lease:
-                        ended.note(asked.name, asked.lease)
+                        ended.put(asked.name, asked.lease)
                     elif known.get(asked.name, 0) == asked.lease:  # or it was granted meanwhile
-                        known.note(asked.name, renewed.lease)
+                        known.put(asked.name, renewed.lease)
                     call.send(self._response(asked.name, renewed))
         finally:
             for name, lease in ended.items():

@@ -53,7 +53,9 @@ class LockService:
 
     async def lock(self, call: Call, request: Message) -> bytes:
         """Lock."""
-        own, revision = await self._win(request.name, request.lease, b"", statuses.SESSION_EXPIRED)
+        own, revision = await self._acquire(
+            request.name, request.lease, b"", statuses.SESSION_EXPIRED
+        )
         return self._header(revision) + bytes(_LockResponse(key=own.key).SerializeToString())
 
     async def unlock(self, call: Call, request: Message) -> bytes:
@@ -64,7 +66,9 @@ class LockService:
     async def campaign(self, call: Call, request: Message) -> bytes:
         """Campaign."""
         name = request.name
-        own, revision = await self._win(name, request.lease, request.value, statuses.NOT_ELECTED)
+        own, revision = await self._acquire(
+            name, request.lease, request.value, statuses.NOT_ELECTED
+        )
         leader = {"name": name, "key": own.key, "rev": own.create_revision, "lease": own.lease}
         return self._header(revision) + bytes(_CampaignResponse(leader=leader).SerializeToString())
 
@@ -86,7 +90,7 @@ class LockService:
 
     async def leader(self, call: Call, request: Message) -> bytes:
         """Leader."""
-        found = await self._store.show(EtcdRange(*_contenders(request.name)))
+        found = await self._store.read_range(EtcdRange(*_contenders(request.name)))
         if not found.pairs:
             raise StatusError(statuses.NO_ELECTION_LEADER)
         return self._leader_response(min(found.pairs, key=_CREATED), found.revision)
@@ -105,7 +109,7 @@ class LockService:
                 call.send(self._leader_response(leader, revision))
 
         while True:
-            found = await self._store.show(EtcdRange(*span))
+            found = await self._store.read_range(EtcdRange(*span))
             pairs, after = {pair.key: pair for pair in found.pairs}, found.revision
             await tell(after)
             with contextlib.suppress(CompactedError):
@@ -124,7 +128,7 @@ class LockService:
         fill_pair(response.kv, leader)
         return self._header(revision) + bytes(response.SerializeToString())
 
-    async def _win(
+    async def _acquire(
         self, name: bytes, lease: int, value: bytes, lost: Status
     ) -> tuple[EtcdKeyValue, int]:
         """Contend, and wait until no earlier key is left; returns the own one, and a revision."""
@@ -132,7 +136,7 @@ class LockService:
             lease, _ = await leases.grant(self._store, _SESSION_S)
         key = check_writable(b"%s/%x" % (name, lease))
         # In a task of its own, so that its outcome gets known even if the caller leaves.
-        entering = self._tasks.start(self._enter(key, lease, value))
+        entering = self._tasks.start(self._put_key(key, lease, value))
         try:
             await asyncio.wait((entering,), timeout=self._store.client.settings.timeout_s)
             if not entering.done():
@@ -140,7 +144,9 @@ class LockService:
             created = entering.result().create_revision
             while True:
                 with statuses.after_effect():
-                    found = await self._store.show(EtcdRange(*_contenders(name), keys_only=True))
+                    found = await self._store.read_range(
+                        EtcdRange(*_contenders(name), keys_only=True)
+                    )
                 own = next((pair for pair in found.pairs if pair.key == key), None)
                 if own is None or own.create_revision != created:
                     raise StatusError(lost)
@@ -151,17 +157,17 @@ class LockService:
                     last = max(earlier, key=_CREATED)
                     await self._store.events((last.key, None), found.revision, waits=True)
         except BaseException:
-            self._tasks.start(self._withdraw(name, entering))
+            self._tasks.start(self._delete_key(name, entering))
             raise
 
-    async def _enter(self, key: bytes, lease: int, value: bytes) -> EtcdKeyValue:
+    async def _put_key(self, key: bytes, lease: int, value: bytes) -> EtcdKeyValue:
         """Put the key, also if it exists: an earlier call must then no longer withdraw it."""
         steps = EtcdPut(key, value, lease), EtcdRange(key, keys_only=True)
         done = await self._store.submit(EtcdTxn((), steps), _OUTAGE_S)
         own: EtcdKeyValue = done.results[-1].pairs[0]
         return own
 
-    async def _withdraw(self, name: bytes, entering: asyncio.Task[EtcdKeyValue]) -> None:
+    async def _delete_key(self, name: bytes, entering: asyncio.Task[EtcdKeyValue]) -> None:
         """Delete the key of a call that has failed, unless another call may have won with it."""
         with contextlib.suppress(RayconsError, StatusError):  # it ends with its lease
             own = await entering

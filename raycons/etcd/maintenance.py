@@ -85,7 +85,7 @@ class MaintenanceService:
 
     async def defragment(self, call: Call, request: Message) -> bytes:
         """Defragment: delete what was compacted. The members' stores free its space themselves."""
-        await self._store.sweep()
+        await self._store.wait_for_sweep()
         return self._identity.header(await self._store.revision())
 
     async def hash(self, call: Call, request: Message) -> bytes:
@@ -113,7 +113,7 @@ class MaintenanceService:
         voters = [member["id"] for member in status["members"] if member["role"] == "voter"]
         if request.targetID not in voters:
             raise StatusError(statuses.BAD_TRANSFEREE)
-        await self._client.manage(TransferLeadership(request.targetID))
+        await self._client.change_members(TransferLeadership(request.targetID))
         with statuses.after_effect():
             return self._identity.header(await self._store.revision())
 

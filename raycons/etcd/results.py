@@ -55,7 +55,7 @@ class TxnResponseBuilder:
     async def range(self, response: Message, request: Message) -> int:
         """For a range."""
         done = next(self._results)
-        fill_range(response, request, await self._shown(query_for(request), done))
+        fill_range(response, request, await self._range_result(query_for(request), done))
         return int(done.revision)
 
     async def delete(self, response: Message, request: Message) -> int:
@@ -63,24 +63,24 @@ class TxnResponseBuilder:
         for step in delete_steps(request):
             done = next(self._results)
             if done.previous is not None:
-                found = await self._shown(EtcdRange(step.key, step.end), done.previous)
+                found = await self._range_result(EtcdRange(step.key, step.end), done.previous)
                 for pair in found.pairs:
                     fill_pair(response.prev_kvs.add(), pair)
                 response.deleted += len(found.pairs)
             elif done.erasure is not None:
-                response.deleted += await self._store.deleted(done.erasure)
+                response.deleted += await self._store.deleted_count(done.erasure)
             else:
                 response.deleted += done.deleted
         return int(done.revision)
 
-    async def _shown(
+    async def _range_result(
         self, asked: EtcdRange, result: EtcdRangeResult | RangeDeferred
     ) -> EtcdRangeResult:
         """The pairs of a step, also if the transaction has left them to be read afterwards."""
         if isinstance(result, EtcdRangeResult):
             return result
         try:
-            found = await self._store.show(replace(asked, revision=result.at))
+            found = await self._store.read_range(replace(asked, revision=result.at))
         except StatusError as error:
             raise _unreadable_error(error.status.text) from error
         except RayconsError as error:

@@ -78,9 +78,9 @@ class EtcdStore:
 
     async def revision(self, timeout_s: float | None = None) -> int:
         """A revision that includes everything that was acknowledged before."""
-        return (await self._part(NOW, ReadLevel.LINEARIZABLE, timeout_s)).revision
+        return (await self._read_part(NOW, ReadLevel.LINEARIZABLE, timeout_s)).revision
 
-    async def revision_at_last(self) -> int:
+    async def wait_for_revision(self) -> int:
         """As `revision`, however long the cluster has no leader."""
         while True:
             try:
@@ -93,8 +93,8 @@ class EtcdStore:
     async def known_revision(self) -> int:
         """The newest revision that this gateway has seen, or that a member gives at once."""
         with contextlib.suppress(errors.Unavailable):
-            await self._part(NOW, ReadLevel.STALE, _KNOWN_S)
-        return self.client.mark.revision
+            await self._read_part(NOW, ReadLevel.STALE, _KNOWN_S)
+        return self.client.session_position.revision
 
     async def best_revision(self) -> int:
         """As `revision`, or as `known_revision` once it is clear that there is no leader."""
@@ -103,45 +103,45 @@ class EtcdStore:
             await self.leaderless.wait()
             return await self.known_revision()
 
-        return await first_completed(self.revision_at_last(), without_leader())
+        return await first_completed(self.wait_for_revision(), without_leader())
 
-    async def deleted(self, erasure: int) -> int:
+    async def deleted_count(self, erasure: int) -> int:
         """How many keys a long deletion has deleted."""
         counted = await with_deleted_counts(
             self.client, DeleteDeferred(0, erasure), boottime() + _COUNTING_S
         )
         return int(counted.deleted)
 
-    async def sweep(self) -> None:
+    async def wait_for_sweep(self) -> None:
         """Wait until the history that was compacted is deleted."""
         while not (await self.submit(Sweep(_SWEPT_PER_BATCH))).finished:
             pass
 
     # --- ranges -----------------------------------------------------------------------------------
 
-    async def show(self, asked: EtcdRange, *, serializable: bool = False) -> EtcdRangeResult:
+    async def read_range(self, asked: EtcdRange, *, serializable: bool = False) -> EtcdRangeResult:
         """All pairs of a range up to its limit, and their number without it.
 
         A serializable read includes what this gateway has seen, unless no member can confirm that.
         """
         if not serializable:
-            return await self._whole(asked, ReadLevel.LINEARIZABLE)
+            return await self._read_whole(asked, ReadLevel.LINEARIZABLE)
         # After a write with an unknown outcome, only a leader can confirm it.
-        if not (self.leaderless.is_set() and self.client.mark.in_doubt):
+        if not (self.leaderless.is_set() and self.client.session_position.in_doubt):
             with contextlib.suppress(errors.Unavailable):
-                return await self._whole(asked, SESSION, _SESSION_S)
-        return await self._whole(asked, ReadLevel.STALE)
+                return await self._read_whole(asked, SESSION, _SESSION_S)
+        return await self._read_whole(asked, ReadLevel.STALE)
 
     async def each_page(self, asked: EtcdRange, use: Callable[[EtcdRangeResult], object]) -> int:
         """Pass all parts of a range to `use`; returns the store's revision at the first one."""
         return await self._pages(asked, ReadLevel.LINEARIZABLE, None, use)
 
-    async def _whole(
+    async def _read_whole(
         self, asked: EtcdRange, level: ReadLevel | StalenessBound, timeout_s: float | None = None
     ) -> EtcdRangeResult:
         if asked.end is None:
-            return await self._part(asked, level, timeout_s)
-        read = self._counted if asked.count_only else self._entries
+            return await self._read_part(asked, level, timeout_s)
+        read = self._read_count if asked.count_only else self._entries
         for _ in range(0 if asked.revision else _ATTEMPTS - 1):
             try:
                 return await read(asked, level, timeout_s)
@@ -157,8 +157,8 @@ class EtcdStore:
         size_bytes = 0
         async with contextlib.AsyncExitStack() as turn:
             while entries.query is not None:
-                page = await self._part(entries.query, level, timeout_s)
-                entries.turn(page)
+                page = await self._read_part(entries.query, level, timeout_s)
+                entries.advance(page)
                 before, size_bytes = size_bytes, size_bytes + pairs_bytes(page)
                 if size_bytes > MAX_RANGE_BYTES:
                     text = f"the range has more than {MAX_RANGE_BYTES} bytes: give it a limit"
@@ -168,10 +168,10 @@ class EtcdStore:
         pairs: Any = tuple(entries.pairs)
         if entries.uncounted is None:
             return EtcdRangeResult(entries.revision, pairs, len(pairs), False)
-        others = await self._counted(entries.uncounted, level, timeout_s)
+        others = await self._read_count(entries.uncounted, level, timeout_s)
         return EtcdRangeResult(entries.revision, pairs, len(pairs) + others.count, others.count > 0)
 
-    async def _counted(
+    async def _read_count(
         self, asked: Range, level: ReadLevel | StalenessBound, timeout_s: float | None
     ) -> EtcdRangeResult:
         counts: list[int] = []
@@ -189,13 +189,13 @@ class EtcdStore:
     ) -> int:
         pages, revision = RangePager(asked), 0
         while pages.query is not None:
-            page = await self._part(pages.query, level, timeout_s)
-            pages.turn(page)
+            page = await self._read_part(pages.query, level, timeout_s)
+            pages.advance(page)
             use(page)
             revision = revision or page.revision
         return revision
 
-    async def _part(
+    async def _read_part(
         self, asked: Range, level: ReadLevel | StalenessBound, timeout_s: float | None
     ) -> EtcdRangeResult:
         result = await self._outcome(self.client.begin_read(asked, level, timeout_s))
@@ -215,12 +215,14 @@ class EtcdStore:
         """
         feed, asker = WatchFeed(*span, after), asker or new_watch_id()
         while True:
-            question = GetEvents(**asdict(feed.question), waits=waits, follows=follows, asker=asker)
+            question = GetEvents(
+                **asdict(feed.next_request), waits=waits, follows=follows, asker=asker
+            )
             try:
                 reply = await self._outcome(self.client.begin_question(question, QUESTION_S))
             except asyncio.CancelledError:
                 if waits:
-                    self.hurry(asker)  # or the leader keeps the question
+                    self.request_progress(asker)  # or the leader keeps the question
                 raise
             except (errors.NotApplied, errors.OutcomeUnknown):
                 if self.client.closed:
@@ -231,14 +233,14 @@ class EtcdStore:
                 raise CompactedError(reply.bound)
             if isinstance(reply, Failed) and reply.reason is FailureCode.FUTURE_REVISION:
                 return [], reply.bound, False
-            feed.told(_raise_if_failed(reply))
-            if not feed.question.place:
+            feed.add_reply(_raise_if_failed(reply))
+            if not feed.next_request.place:
                 events: list[Any] = [feed.take()[0] for _ in range(len(feed))]
                 if any(event.place for event in events):
                     events.sort(key=lambda event: (event.revision, event.place))
                 return events, reply.revision, reply.more
 
-    def hurry(self, asker: int) -> None:
+    def request_progress(self, asker: int) -> None:
         """Let the leader answer the `events` of this asker now; this may get lost."""
         with contextlib.suppress(errors.RayconsError):
             done = self.client.begin_question(RequestProgress(asker), _HURRY_S).done
@@ -248,7 +250,7 @@ class EtcdStore:
         try:
             return await pending.done
         except BaseException as error:
-            self.client.ended(pending, error)
+            self.client.handle_wait_error(pending, error)
             raise
 
 

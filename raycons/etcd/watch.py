@@ -81,7 +81,7 @@ class WatchStream:
 
     def _create(self, request: Message, now: int) -> None:
         key, end = request.key or b"\0", range_end_of(request.range_end)
-        refusal = self._refusal(request, key, end)
+        refusal = self._rejection_reason(request, key, end)
         if refusal:
             self._send(now, watch_id=_NO_WATCH, created=True, canceled=True, cancel_reason=refusal)
             return
@@ -100,7 +100,7 @@ class WatchStream:
         self._send(now, watch_id=id, created=True)
         self._hub.add(watcher, now)
 
-    def _refusal(self, request: Message, key: bytes, end: bytes | None) -> str:
+    def _rejection_reason(self, request: Message, key: bytes, end: bytes | None) -> str:
         if end and key >= end:
             return "mvcc: watcher range is empty"
         if request.watch_id and request.watch_id in self._watchers:
@@ -156,8 +156,8 @@ class WatchStream:
     async def _bring_up_to_date(self) -> int:
         """Wait until current watchers have all that was acknowledged; returns that revision."""
         await self._call.drained()
-        now = await self._store.revision_at_last()
-        await self._hub.reach(now)
+        now = await self._store.wait_for_revision()
+        await self._hub.wait_for_revision(now)
         return now
 
     def _has_all(self, watcher: Watcher) -> bool:
@@ -170,7 +170,7 @@ class WatchStream:
         """See Outlet."""
         return not self._call.congested
 
-    async def room(self) -> None:
+    async def wait_writable(self) -> None:
         """See Outlet."""
         await asyncio.sleep(0)  # other calls come between two rounds of a lagging watcher
         while self._call.congested:

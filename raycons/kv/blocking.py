@@ -100,7 +100,7 @@ class Kv(Generic[V]):
     def __reduce__(self) -> tuple[Any, ...]:
         if self._client.origin is None:
             raise not_picklable_error(self, BY_NAME)
-        return self._client.origin.remade_kv(self._codec, blocking=True)
+        return self._client.origin.reduce_kv(self._codec, blocking=True)
 
     def _wait(self, call: Callable[[AsyncKv[V]], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(lambda client: call(AsyncKv(client, self._codec)))
@@ -187,7 +187,7 @@ class Kv(Generic[V]):
         first, lag_s = self._client.run(
             lambda client: read_first(client, query, asked_level, timeout)
         )
-        entries = self._builder.all_of(first.pairs)
+        entries = self._builder.decode_all(first.pairs)
         if first.uncounted is None or not counted:
             more = first.uncounted is not None
             return Entries(entries, first.revision, len(entries), more, lag_s)
@@ -221,7 +221,7 @@ class Kv(Generic[V]):
             done, _ = self._client.run(
                 partial(AsyncClient.read, query=query, level=asked_level, timeout_s=timeout)
             )
-            pages.turn(done)
+            pages.advance(done)
             yield from map(self._builder.entry, done.pairs)
 
     def watch(

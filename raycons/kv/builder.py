@@ -96,7 +96,7 @@ class OperationBuilder(Generic[V]):
             raise BadArgument("the key is empty; give at least one byte")
         return data
 
-    def written_key(self, key: Key) -> bytes:
+    def writable_key(self, key: Key) -> bytes:
         """The bytes of a key to change. Raises BadArgument for text that names an internal key.
 
         Bytes may name it, because a copy of a cluster contains the internal keys, too.
@@ -125,7 +125,7 @@ class OperationBuilder(Generic[V]):
 
     def put(self, key: Key, value: V) -> commands.Put:
         """Check the arguments, and build the operation."""
-        name = self.written_key(key)
+        name = self.writable_key(key)
         return commands.Put(name, encode_within(self.codec, value, self.settings.max_value_bytes))
 
     def append(self, key: Key, value: V) -> commands.Append:
@@ -136,7 +136,7 @@ class OperationBuilder(Generic[V]):
                 f"append concatenates bytes, and two {name} values in a row are not valid {name};"
                 " append through a handle without a codec, or put the whole new value"
             )
-        return commands.Append(self.written_key(key), self.value(value))
+        return commands.Append(self.writable_key(key), self.value(value))
 
     def add(self, key: Key, amount: int) -> Increment:
         """Check the arguments, and build the operation."""
@@ -148,11 +148,11 @@ class OperationBuilder(Generic[V]):
         number = whole_number(amount)
         if number is None or abs(number) > _NEWEST_REVISION:
             raise BadArgument(f"amount is {brief(amount)}; give a whole number below 2**63")
-        return Increment(self.written_key(key), number)
+        return Increment(self.writable_key(key), number)
 
     def delete(self, key: Key) -> commands.Delete:
         """Check the arguments, and build the operation."""
-        return commands.Delete(self.written_key(key))
+        return commands.Delete(self.writable_key(key))
 
     def delete_range(
         self, prefix: Key | None, start: Key | None, end: Key | None
@@ -165,7 +165,7 @@ class OperationBuilder(Generic[V]):
             raise BadArgument('delete_range needs bounds; to delete every key, pass prefix=""')
         first, last = self.span(prefix, start, end)
         if first.startswith(INTERNAL) and len(last) > 0 and last <= _AFTER_INTERNAL:
-            self.written_key(start if prefix is None else prefix)  # type: ignore[arg-type]
+            self.writable_key(start if prefix is None else prefix)  # type: ignore[arg-type]
             return (commands.Delete(first, last),)
         parts = []
         if first < INTERNAL:
@@ -179,7 +179,7 @@ class OperationBuilder(Generic[V]):
         if not self.codec.canonical:
             self.comparable(value)
         expected = None if expect is None else self.comparable(expect)
-        return commands.CompareAndSwap(self.written_key(key), expected, self.value(value))
+        return commands.CompareAndSwap(self.writable_key(key), expected, self.value(value))
 
     def get(self, key: Key, revision: int) -> commands.Range:
         """Check the arguments, and build the query."""
@@ -220,7 +220,7 @@ class OperationBuilder(Generic[V]):
         page = check_whole_number("page", page, 1)
         return RangePager(self.range(prefix, start, end, page, keys_only, revision, descending))
 
-    def watched(
+    def watch_bounds(
         self, prefix: Key | None, key: Key | None, start: Key | None, end: Key | None
     ) -> tuple[bytes, bytes | None]:
         """The bounds of a watch: the first key and the one after the last, or a key and None."""
@@ -272,8 +272,8 @@ class OperationBuilder(Generic[V]):
 
     def entries(self, done: commands.RangeDone) -> Entries[V]:
         """A range's result with the values decoded."""
-        return Entries(self.all_of(done.pairs), done.revision, done.count, done.more)
+        return Entries(self.decode_all(done.pairs), done.revision, done.count, done.more)
 
-    def all_of(self, pairs: Iterable[commands.KeyValue]) -> tuple[Entry[V], ...]:
+    def decode_all(self, pairs: Iterable[commands.KeyValue]) -> tuple[Entry[V], ...]:
         """Stored pairs with their values decoded."""
         return tuple(map(self.entry, pairs))

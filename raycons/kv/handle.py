@@ -94,7 +94,7 @@ class AsyncKv(Generic[V]):
     def __reduce__(self) -> tuple[Any, ...]:
         if self.holder is None:
             raise not_picklable_error(self, BY_NAME)
-        return self.holder.remade_kv(self._builder.codec, blocking=False)
+        return self.holder.reduce_kv(self._builder.codec, blocking=False)
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -133,7 +133,7 @@ class AsyncKv(Generic[V]):
         try:
             done = await pending.done
         except BaseException as error:
-            self._client.ended(pending, error)
+            self._client.handle_wait_error(pending, error)
             raise
         return _expect(done, commands.PutDone).revision
 
@@ -305,7 +305,7 @@ class AsyncKv(Generic[V]):
         try:
             done = await pending.done
         except BaseException as error:
-            self._client.ended(pending, error)
+            self._client.handle_wait_error(pending, error)
             raise
         if type(done) is not commands.RangeDone:
             done, _ = range_result(done)
@@ -384,7 +384,7 @@ class AsyncKv(Generic[V]):
         query = self._builder.range(prefix, start, end, limit, keys_only, revision, descending)
         asked_level = read_level(level, max_lag)
         first, lag_s = await read_first(self._client, query, asked_level, timeout)
-        entries = self._builder.all_of(first.pairs)
+        entries = self._builder.decode_all(first.pairs)
         count = len(entries)
         if counted:
             count += await count_beyond_limit(self._client, first, asked_level, timeout)
@@ -413,7 +413,7 @@ class AsyncKv(Generic[V]):
         asked_level = read_level(level, max_lag)
         while pages.query is not None:
             done, _ = await self._client.read(pages.query, asked_level, timeout)
-            pages.turn(done)
+            pages.advance(done)
             for pair in done.pairs:
                 yield self._builder.entry(pair)
 
@@ -443,7 +443,7 @@ class AsyncKv(Generic[V]):
             FutureRevision: `after` has not happened yet.
             Unavailable: the watch could not begin within the handle's default timeout.
         """
-        span = self._builder.watched(prefix, key, start, end)
+        span = self._builder.watch_bounds(prefix, key, start, end)
         first = None if after is None else check_whole_number("after", after)
         watch = AsyncWatch(self._client, self._builder.codec, span, first, timeout)
         watch.holder = self.holder
@@ -477,7 +477,7 @@ async def read_first(
     first, age_s = LimitedRangePager(query), 0.0
     while first.query is not None:
         page, lag_s = await client.read(first.query, level, timeout)
-        first.turn(page)
+        first.advance(page)
         age_s = max(age_s, lag_s)
     return first, age_s
 
@@ -494,7 +494,7 @@ async def count_beyond_limit(
     pages, counted = RangePager(first.uncounted), 0
     while pages.query is not None:
         page, _ = await client.read(pages.query, level, timeout)
-        pages.turn(page)
+        pages.advance(page)
         counted += page.count
     return counted
 

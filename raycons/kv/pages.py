@@ -12,12 +12,14 @@ from raycons.machines.kv.commands import KeyValue, Range, RangeDone, RangePart
 
 
 class RangePager:
-    """Reads a range page by page: until `query` is None, send it, and pass the result to `turn`."""
+    """Reads a range page by page: until `query` is None, send it, and pass the result to
+    `advance`.
+    """
 
     def __init__(self, query: Range) -> None:
         self.query: Range | None = msgspec.structs.replace(query, uncounted=True, partial=True)
 
-    def turn(self, page: RangeDone) -> None:
+    def advance(self, page: RangeDone) -> None:
         """Advance `query` past `page`, which answered it."""
         if self.query is not None:
             self.query = _after_page(self.query, page)
@@ -38,7 +40,7 @@ class LimitedRangePager:
         self.uncounted: Range | None = None
         self._limit = query.limit
 
-    def turn(self, page: RangeDone) -> None:
+    def advance(self, page: RangeDone) -> None:
         """Add the result of `query`."""
         query, limit = self.query, self._limit
         assert query is not None

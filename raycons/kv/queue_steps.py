@@ -33,10 +33,10 @@ class QueueTxnStep:
         """The operation to send now."""
         return self.operation
 
-    def carried_out(self) -> None:
+    def on_applied(self) -> None:
         """The transaction has taken the branch with this step."""
 
-    def doubted(self) -> None:
+    def on_unknown_outcome(self) -> None:
         """The outcome of the transaction is unknown."""
 
 
@@ -67,9 +67,9 @@ class TxnWithQueueSteps(NamedTuple):
             answer: QueueTransactionDone = await client.submit(together, timeout)
         except (OutcomeUnknown, asyncio.CancelledError):
             for step in steps:
-                step.doubted()
+                step.on_unknown_outcome()
             raise
         for step in self.then if answer.done.succeeded else self.otherwise:
-            step.carried_out()
+            step.on_applied()
         done = await with_deleted_counts(client, answer.done, begun + (timeout or inf))
         return QueueTransactionDone(done, answer.results)

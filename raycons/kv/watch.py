@@ -145,7 +145,7 @@ class AsyncWatch(NotPicklable, Generic[V]):
         await self.begin()
         while not self._feed:
             try:
-                answer = await self.client.changes(self._feed.question)
+                answer = await self.client.changes(self._feed.next_request)
             except (
                 errors.Closed,
                 errors.ClusterLost,
@@ -158,11 +158,11 @@ class AsyncWatch(NotPicklable, Generic[V]):
                 continue
             except errors.Compacted:
                 raise errors.Compacted(
-                    f"changes after revision {self._feed.question.after}, which the watch has not"
-                    " returned yet, are compacted: read the present state with `range`, and watch"
-                    " after its revision"
+                    f"changes after revision {self._feed.next_request.after}, which the watch has "
+                    "not returned yet, are compacted: read the present state with `range`, and "
+                    "watch after its revision"
                 ) from None
-            self._feed.told(answer)
+            self._feed.add_reply(answer)
 
     async def __aenter__(self) -> Self:
         await self.begin()

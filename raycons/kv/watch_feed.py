@@ -58,14 +58,14 @@ class WatchFeed:
         return len(self._changes)
 
     @property
-    def question(self) -> GetChanges:
+    def next_request(self) -> GetChanges:
         """The next question for the leader."""
         return GetChanges(self._key, self._end, self._told_up_to, True, self._up_to, self._place)
 
-    def told(self, answer: ChangesDone | ChangesPart) -> None:
-        """Add the changes of the answer to `question`."""
+    def add_reply(self, answer: ChangesDone | ChangesPart) -> None:
+        """Add the changes of the answer to `next_request`."""
         if isinstance(answer, ChangesPart):
-            self._gather(answer)
+            self._buffer_part(answer)
             return
         if self._place:
             self._gathered.update(_by_revision_and_key(answer.changes))
@@ -77,7 +77,7 @@ class WatchFeed:
         if not self._changes:
             self.revision = answer.revision
 
-    def _gather(self, part: ChangesPart) -> None:
+    def _buffer_part(self, part: ChangesPart) -> None:
         self._up_to, self._place = part.up_to, part.place
         self._gathered.update(_by_revision_and_key(part.changes))
         self._gathered_bytes += sum(map(_change_bytes, part.changes))

@@ -45,7 +45,7 @@ class _Limiter:
         """The name of the rate limit."""
         return decode_name(self._terms.name)
 
-    def _checked(self, n: int, blocking: bool, timeout: float | None) -> PermitRequest:
+    def _check_arguments(self, n: int, blocking: bool, timeout: float | None) -> PermitRequest:
         """The arguments of a call; raises BadArgument."""
         n = check_whole_number("n", n)
         if n > self._burst:
@@ -91,7 +91,7 @@ class AsyncLimiter(_Limiter):
         `timeout`, this raises Unavailable after 10 s. Raises BadArgument if `n` exceeds a limit or
         burst of the rate limit.
         """
-        return await self._take(self._checked(n, blocking, timeout))
+        return await self._take(self._check_arguments(n, blocking, timeout))
 
     @overload
     async def reserve(self, n: int) -> AsyncReservation: ...
@@ -106,7 +106,7 @@ class AsyncLimiter(_Limiter):
 
         Returns None where `take` returns False, and is otherwise the same.
         """
-        request = self._checked(n, blocking, timeout)
+        request = self._check_arguments(n, blocking, timeout)
         request.receipt = receipt = PermitReceipt()
         if not await self._take(request):
             return None
@@ -142,7 +142,7 @@ class Limiter(_Limiter):
         return Limiter, (self._cluster, self._terms)
 
     def take(self, n: int = 1, *, blocking: bool = True, timeout: float | None = None) -> bool:
-        return self._take(self._checked(n, blocking, timeout))
+        return self._take(self._check_arguments(n, blocking, timeout))
 
     @overload
     def reserve(self, n: int) -> Reservation: ...
@@ -153,18 +153,18 @@ class Limiter(_Limiter):
     def reserve(
         self, n: int, *, blocking: bool = True, timeout: float | None = None
     ) -> Reservation | None:
-        request = self._checked(n, blocking, timeout)
+        request = self._check_arguments(n, blocking, timeout)
         request.receipt = receipt = PermitReceipt()
         if not self._take(request):
             return None
         return Reservation(self._cluster, self._terms, request.permits, receipt)
 
     def _take(self, request: PermitRequest) -> bool:
-        limits = self._cluster._own_limits()
+        limits = self._cluster._process_pools()
         return not request.permits or limits.take(self._terms, request)
 
     def __enter__(self) -> Self:
-        self._cluster._own_limits().take(self._terms, _ONE)
+        self._cluster._process_pools().take(self._terms, _ONE)
         return self
 
     def __exit__(self, *exception: object) -> None:
@@ -205,7 +205,7 @@ class _Reservation(NotPicklable):
     def __repr__(self) -> str:
         return f"{type(self).__name__}({decode_name(self._terms.name)!r}, permits={self._permits})"
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return "the limiter, and reserve the permits there"
 
 
@@ -291,7 +291,7 @@ class Limiters:
         self._cluster.check_open()
         return Limiter(self, rate_limit_spec(name, limit, per, burst))
 
-    def _own_limits(self) -> PermitPools:
+    def _process_pools(self) -> PermitPools:
         """The permits of this process, not those of one that it was forked from."""
         self._cluster.check_open()
         if self._limits is None or self._limits.inherited:

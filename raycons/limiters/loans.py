@@ -118,13 +118,13 @@ class PermitPools:
 
     async def _end_with_client(self, lost: errors.ClusterLost | None) -> None:
         """End the calls, and give back the stocks, for `RETURN_TIMEOUT_S` at most."""
-        await self.end(lost or errors.Closed("the handle was closed; no permit was taken"))
+        await self.close(lost or errors.Closed("the handle was closed; no permit was taken"))
 
     # --- calls ------------------------------------------------------------------------------------
 
     def take(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
         """Take permits in a thread other than the loop's."""
-        taken = self._take_at_once(terms, request)
+        taken = self._try_take(terms, request)
         if taken is not None:
             return taken
         background().check_wait()
@@ -132,9 +132,9 @@ class PermitPools:
         call = PermitWaiter(request.permits, boottime(), request.waits, partial(woken.put, None))
         deadline = call.since + request.wait_s
         # A C function, so its effect comes before an interrupt: see `interrupts`.
-        leave = partial(self._loop.call_soon_threadsafe, self._leave, terms, call)
+        leave = partial(self._loop.call_soon_threadsafe, self._dequeue, terms, call)
         try:
-            account = self._join(terms, call)
+            account = self._enqueue(terms, call)
             while (taken := self._claim(account, call, request.receipt)) is None:
                 left_s = deadline - boottime()
                 if left_s <= 0:
@@ -147,14 +147,14 @@ class PermitPools:
 
     async def take_on_loop(self, terms: RateLimitSpec, request: PermitRequest) -> bool:
         """As `take`, in a task of the client's loop."""
-        taken = self._take_at_once(terms, request)
+        taken = self._try_take(terms, request)
         if taken is not None:
             return taken
         woken = asyncio.Event()
         call = PermitWaiter(request.permits, boottime(), request.waits, woken.set)
         limit = asyncio.timeout(None if request.wait_s == math.inf else request.wait_s)
         try:
-            account = self._join(terms, call)
+            account = self._enqueue(terms, call)
             async with limit:
                 while (taken := self._claim(account, call, request.receipt)) is None:
                     await woken.wait()
@@ -166,7 +166,7 @@ class PermitPools:
             return _timed_out(request)
         finally:
             if not self._loop.is_closed():  # otherwise the task is being collected
-                self._leave(terms, call)
+                self._dequeue(terms, call)
 
     async def correct(
         self, terms: RateLimitSpec, receipt: PermitReceipt, permits: int, timeout: float | None
@@ -177,7 +177,7 @@ class PermitPools:
         deadline, pause_s = boottime() + timeout, POSTPONED_S
         while True:
             if permits < 0:
-                self._update(terms, lambda stock: stock.report(receipt))
+                self._update(terms, lambda stock: stock.request_report(receipt))
             if not isinstance(await self._client.submit(asked, left_s), BorrowPostponed):
                 break
             await asyncio.sleep(pause_s)
@@ -196,9 +196,9 @@ class PermitPools:
             if account is None:
                 return
             change(account.stock)
-        self._turn(account)
+        self._process(account)
 
-    def _take_at_once(self, terms: RateLimitSpec, request: PermitRequest) -> bool | None:
+    def _try_take(self, terms: RateLimitSpec, request: PermitRequest) -> bool | None:
         """Whether the call has its permits; None: it has to wait for the cluster."""
         with self._mutex:
             account = self._accounts.get(terms)
@@ -206,19 +206,23 @@ class PermitPools:
                 return None
             stock, now = account.stock, boottime()
             if not stock.take(request.permits, now):
-                return False if not request.waits and stock.lacks(request.permits, now) else None
+                return (
+                    False
+                    if not request.waits and stock.is_known_exhausted(request.permits, now)
+                    else None
+                )
             if request.receipt is not None:
-                stock.fill_in(request.receipt)
+                stock.fill_receipt(request.receipt)
             if stock.is_low:
                 self._schedule(account)
             return True
 
-    def _join(self, terms: RateLimitSpec, call: PermitWaiter) -> _PoolState:
+    def _enqueue(self, terms: RateLimitSpec, call: PermitWaiter) -> _PoolState:
         with self._mutex:
             account = self._accounts.get(terms)
             if account is None:
-                account = self._accounts[terms] = _PoolState(terms, self._loop, self._turn)
-            account.stock.join(call)
+                account = self._accounts[terms] = _PoolState(terms, self._loop, self._process)
+            account.stock.enqueue(call)
             self._schedule(account)
             return account
 
@@ -234,25 +238,27 @@ class PermitPools:
             if not account.stock.claim(call, boottime()):
                 return None
             if receipt is not None:
-                account.stock.fill_in(receipt)
+                account.stock.fill_receipt(receipt)
             return True
 
-    def _leave(self, terms: RateLimitSpec, call: PermitWaiter) -> None:
+    def _dequeue(self, terms: RateLimitSpec, call: PermitWaiter) -> None:
         with self._mutex:
             account = self._accounts.get(terms)
             if account is not None:
-                account.stock.leave(call)
+                account.stock.dequeue(call)
                 self._schedule(account)
 
     def _schedule(self, account: _PoolState) -> None:
-        """Have the loop look at the account; call this under the mutex, which `_turn` waits for."""
+        """Have the loop look at the account; call this under the mutex, which `_process` waits
+        for.
+        """
         if not account.has_turn:
             self._loop.call_soon_threadsafe(account.turn)
             account.has_turn = True
 
     # --- on the loop ------------------------------------------------------------------------------
 
-    def _turn(self, account: _PoolState) -> None:
+    def _process(self, account: _PoolState) -> None:
         """Wake the calls that the stock can serve, and draw if that is due."""
         stock, asked = account.stock, None
         with self._mutex:
@@ -266,8 +272,8 @@ class PermitPools:
                 return
             self._watch_loop()
             if stock.due_at(now) <= now:
-                asked = stock.draw(now)
-            for call in stock.served(now):
+                asked = stock.next_borrow(now)
+            for call in stock.ready_waiters(now):
                 call.wake()
             next_at = min(stock.due_at(now), stock.unused_at)
         if next_at < account.alarm.due:
@@ -283,19 +289,19 @@ class PermitPools:
                 asked, done.exception() or done.result(), boottime()
             ):
                 call.wake()
-        self._turn(account)
+        self._process(account)
 
     # --- giving back ------------------------------------------------------------------------------
 
-    def give_back(self) -> concurrent.futures.Future[None] | None:
+    def return_unused(self) -> concurrent.futures.Future[None] | None:
         """Give back the stocks for which no call waits, from another thread than the loop's."""
         if self._loop.is_running():
-            return asyncio.run_coroutine_threadsafe(self.end(None), self._loop)
+            return asyncio.run_coroutine_threadsafe(self.close(None), self._loop)
         if self._is_watched:
-            return asyncio.run_coroutine_threadsafe(self._end_without_loop(), background().loop)
+            return asyncio.run_coroutine_threadsafe(self._close_without_loop(), background().loop)
         return None
 
-    async def end(self, error: Exception | None) -> None:
+    async def close(self, error: Exception | None) -> None:
         """Give back all stocks. Without an `error` for them, calls that wait keep theirs."""
         with self._mutex:
             for account in [*self._accounts.values()]:
@@ -304,16 +310,16 @@ class PermitPools:
                     self._close(account)
                     for call in [] if error is None else account.stock.fail(error):
                         call.wake()
-        await self._send_last_draws(self._client)
+        await self._send_final_returns(self._client)
 
     def _close(self, account: _PoolState) -> None:
         """Remove an account; call this under the mutex."""
         del self._accounts[account.terms]
-        asked = account.stock.last_draw(boottime())
+        asked = account.stock.final_return(boottime())
         if asked is not None:
             self._last_draws.add(asked)
 
-    async def _send_last_draws(self, client: AsyncClient) -> None:
+    async def _send_final_returns(self, client: AsyncClient) -> None:
         """They remain if this is cancelled, as at the end of `asyncio.run`. Copies do no harm."""
         with self._mutex:
             draws = [*self._last_draws]
@@ -334,16 +340,16 @@ class PermitPools:
         own = background().loop
         if self._loop is not own:
             self._is_watched = True
-            own.call_soon_threadsafe(own.call_later, SHORT_IDLE_S, self._look_at_loop)
+            own.call_soon_threadsafe(own.call_later, SHORT_IDLE_S, self._check_loop)
 
-    def _look_at_loop(self) -> None:
+    def _check_loop(self) -> None:
         with self._mutex:
             self._is_watched = bool(self._last_draws or self._with_unused())
             if not self._is_watched:
                 return
-        looking = background().spawn(self._end_without_loop())
+        looking = background().spawn(self._close_without_loop())
         looking.add_done_callback(
-            lambda _: background().loop.call_later(SHORT_IDLE_S, self._look_at_loop)
+            lambda _: background().loop.call_later(SHORT_IDLE_S, self._check_loop)
         )
 
     def _with_unused(self) -> list[_PoolState]:
@@ -355,19 +361,19 @@ class PermitPools:
             if each.stock.has_unused and (is_over or not each.stock.has_calls)
         ]
 
-    async def _end_without_loop(self) -> None:
+    async def _close_without_loop(self) -> None:
         """If the client's loop has stopped, give back its stocks through another client."""
         with self._mutex:
             if self._loop.is_running():
                 return
             for account in self._with_unused():
                 self._close(account)
-            client = self._client.another() if self._last_draws else None
+            client = self._client.clone() if self._last_draws else None
             if client is None:
                 self._last_draws.clear()
                 return
         try:
-            await self._send_last_draws(client)
+            await self._send_final_returns(client)
         finally:
             await client.close()
 
@@ -411,5 +417,5 @@ def _before_child_exits(pid: int) -> None:
 
 def return_unused_permits() -> None:
     """Give back what this process has in stock before it ends; otherwise that counts as used."""
-    ending = [each.give_back() for each in [*_all]]
+    ending = [each.return_unused() for each in [*_all]]
     concurrent.futures.wait([each for each in ending if each], timeout=2 * RETURN_TIMEOUT_S)

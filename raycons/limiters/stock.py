@@ -1,6 +1,6 @@
 """The permits of one rate limit that a process has on loan, and the calls that wait for more.
 
-No clock, tasks or I/O: each method is given the time, and `draw` returns what to send.
+No clock, tasks or I/O: each method is given the time, and `next_borrow` returns what to send.
 
 Rules of this file
 - A loan runs from the moment at which its draw was made, not from the answer, and ends early by a
@@ -132,12 +132,12 @@ class PermitPool:
         """Whether the cluster may count permits that no call has used."""
         return self._allowed > self._used or self._unanswered is not None
 
-    def lacks(self, permits: int, now: float) -> bool:
+    def is_known_exhausted(self, permits: int, now: float) -> bool:
         """Whether the cluster has just said that so many permits are not free."""
         return permits >= self._lacking[0] and now < self._lacking[1]
 
-    def join(self, call: PermitWaiter) -> None:
-        """Let a call wait; `leave` must follow."""
+    def enqueue(self, call: PermitWaiter) -> None:
+        """Let a call wait; `dequeue` must follow."""
         self._joined = call.number = self._joined + 1
         self._waiting[call] = None
         self._wanted += call.permits
@@ -154,10 +154,10 @@ class PermitPool:
                 return False
         if call not in self._waiting or not self._use(call.permits, before, now):
             return False
-        self.leave(call)
+        self.dequeue(call)
         return True
 
-    def leave(self, call: PermitWaiter) -> None:
+    def dequeue(self, call: PermitWaiter) -> None:
         """The call waits no more, if it did."""
         if call in self._waiting:
             del self._waiting[call]
@@ -172,12 +172,12 @@ class PermitPool:
         self._used += permits
         return True
 
-    def fill_in(self, receipt: PermitReceipt) -> None:
+    def fill_receipt(self, receipt: PermitReceipt) -> None:
         """Note the call that has just used permits."""
         self._has_receipts = True
         receipt.taker, receipt.used, receipt.lent_us = self._taker, self._used, self._lent_us
 
-    def report(self, receipt: PermitReceipt) -> None:
+    def request_report(self, receipt: PermitReceipt) -> None:
         """Make a draw due, unless one has reported the permits of this receipt."""
         if receipt.taker == self._taker and receipt.used > self._reported:
             self._again_at = -math.inf
@@ -190,9 +190,9 @@ class PermitPool:
         if not self._settled and (permits > 0 or self._waiting):
             self._again_at = -math.inf
 
-    def served(self, now: float) -> list[PermitWaiter]:
+    def ready_waiters(self, now: float) -> list[PermitWaiter]:
         """The first calls that wait, as far as the stock has permits for them: wake them."""
-        calls, left = [], self._left(now)
+        calls, left = [], self._available(now)
         for call in self._waiting:
             left -= call.permits
             if left < 0:
@@ -200,18 +200,18 @@ class PermitPool:
             calls.append(call)
         return calls
 
-    def _left(self, now: float) -> int:
+    def _available(self, now: float) -> int:
         return max(0, self._allowed - self._used) if now < self._ends else 0
 
     # --- draws ------------------------------------------------------------------------------------
 
     def due_at(self, now: float) -> float:
-        """When to `draw`; infinity: not before something else has happened."""
+        """When to `next_borrow`; infinity: not before something else has happened."""
         if self._unanswered is not None:
             return math.inf
         first = next(iter(self._waiting), None)
         due_at = self._again_at
-        if first is not None and first.permits <= self._left(now):
+        if first is not None and first.permits <= self._available(now):
             pass  # it is about to use them, and the draw can report that, too
         elif first is not self._first or (self._used > self._reported and self.is_low):
             due_at = now
@@ -228,25 +228,27 @@ class PermitPool:
             return math.inf
         return max(self._used_at + IDLE_S, self._lacking[1])
 
-    def draw(self, now: float) -> BorrowPermits:
+    def next_borrow(self, now: float) -> BorrowPermits:
         """The next operation. Pass its outcome to `answered`, or make a later draw."""
         self._demand *= math.exp((self._drawn_at - now) / _MEMORY_S)
         self._demand += self._used - self._reported
-        served = self.served(now)
-        calls = self._first_calls(len(served))
+        served = self.ready_waiters(now)
+        calls = self._first_waiters(len(served))
         kept = sum(call.permits for call in served)
-        spare = self._expected(now)
+        spare = self._target_size(now)
         if not calls and not self._crowded:
-            unused = min(self._left(now) - kept, spare)
+            unused = min(self._available(now) - kept, spare)
             kept, spare = kept + unused, spare - unused
         self._first = calls[0] if calls else None
-        return self._draw(now, kept, calls, spare)
+        return self._borrow(now, kept, calls, spare)
 
-    def last_draw(self, now: float) -> BorrowPermits | None:
+    def final_return(self, now: float) -> BorrowPermits | None:
         """An operation that gives everything back, if there is anything."""
-        return None if self._settled else self._draw(now, 0, [], 0)
+        return None if self._settled else self._borrow(now, 0, [], 0)
 
-    def _draw(self, now: float, kept: int, calls: list[PermitWaiter], spare: int) -> BorrowPermits:
+    def _borrow(
+        self, now: float, kept: int, calls: list[PermitWaiter], spare: int
+    ) -> BorrowPermits:
         self._allowed = self._used + kept
         self._number += 1
         self._drawn_at, self._reported, self._last_call = now, self._used, self._joined
@@ -269,7 +271,7 @@ class PermitPool:
         )
         return self._unanswered
 
-    def _first_calls(self, served: int) -> list[PermitWaiter]:
+    def _first_waiters(self, served: int) -> list[PermitWaiter]:
         """The calls without permits, as far as one window can serve them."""
         calls, room = [], min(rule.limit for rule in self._rules)
         for call in islice(self._waiting, served, served + _MAX_CALLS):
@@ -279,7 +281,7 @@ class PermitPool:
             room -= call.permits
         return calls
 
-    def _expected(self, now: float) -> int:
+    def _target_size(self, now: float) -> int:
         """How many permits to have in stock. None for a process that has called only once."""
         idle_s = IDLE_S if self._waiting else self._idle_s
         if now >= self._used_at + idle_s or not (self._repeats or self._waiting):
@@ -292,7 +294,7 @@ class PermitPool:
             return []
         self._unanswered = None
         if isinstance(result, PermitsLent):
-            return self._lent(asked, result, now)
+            return self._add_loan(asked, result, now)
         self._again_at = now
         if isinstance(result, BorrowPostponed):
             self._not_before = now + POSTPONED_S
@@ -303,10 +305,10 @@ class PermitPool:
         assert isinstance(result, Failed | Exception)
         if isinstance(result, Failed) and result.reason is FailureCode.CAPACITY:
             calls = [call for call in self._waiting if call.permits > result.bound]
-            return self._refuse(calls, self._above_limit(asked.need, result.bound))
+            return self._refuse(calls, self._above_limit_error(asked.need, result.bound))
         return self.fail(outcome.to_exception(result))
 
-    def _above_limit(self, permits: int, limit: int) -> errors.BadArgument:
+    def _above_limit_error(self, permits: int, limit: int) -> errors.BadArgument:
         return errors.BadArgument(
             f"{permits} permits of {decode_name(self._name)!r} are never free at once while another"
             f" limit or burst of {limit} holds for this name, until a window after its last use;"
@@ -319,7 +321,7 @@ class PermitPool:
         self._settled, self._again_at, self._first, self._unanswered = True, math.inf, None, None
         return self._refuse([*self._waiting], error)
 
-    def _lent(self, asked: BorrowPermits, drawn: PermitsLent, now: float) -> list[PermitWaiter]:
+    def _add_loan(self, asked: BorrowPermits, drawn: PermitsLent, now: float) -> list[PermitWaiter]:
         loan_s = asked.loan_us / 1e6
         self._allowed = asked.used + drawn.lent
         self._ends = self._drawn_at + loan_s * SLOWEST
@@ -340,14 +342,14 @@ class PermitPool:
         if drawn.again_us:
             self._lacking = asked.need, min(self._again_at, now + CROWDED_S)
         # Calls that do not wait for permits have their answer, unless they came after the draw.
-        calls = islice(self._waiting, len(self.served(now)), _MAX_CALLS)
+        calls = islice(self._waiting, len(self.ready_waiters(now)), _MAX_CALLS)
         hasty = [call for call in calls if not call.patient and call.number <= self._last_call]
         return self._refuse(hasty, True)
 
     def _refuse(self, calls: list[PermitWaiter], refusal: Exception | bool) -> list[PermitWaiter]:
         for call in calls:
             call.refusal = refusal
-            self.leave(call)
+            self.dequeue(call)
         return calls
 
 

@@ -64,9 +64,9 @@ class _LeaseBacked(NotPicklable, Generic[M]):
     def _wait(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         return self._client.run(partial(self._call, call))
 
-    def _finish(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
+    def _wait_detachable(self, call: Callable[[M], Coroutine[Any, Any, T]]) -> T:
         """Like `_wait`, for calls that go on if the thread is interrupted."""
-        return self._client.finish(partial(self._call, call))
+        return self._client.run_detachable(partial(self._call, call))
 
     def _acquisition(
         self,
@@ -81,15 +81,15 @@ class _LeaseBacked(NotPicklable, Generic[M]):
 
         return self._client.acquisition(partial(self._call, call), undo)
 
-    def _surrender(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
+    def _prepare_release(self, call: Callable[..., Coroutine[Any, Any, object]]) -> PreparedRelease:
         """Prepare a call that will give up what is about to be acquired."""
-        return self._client.surrender(
+        return self._client.prepare_release(
             lambda client, *how: self._call(lambda inner: call(inner, *how), client)
         )
 
     async def _call(self, call: Callable[[M], Coroutine[Any, Any, T]], client: AsyncClient) -> T:
         """Runs on the loop, where it also makes the asyncio object."""
-        if self._here is None:
+        if self._local_handle is None:
             self._inner = self._make(client, self._lose)
         assert self._inner is not None
         result = await call(self._inner)
@@ -98,7 +98,7 @@ class _LeaseBacked(NotPicklable, Generic[M]):
         return result
 
     @property
-    def _here(self) -> M | None:
+    def _local_handle(self) -> M | None:
         """The asyncio object, if it was made in this process."""
         if self._process != os.getpid():
             self._process = os.getpid()
@@ -152,16 +152,16 @@ class Lock(_LeaseBacked[AsyncLock]):
 
         Raises LockLost, or NotHeld.
         """
-        return self._mine().token
+        return self._async_handle().token
 
     @property
     def claim(self) -> HeldClaim:
         """The claim that `holding=` sends with a write; raises LockLost, or NotHeld."""
-        return self._mine().claim
+        return self._async_handle().claim
 
     async def resume(self) -> None:
         """See AsyncLock; for writes that depend on the lock, which run on the client's loop."""
-        await self._mine().resume()
+        await self._async_handle().resume()
 
     def acquire(self, blocking: bool = True, timeout: float | None = None) -> bool:
         seconds = None if timeout is None or timeout == -1 else timeout  # -1: as in `threading`
@@ -181,8 +181,8 @@ class Lock(_LeaseBacked[AsyncLock]):
             raise
 
     def release(self, *, timeout: float | None = None) -> None:
-        self._mine()
-        self._finish(lambda lock: lock.release(timeout=timeout))
+        self._async_handle()
+        self._wait_detachable(lambda lock: lock.release(timeout=timeout))
         note_released(self._wants)
 
     locked = forward(AsyncLock.locked)
@@ -195,7 +195,7 @@ class Lock(_LeaseBacked[AsyncLock]):
             lambda lock: lock.enter(thread), lambda lock, _: lock.leave(thread)
         )
         block = _WithBlock(
-            self._surrender(lambda lock, error: lock.leave(thread, error)), self._entered.last
+            self._prepare_release(lambda lock, error: lock.leave(thread, error)), self._entered.last
         )
         try:
             entry.run()
@@ -220,11 +220,11 @@ class Lock(_LeaseBacked[AsyncLock]):
         self._entered.last = block.outer
         block.leaving.begin(error)
         note_released(self._wants)
-        self._mine()
+        self._async_handle()
         block.leaving.wait()
 
-    def _mine(self) -> AsyncLock:
-        inner = self._here
+    def _async_handle(self) -> AsyncLock:
+        inner = self._local_handle
         if inner is None:
             raise errors.NotHeld(
                 f"{self.name!r} is not held by this process (a forked process does not hold its "
@@ -271,7 +271,7 @@ class Lease(_LeaseBacked[AsyncLease]):
     @property
     def id(self) -> int:
         """The lease's number in the cluster; raises LeaseEnded if the lease is not active."""
-        return self._mine().id
+        return self._async_handle().id
 
     def begin(self, *, timeout: float | None = None) -> None:
         beginning = self._acquisition(
@@ -285,12 +285,12 @@ class Lease(_LeaseBacked[AsyncLease]):
             raise
 
     def end(self, *, timeout: float | None = None) -> None:
-        self._mine()
-        self._finish(lambda lease: lease.end(timeout=timeout))
+        self._async_handle()
+        self._wait_detachable(lambda lease: lease.end(timeout=timeout))
 
     def __enter__(self) -> Self:
         beginning = self._acquisition(lambda lease: lease.begin(), lambda lease, _: lease.end())
-        self._ending = self._surrender(lambda lease: lease.end())
+        self._ending = self._prepare_release(lambda lease: lease.end())
         try:
             beginning.run()
             return self
@@ -307,14 +307,14 @@ class Lease(_LeaseBacked[AsyncLease]):
     ) -> None:
         self._ending.begin()
         try:
-            self._mine()
+            self._async_handle()
             self._ending.wait()
         except errors.RayconsError:  # the lease was lost, or the cluster does not answer
             if error is None:
                 raise
 
-    def _mine(self) -> AsyncLease:
-        inner = self._here
+    def _async_handle(self) -> AsyncLease:
+        inner = self._local_handle
         if inner is None:
             raise errors.LeaseEnded("the lease has not begun in this process: use a with statement")
         return inner

@@ -97,13 +97,13 @@ class AsyncLock(NotPicklable, LoopBound):
         timeout = timeout_seconds(
             timeout, "the seconds to wait, 0 to try once, or None to wait until it is free"
         )
-        holder = self._wanted.holder(waits=blocking and timeout != 0)
+        holder = self._wanted.new_handle(waits=blocking and timeout != 0)
         lost: list[str] = []
 
         def lose(reason: str) -> None:
             lost.append(reason)
             if holder in self._held:
-                self._lose(holder, reason)
+                self._handle_loss(holder, reason)
 
         holder.lost = lose
         if not await acquiring.acquire(self._presence, holder, self.name, timeout):
@@ -112,7 +112,7 @@ class AsyncLock(NotPicklable, LoopBound):
         self._last_lost = None
         self._held.append(holder)
         if lost:  # between the grant and now
-            self._lose(holder, lost[0])
+            self._handle_loss(holder, lost[0])
         return holder
 
     async def release(self, *, timeout: float | None = None) -> None:
@@ -126,11 +126,11 @@ class AsyncLock(NotPicklable, LoopBound):
         timeout = timeout_seconds(timeout)
         if self._last_lost is not None and not self._held:
             lost, self._last_lost = self._last_lost, None
-            await self._ended(asyncio.ensure_future(self._let_go_lost(lost)), timeout)
+            await self._await_release(asyncio.ensure_future(self._release_lost(lost)), timeout)
         elif self._held or self._ending is None:
             await self.give_up(self._last(), timeout=timeout)
         else:  # an earlier call did not wait
-            await self._ended(self._ending, timeout)
+            await self._await_release(self._ending, timeout)
 
     async def resume(self) -> None:
         """If the lock was lost, acquire it again; raises LockLost if another program has had it.
@@ -160,9 +160,11 @@ class AsyncLock(NotPicklable, LoopBound):
         """Release what `claim_one` returned; raises LockLost, or OutcomeUnknown."""
         self.check_loop()
         self._held.remove(holder)
-        await self._ended(asyncio.ensure_future(acquiring.release(self._presence, holder)), timeout)
+        await self._await_release(
+            asyncio.ensure_future(acquiring.release(self._presence, holder)), timeout
+        )
 
-    async def _ended(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
+    async def _await_release(self, ending: asyncio.Future[Any], timeout: float | None) -> None:
         """Wait for a release, which goes on if the caller does not wait for its end."""
         self._ending = None
         try:
@@ -177,7 +179,7 @@ class AsyncLock(NotPicklable, LoopBound):
         if not released:
             raise errors.LockLost(f"{self.name!r} was lost while it was being released")
 
-    async def _let_go_lost(self, lost: ClaimHandle) -> Any:
+    async def _release_lost(self, lost: ClaimHandle) -> Any:
         """As `acquiring.release`, for a claim that has to be resumed first."""
         try:
             await self._resume(lost)
@@ -199,10 +201,10 @@ class AsyncLock(NotPicklable, LoopBound):
         seconds = timeout_seconds(timeout)
         try:
             async with asyncio.timeout(seconds):
-                result = await self._ask_who()
+                result = await self._list_claims()
                 while is_transient(result) and not isinstance(result, errors.Unreachable):
                     await asyncio.sleep(RETRY_S)  # a question has a timeout of its own
-                    result = await self._ask_who()
+                    result = await self._list_claims()
         except TimeoutError:
             raise errors.Unavailable.timed_out(
                 f"the cluster did not answer within {seconds:g} s who holds {self.name!r}: a"
@@ -212,7 +214,7 @@ class AsyncLock(NotPicklable, LoopBound):
             raise outcome.to_exception(result)
         return tuple(each for each in decode_claimants(result) if each.name == self.name)
 
-    def _ask_who(self) -> asyncio.Future[Any]:
+    def _list_claims(self) -> asyncio.Future[Any]:
         answer: asyncio.Future[Any] = self._loop.create_future()
 
         def tell(result: Any) -> None:
@@ -271,7 +273,7 @@ class AsyncLock(NotPicklable, LoopBound):
             raise errors.LockLost(f"{self.name!r} was lost: {self._reason}")
         raise errors.NotHeld(f"{self.name!r} is not held through this object: acquire it first")
 
-    def _lose(self, holder: ClaimHandle, reason: str) -> None:
+    def _handle_loss(self, holder: ClaimHandle, reason: str) -> None:
         self._held.remove(holder)
         self._last_lost, self._reason = holder, reason
         self.lost.set()

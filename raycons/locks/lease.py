@@ -61,7 +61,7 @@ class AsyncLease(NotPicklable, LoopBound):
             else:
                 self._return(result)
 
-        self._leases.grant(self.ttl, tell, self._lose)
+        self._leases.grant(self.ttl, tell, self._handle_loss)
         try:
             async with asyncio.timeout(timeout):
                 result = await granted
@@ -81,7 +81,7 @@ class AsyncLease(NotPicklable, LoopBound):
     def _return(self, result: Any) -> None:
         """End a lease that was granted after `begin` had ended."""
         if isinstance(result, ClientLease):
-            self._leases.end(result, lambda _: None)
+            self._leases.revoke(result, lambda _: None)
 
     async def end(self, *, timeout: float | None = None) -> None:
         """End the lease and delete its keys; raises LeaseEnded if it had already ended.
@@ -98,7 +98,7 @@ class AsyncLease(NotPicklable, LoopBound):
             if not ended.done():
                 ended.set_result(result)
 
-        self._leases.end(lease, tell)
+        self._leases.revoke(lease, tell)
         result = await await_outcome(ended, timeout, "the lease has ended")
         if isinstance(result, Exception):
             raise result
@@ -128,7 +128,7 @@ class AsyncLease(NotPicklable, LoopBound):
             raise errors.LeaseEnded(f"the lease was lost: {self._reason}")
         raise errors.LeaseEnded("the lease has not begun, or was ended: use it in a with statement")
 
-    def _lose(self, reason: str) -> None:
+    def _handle_loss(self, reason: str) -> None:
         self._lease = None
         self._reason = reason
         self.lost.set()

@@ -30,36 +30,36 @@ class NullMachine:
         """See Machine: never called, because clients ask replicas with a state."""
         raise NotImplementedError("this replica has no state")
 
-    def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """See `query`."""
         raise NotImplementedError("this replica has no state")
 
-    def withdraw(self, ticket: Ticket) -> None:
+    def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine: no question waits here."""
 
-    def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """See Machine: no question waits here."""
         return None
 
-    def holds(self, client: Client, data: bytes) -> None:
+    def note_held_leases(self, client: Client, data: bytes) -> None:
         """See Machine: no client relies on this replica."""
 
     def leader_changed(self) -> None:
         """See Machine."""
 
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
+    def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine."""
         return None
 
-    def woken(self) -> Sequence[Ticket]:
+    def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine: no question waits here."""
         return ()
 
-    def due(self, time_us: int) -> bytes | None:
+    def due_command(self, time_us: int) -> bytes | None:
         """See Machine: the replicas with a state decide this."""
         return None
 
-    hurries = False
+    has_urgent_work = False
 
     def next_due_us(self, time_us: int) -> int | None:
         """See Machine."""

@@ -107,39 +107,41 @@ class Machine(Protocol):
     def query(self, data: bytes) -> bytes:
         """Answer a question about the current state, without changing it."""
 
-    def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """Answer a question about a future event; None: it has no answer yet.
 
         The question then waits under its ticket. A new question under the same ticket replaces it.
         """
 
-    def withdraw(self, ticket: Ticket) -> None:
+    def cancel_poll(self, ticket: Ticket) -> None:
         """Remove a question whose answer is no longer needed."""
 
-    def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """Remove a question because the connection of its client has ended.
 
         May return a delay in microseconds and a command. The leader proposes the command unless the
         client repeats the question within the delay.
         """
 
-    def holds(self, client: Client, data: bytes) -> None:
+    def note_held_leases(self, client: Client, data: bytes) -> None:
         """A connected client reports what it holds in all; b"": nothing, or it disconnected."""
 
     def leader_changed(self) -> None:
-        """The group has a new leader. Called before `sustain` is first called in its term."""
-
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
-        """A command that keeps what connected clients hold, though they are silent, or None.
-
-        The leader proposes it before any command of `due`. `reaches` is whether the connection of a
-        client still works.
+        """The group has a new leader. Called before `keep_alive_command` is first called in its
+        term.
         """
 
-    def woken(self) -> Sequence[Ticket]:
-        """The tickets of questions that may have an answer now; call `ask` for them again."""
+    def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
+        """A command that keeps what connected clients hold, though they are silent, or None.
 
-    def due(self, time_us: int) -> bytes | None:
+        The leader proposes it before any command of `due_command`. `reaches` is whether the
+        connection of a client still works.
+        """
+
+    def woken_tickets(self) -> Sequence[Ticket]:
+        """The tickets of questions that may have an answer now; call `long_poll` for them again."""
+
+    def due_command(self, time_us: int) -> bytes | None:
         """A command that the leader should propose now (expiry, sweeping), or None.
 
         The leader asks about once a second, at the time of `next_due_us`, and again after it has
@@ -147,8 +149,8 @@ class Machine(Protocol):
         """
 
     @property
-    def hurries(self) -> bool:
-        """Whether `due` may have a command for which clients wait."""
+    def has_urgent_work(self) -> bool:
+        """Whether `due_command` may have a command for which clients wait."""
 
     def next_due_us(self, time_us: int) -> int | None:
         """When to ask both again, as a replicated time after `time_us`; None: at any time."""

@@ -145,12 +145,12 @@ class RegisterMachine:
         outcomes: list[Result | Quiesced] = []
         for request in requests:
             if isinstance(request, Quiesce):
-                outcomes.append(draft.settled())
+                outcomes.append(draft.quiesce())
             elif request.session == 0:
                 outcomes.append(draft.read(request.operation))
             else:
-                outcomes.append(self._once(draft, request))
-        draft.forget(self._bounds)
+                outcomes.append(self._apply_once(draft, request))
+        draft.evict_sessions(self._bounds)
         self.highest = max(self.highest, draft.forgotten)
         return RegisterUpdate(draft.encode(), draft.value is None, outcomes)
 
@@ -159,7 +159,7 @@ class RegisterMachine:
         draft = _MutableRecord(_decode(value) if value else RegisterRecord(), 0)
         return [draft.read(request.operation) for request in requests]
 
-    def refusal(self, operation: Operation) -> Failed | None:
+    def validate(self, operation: Operation) -> Failed | None:
         """The reason to refuse an operation, invalid or unsupported by registers; or None."""
         match operation:
             case Range(_, end, _, revision):
@@ -177,7 +177,7 @@ class RegisterMachine:
             case _:
                 return _unsupported(_NAMES.get(type(operation).__name__, "this operation"))
 
-    def _once(self, draft: _MutableRecord, request: Request) -> Result:
+    def _apply_once(self, draft: _MutableRecord, request: Request) -> Result:
         """Carry out the request, unless it was or may have been carried out before."""
         mark, answers = draft.sessions.get(request.session, (0, {}))
         known = answers.get((request.number, request.place))
@@ -185,8 +185,8 @@ class RegisterMachine:
             return _decode_result(known)
         if request.number < mark or (not mark and request.session <= draft.forgotten):
             return FORGOTTEN
-        result = draft.carry_out(request.operation, self._settings)
-        draft.remember(request, _encode(result))
+        result = draft.apply(request.operation, self._settings)
+        draft.cache_result(request, _encode(result))
         return result
 
 
@@ -208,7 +208,7 @@ class _MutableRecord:
         }
         self._round = round
 
-    def carry_out(self, operation: Operation, settings: KeyValueSettings) -> Result:
+    def apply(self, operation: Operation, settings: KeyValueSettings) -> Result:
         match operation:
             case Put(_, value):
                 self._set(value)
@@ -252,7 +252,7 @@ class _MutableRecord:
         pair = KeyValue(operation.key, value, self.created, self.revision, self.version)
         return RangeDone(self.revision, (pair,), 1, False)
 
-    def remember(self, request: Request, answer: bytes) -> None:
+    def cache_result(self, request: Request, answer: bytes) -> None:
         before, answers = self.sessions.get(request.session, (0, {}))
         mark = max(before, request.acknowledged, 1)
         if mark > before:
@@ -260,7 +260,7 @@ class _MutableRecord:
         answers[request.number, request.place] = answer
         self.sessions[request.session] = mark, answers
 
-    def forget(self, bounds: RegisterSettings) -> None:
+    def evict_sessions(self, bounds: RegisterSettings) -> None:
         """Remove the oldest sessions until the record is within its limits."""
         sizes = {id: sum(map(len, answers.values())) for id, (_, answers) in self.sessions.items()}
         size = sum(sizes.values())
@@ -271,7 +271,7 @@ class _MutableRecord:
             size -= sizes[id]
             self.forgotten = max(self.forgotten, id)
 
-    def settled(self) -> Quiesced:
+    def quiesce(self) -> Quiesced:
         stamp = max(self.forgotten, *self.sessions) if self.sessions else self.forgotten
         return Quiesced(self.value is None, stamp, self.revision)
 

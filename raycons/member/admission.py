@@ -29,4 +29,4 @@ def rejection_reason(
             return f"replica {greeting.id} of the configuration has another store nonce"
     elif greeting.id < configuration.next_id and greeting.id not in configuration.reserved:
         return f"replica {greeting.id} is no longer part of the cluster"
-    return book.refusal(greeting)
+    return book.rejection_reason(greeting)

@@ -29,10 +29,10 @@ class GroupEngine(Protocol):
     def client_connected(self, client: ClientId) -> None:
         """A client connected."""
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """A client's connection ended; `died`: its process certainly ended."""
 
-    def client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
         """Handle a message from a client; messages that clients must not send are only counted."""
 
     def update_addresses(self, addresses: Addresses) -> None:
@@ -51,7 +51,7 @@ class GroupEngine(Protocol):
         """When to call `tick` and `end_of_turn`, if no event comes first."""
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether this replica is the leader, whose heartbeats the others expect."""
 
     @property
@@ -68,7 +68,7 @@ class GroupEngine(Protocol):
     def status(self, now: float) -> dict[str, Any]:
         """The replica's status, as plain values."""
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """If `scarce`, the disk is nearly full: keep as little as possible. Otherwise, return to
         normal.
         """

@@ -77,19 +77,20 @@ class GroupDiskSpace:
 
     def __init__(self) -> None:
         self.full = False  # whether to refuse commands that add data
-        self.guarded = False  # whether to ask `refusal` before each command
+        self.guarded = False  # whether to ask `rejection_reason` before each command
         # the members without room, and until when their notifications are valid
         self._cramped: dict[ReplicaId, tuple[float, DiskFull]] = {}
         self._deletable_bytes = UNLIMITED  # by one command
         self._left_bytes = UNLIMITED  # of it, until the next check of the disks
         self._freeing = False
 
-    def heard(self, member: ReplicaId, message: DiskFull, now: float) -> None:
+    def note_full(self, member: ReplicaId, message: DiskFull, now: float) -> None:
         """A member, possibly this one, has no room."""
         self._cramped[member] = now + HEARD_S, message
 
-    def look(self, configuration: Configuration, now: float, own: DiskFull | None = None) -> None:
-        """Update the fields. `own` is what this member's disk has room for, unless `heard` knows.
+    def update(self, configuration: Configuration, now: float, own: DiskFull | None = None) -> None:
+        """Update the fields. `own` is what this member's disk has room for, unless `note_full`
+        knows.
 
         One disk without room stops nobody, so it then does not limit deletions either.
         """
@@ -111,14 +112,16 @@ class GroupDiskSpace:
         starved = bool(replicas) and not replicas & roomy
         return starved or not configuration.quorums.chooses(roomy & configuration.electors)
 
-    def take(self, deleted_bytes: int) -> bool:
+    def reserve(self, deleted_bytes: int) -> bool:
         """Use the room for a deletion of this size, if there is any."""
         if deleted_bytes > self._left_bytes:
             return False
         self._left_bytes -= deleted_bytes
         return True
 
-    def refusal(self, message: Submit, state: State | None) -> tuple[RefusalCode, str] | None:
+    def rejection_reason(
+        self, message: Submit, state: State | None
+    ) -> tuple[RefusalCode, str] | None:
         """Why to refuse a client's command now; `state`: the data, if this member has them."""
         operations = _operations(message.payload)
         freeing = frozenset(message.freeing)
@@ -129,7 +132,7 @@ class GroupDiskSpace:
         if state is None:
             return None
         needed_bytes = deleted_bytes(state, operations, self._deletable_bytes + 1)
-        if self.take(needed_bytes):
+        if self.reserve(needed_bytes):
             return None
         if self._freeing or needed_bytes <= self._deletable_bytes:
             return RefusalCode.OVERLOADED, FREEING

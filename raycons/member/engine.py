@@ -165,7 +165,7 @@ class Engine:
             ports,
             member,
             version,
-            self._service.configured,
+            self._service.configuration_changed,
         )
 
     # --- events -----------------------------------------------------------------------------------
@@ -179,7 +179,7 @@ class Engine:
         """
         if type(message) in self._peer_messages:
             self.replica.receive(sender, message, now)
-        elif not self._service.from_peer(sender, message, now):
+        elif not self._service.handle_peer(sender, message, now):
             self.messages_ignored += 1
         return type(message) not in ANSWERS or self._has_work()
 
@@ -187,13 +187,13 @@ class Engine:
         """See GroupEngine: the member tells the client who the leader is."""
         self._service.connected(client)
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """See GroupEngine."""
-        self._service.gone(client, died)
+        self._service.disconnected(client, died)
 
-    def client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
         """See GroupEngine."""
-        if not self._service.asked(client, message, now):
+        if not self._service.handle_request(client, message, now):
             self.messages_ignored += 1
 
     def update_addresses(self, addresses: Addresses) -> None:
@@ -230,11 +230,11 @@ class Engine:
         if now >= self._due_at:
             self._propose_due(now)
         if self._watches.in_use:
-            for command in self._watches.deaths(now):
+            for command in self._watches.due_revocations(now):
                 if replica.role == "leader":
                     version = self.configuration.version
                     if isinstance(replica.propose(command, MACHINE, version, now), Refusal):
-                        self._watches.refused(command, now)
+                        self._watches.revocation_refused(command, now)
         if self._bounded.in_use or now >= self._bounded.check_at:
             self._bounded.tick(now)
         if self._requests.transferring and replica.role == "leader" and not replica.transferee:
@@ -255,11 +255,11 @@ class Engine:
         if self._bounded.in_use:
             deadline = min(deadline, self._bounded.next_deadline())
         if streams.in_use:
-            return 0.0 if streams.working else min(deadline, streams.read_at)
+            return 0.0 if streams.has_work else min(deadline, streams.read_at)
         return deadline
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """See GroupEngine."""
         role: str = self.replica.role
         return role == "leader"
@@ -280,7 +280,7 @@ class Engine:
             or now >= applier.apply_at
         ):
             applier.apply(now)
-            if self._due_at < NEVER and self._machine.hurries:
+            if self._due_at < NEVER and self._machine.has_urgent_work:
                 self._due_at = min(self._due_at, now + self.settings.due_pause_s)
         if self._watches.in_use:
             self._watches.serve(now)
@@ -292,16 +292,16 @@ class Engine:
             self._ports.flush()  # send the leadership check, and prepare the answers meanwhile
             self._service.prepare_reads()
         if now >= applier.write_out_at:
-            applier.write_out(now)
+            applier.flush_chunk(now)
         if self._streams.in_use:
-            if self._streams.working:
+            if self._streams.has_work:
                 self._work_on_views(now)
             self._streams.drop_unwanted()
             self._streams.read_ahead(now)
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: keep a shorter log."""
-        self._ledger.press(scarce=scarce)
+        self._ledger.set_disk_pressure(scarce=scarce)
 
     def shutdown(self) -> None:
         """See GroupEngine: write the state, so that a restart replays almost nothing."""
@@ -343,7 +343,7 @@ class Engine:
         if effect.role != "leader":
             while self._requests.commands and self._applier.waiting:
                 self._applier.apply(now)  # answer committed commands before failing the rest
-        if self._roles.leads:
+        if self._roles.is_leader:
             self._service.led_until = now
         fields = msgspec.structs.asdict(effect)
         led_at = max(self.replica.leader_heard_at, self._service.led_until)
@@ -358,7 +358,7 @@ class Engine:
             self._service.leadership_lost(effect.leader)
         if effect.leader:
             self._requests.transfers_ended(effect.leader)
-            self._service.tell_leader(effect.term, effect.leader)
+            self._service.announce_leader(effect.term, effect.leader)
 
     def _retired(self, effect: Retired, now: float) -> None:
         self._held.clear()
@@ -369,7 +369,7 @@ class Engine:
 
     def _stage_chunk(self, effect: StageChunk, now: float) -> None:
         # Writing a piece takes a while, so let other processes on this core commit first.
-        self._ledger.stage(effect, self._ports.step_aside)
+        self._ledger.stage(effect, self._ports.flush_and_yield)
         self._streams.received(effect.sequence, len(effect.data))
         self._staged_bytes += len(effect.data)
         if self._staged_bytes >= UNSYNCED_BYTES:
@@ -393,10 +393,10 @@ class Engine:
 
     def _work_on_views(self, now: float) -> None:
         """Open views once the store has the whole state, and continue a digest."""
-        if self._streams.wanting:
+        if self._streams.needs_view:
             for _ in range(CHUNKS_BEFORE_VIEW):
                 if self.state.pending_chunks():
-                    self._applier.write_out(now)
+                    self._applier.flush_chunk(now)
             if not self.state.pending_chunks():
                 self._streams.open_views(self._ledger.snapshot_meta())
         task = self._streams.continue_digest()
@@ -442,7 +442,9 @@ class Engine:
             self._due_term = self.replica.term
             self._machine.leader_changed()
         time_us = self.replica.replicated_time_us(now)
-        return self._machine.sustain(time_us, self._ports.reaches) or self._machine.due(time_us)
+        return self._machine.keep_alive_command(
+            time_us, self._ports.is_connected
+        ) or self._machine.due_command(time_us)
 
     def _next_due_at(self, now: float) -> float:
         """When to ask the state machine again, early enough for the end of a lease."""

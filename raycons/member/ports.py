@@ -19,13 +19,13 @@ class EnginePorts(Protocol):
     def respond(self, client: ClientId, message: Any) -> None:
         """Send to a client; the message may be lost."""
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """Whether a client is connected, and its host acknowledges what is sent to it."""
 
     def flush(self) -> None:
         """Transmit the messages of this turn now, because its next step takes time."""
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         """As `flush`, and let other processes run first, because the next step is not urgent."""
 
     def sync(self, number: int) -> None:

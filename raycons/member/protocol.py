@@ -85,7 +85,9 @@ class Answer(_Message, frozen=True):
 
 
 class HeldLeases(_Message, frozen=True):
-    """What the client holds in all, for the state machine (`Machine.holds`); without an answer."""
+    """What the client holds in all, for the state machine (`Machine.note_held_leases`); without an
+    answer.
+    """
 
     machine: int
     payload: bytes

@@ -65,11 +65,11 @@ class ProxyEngine:
         self._clients.add(client)
         self._ports.respond(client, LeaderHint(0, 0, ()))
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """See GroupEngine."""
         self._clients.discard(client)
 
-    def client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
         """See GroupEngine: it only answers requests for its status."""
         if type(message) is GetStatus:
             self._ports.respond(client, StatusReply(message.request, _encode(self.status(now))))
@@ -96,7 +96,7 @@ class ProxyEngine:
         return NEVER
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """See GroupEngine."""
         return False
 
@@ -110,9 +110,9 @@ class ProxyEngine:
         for send in self.proxy.drain():
             self._ports.send(send.to, send.message)
         if self.configuration is not self._header.configuration:
-            self._remember()
+            self._save_configuration()
 
-    def _remember(self) -> None:
+    def _save_configuration(self) -> None:
         """Store the configuration, which the proxy needs after a restart to accept its peers."""
         era = self.proxy.era
         self._header = msgspec.structs.replace(
@@ -124,7 +124,7 @@ class ProxyEngine:
         self._writes += 1
         self._ports.sync(self._writes)
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: it has no log."""
 
     def shutdown(self) -> None:

@@ -166,16 +166,16 @@ class EngineRunner:
         if self._transport is not None:
             self._transport.respond(client, GROUP, message)
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """See Ports."""
-        return self._transport is not None and self._transport.reaches(client)
+        return self._transport is not None and self._transport.is_connected(client)
 
     def flush(self) -> None:
         """See Ports."""
         if self._transport is not None:
             self._transport.flush()
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         """See Ports: the receivers on this host can run first if there are few cores."""
         self.flush()
         os.sched_yield()
@@ -206,7 +206,7 @@ class EngineRunner:
         self._connected.add(peer)
         self._last_contact[peer] = boottime()
         before = self._peers.addresses.get(peer)
-        if self._peers.meet(greeting):
+        if self._peers.record_peer(greeting):
             self._syncer.request(self._asked_sync)  # the same number again, for the peer's record
         if self._peers.addresses.get(peer) != before:
             self._refresh_addresses()
@@ -220,13 +220,13 @@ class EngineRunner:
         if not self._stopped:
             if self._recorder is not None:
                 self._recorder.lost(peer)
-            self._guard(self.engine.connection_lost, peer, now)
+            self._call_engine(self.engine.connection_lost, peer, now)
             self._schedule_turn()
 
     def received(self, sender: PeerId, group: int, message: Any) -> None:
         """A message from a peer."""
         if type(message) is DiskFull:
-            self._room.heard(sender, message, boottime())
+            self._room.note_full(sender, message, boottime())
         elif group == GROUP and not self._stopped:
             if self._recorder is not None:
                 self._recorder.received(sender, message)
@@ -239,7 +239,7 @@ class EngineRunner:
     def client_connected(self, client: ClientId) -> None:
         """A client connected."""
         if not self._stopped:
-            self._guard(self.engine.client_connected, client)
+            self._call_engine(self.engine.client_connected, client)
             self.archiving.connected(client)
 
     def client_received(self, client: ClientId, group: int, message: Any) -> None:
@@ -257,7 +257,7 @@ class EngineRunner:
             return
         if type(message) is Submit:
             if self._room.guarded:
-                reason = self._room.refusal(message, self.engine.state)
+                reason = self._room.rejection_reason(message, self.engine.state)
                 if reason is not None:
                     self.respond(client, Refused(message.request, reason[0], 0, reason[1]))
                     return
@@ -265,15 +265,15 @@ class EngineRunner:
             if self._probe is None or now - self._probe[2] > 1.0:
                 self._probe = (client, message.request, now)
         try:
-            self.engine.client(client, message, now)
+            self.engine.handle_client(client, message, now)
         except BaseException as error:  # noqa: BLE001  reported, and ends the replica
             self._fail(error)
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """The client's connection ended; `died`: its process certainly ended."""
         if not self._stopped:
             self.archiving.gone(client)
-            self._guard(self.engine.client_gone, client, died)
+            self._call_engine(self.engine.client_disconnected, client, died)
             self._schedule_turn()
 
     def turn_over(self) -> None:
@@ -287,7 +287,7 @@ class EngineRunner:
         if self._stopped:
             return
         now = boottime()
-        if self._guard(self.engine.durable, number, now):
+        if self._call_engine(self.engine.durable, number, now):
             self._end_turn_at(now)
 
     def _schedule_turn(self) -> None:
@@ -347,7 +347,7 @@ class EngineRunner:
         now = boottime()
         if now - self._armed_for <= LATE_S:
             self._tick_at(now)
-        elif self.engine.leads:
+        elif self.engine.is_leader:
             # This leader's heartbeats are overdue. But unread messages may show that there is a new
             # leader, or that the followers are still connected. The loop reads sockets after the
             # callbacks of `call_soon`, so this needs two of them.
@@ -364,10 +364,10 @@ class EngineRunner:
     def _tick_at(self, now: float) -> None:
         if not self._stopped:
             self._armed_for = NEVER
-            self._guard(self.engine.tick, now)
+            self._call_engine(self.engine.tick, now)
             self._end_turn_at(now)
 
-    def _guard(self, event: Callable[..., T], *arguments: Any) -> T | None:
+    def _call_engine(self, event: Callable[..., T], *arguments: Any) -> T | None:
         """Call the engine; returns None after an error, which ends the replica."""
         try:
             return event(*arguments)
@@ -388,24 +388,24 @@ class EngineRunner:
         sharing = configuration.on_host_of(self._greeting.id)
         own = DiskFull(left.deletable_bytes // max(1, sharing), left.freeing)
         if left.room is SpaceLevel.NONE:
-            self._room.heard(self._greeting.id, own, now)
+            self._room.note_full(self._greeting.id, own, now)
             for peer in configuration.ids - {self._greeting.id}:
                 self.send(peer, own)
-        self._room.look(configuration, now, None if left.room is SpaceLevel.NONE else own)
-        self.engine.press(scarce=left.room is not SpaceLevel.ENOUGH)
+        self._room.update(configuration, now, None if left.room is SpaceLevel.NONE else own)
+        self.engine.set_disk_pressure(scarce=left.room is not SpaceLevel.ENOUGH)
         if self._room.full != before:
             data = "refused" if self._room.full else "taken"
             log.warning("event=room replica=%d data=%s", self._greeting.id, data)
 
     def may_delete(self, size_bytes: int) -> bool:
         """Whether the disks have room to delete values of this size now; the caller then does."""
-        return self._room.take(size_bytes)
+        return self._room.reserve(size_bytes)
 
     # --- addresses --------------------------------------------------------------------------------
 
-    def locate(self, addresses: dict[PeerId, Address]) -> None:
+    def record_addresses(self, addresses: dict[PeerId, Address]) -> None:
         """Record addresses that were found through Ray."""
-        if self._peers.locate(addresses):
+        if self._peers.record_addresses(addresses):
             self._refresh_addresses()
 
     def unreachable(self, seconds: float) -> list[PeerId]:
@@ -461,7 +461,7 @@ class EngineRunner:
         now = boottime()
         return {**self.engine.status(now), **self.archiving.status(now)}
 
-    def watch(self, recorder: TraceRecorder | None) -> None:
+    def set_recorder(self, recorder: TraceRecorder | None) -> None:
         """Record events with `recorder`; None: stop recording."""
         self._recorder = recorder
 

@@ -69,7 +69,7 @@ class Item(NotPicklable, Generic[V]):
 
     def _prepare_exit(self) -> None:
         item = self.asynchronous
-        self._leaving = self._client.surrender(lambda _, *how: item.__aexit__(*how))
+        self._leaving = self._client.prepare_release(lambda _, *how: item.__aexit__(*how))
 
     @property
     def claim(self) -> HeldClaim:
@@ -105,7 +105,7 @@ class Item(NotPicklable, Generic[V]):
 
     def _wait(self, call: Callable[[AsyncItem[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
-        return self._client.finish(lambda _: call(self.asynchronous))
+        return self._client.run_detachable(lambda _: call(self.asynchronous))
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -149,7 +149,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
         self._client = client
         self._taken = items
         self._items = [_BatchedItem(client, item, lost) for item in items]
-        self._leaving = client.surrender(lambda _, *how: items.__aexit__(*how))
+        self._leaving = client.prepare_release(lambda _, *how: items.__aexit__(*how))
 
     @overload
     def __getitem__(self, place: int) -> Item[V]: ...
@@ -184,7 +184,7 @@ class Items(NotPicklable, Sequence[Item[V]]):
 
     def _wait(self, call: Callable[[AsyncItems[V]], Coroutine[Any, Any, T]]) -> T:
         """The call goes on if the thread is interrupted."""
-        return self._client.finish(lambda _: call(self._taken))
+        return self._client.run_detachable(lambda _: call(self._taken))
 
     @starts_uninterrupted
     def __enter__(self) -> Self:
@@ -303,7 +303,7 @@ class Queue(NotPicklable, Generic[V]):
             Calls(function),
         )
         sigterm = SigtermStop(worker.stop, worker.abort)
-        leaving = self._client.surrender(lambda _, error: worker.leave(error))
+        leaving = self._client.prepare_release(lambda _, error: worker.leave(error))
         try:
             sigterm.listen()
             if len(worker.slots) == 1:

@@ -65,7 +65,7 @@ class QueueOperationBuilder(Generic[V]):
         self.keep_us = microseconds("keep", keep, "for which results are kept")
         self._settings = settings
 
-    def terms(
+    def enqueue_options(
         self, priority: Any, after: Any, expires: Any, *, kept: bool = True
     ) -> EnqueueOptions:
         """The terms of an item; `kept`: whether anybody can ask for its result."""
@@ -89,7 +89,7 @@ class QueueOperationBuilder(Generic[V]):
     def put(self, value: V, key: str | None, terms: EnqueueOptions) -> Enqueue:
         """The operation that puts one item."""
         keys = () if key is None else (key_bytes(key),)
-        return Enqueue(self.label, (self.encoded(value),), keys, terms)
+        return Enqueue(self.label, (self.encode_value(value),), keys, terms)
 
     def puts(self, items: Iterable[tuple[V, bytes]], terms: EnqueueOptions) -> Iterator[Enqueue]:
         """Operations that put these values with their keys (b"": none), each for about a frame."""
@@ -97,7 +97,7 @@ class QueueOperationBuilder(Generic[V]):
         keys: list[bytes] = []
         size_bytes = 0
         for value, key in items:
-            values.append(self.encoded(value))
+            values.append(self.encode_value(value))
             if key:
                 keys.append(key)
             size_bytes += len(values[-1]) + len(key)
@@ -118,7 +118,7 @@ class QueueOperationBuilder(Generic[V]):
             delays_us=self.delays_us,
         )
 
-    def encoded(self, value: V) -> bytes:
+    def encode_value(self, value: V) -> bytes:
         """The bytes of a value; raises BadArgument."""
         return encode_within(self.codec, value, self._settings.max_value_bytes)
 

@@ -76,7 +76,7 @@ class ItemClaim(ClaimHandle):
         claim.count = most
         return claim
 
-    def note(self, answer: ClaimState) -> None:
+    def note_reply(self, answer: ClaimState) -> None:
         """See Holder."""
         if isinstance(answer, ClaimedMany):
             self._offer = answer
@@ -104,7 +104,7 @@ class ItemClaim(ClaimHandle):
         has_any = self.end is DONE and results.count(None) < len(results)
         return ItemRelease(tuple(numbers), self.end, tuple(results) if has_any else ())
 
-    def withdrawal(self) -> ItemRelease:
+    def cancellation(self) -> ItemRelease:
         """See Holder."""
         numbers = tuple(range(self.number, self.number + self.count))
         return ItemRelease(numbers, DECLINED if self.end is DECLINED else FAILED)

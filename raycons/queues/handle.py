@@ -103,7 +103,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
             expires: the seconds from now after which nobody gets the item any more; None: never.
             timeout: the seconds to wait for the cluster.
         """
-        put = self._builder.put(value, key, self._builder.terms(priority, after, expires))
+        put = self._builder.put(value, key, self._builder.enqueue_options(priority, after, expires))
         return self.ticket(await self._enqueue(put, timeout))
 
     async def put_all(
@@ -122,7 +122,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
         put them all again. Items without a key have no tickets, so their results are not kept.
         `timeout` applies to each request, which has up to 1,000 items.
         """
-        terms = self._builder.terms(priority, after, expires, kept=key is not None)
+        terms = self._builder.enqueue_options(priority, after, expires, kept=key is not None)
         items = ((value, b"" if key is None else key_bytes(key(value))) for value in values)
         for puts in self._builder.puts(items, terms):
             await self._enqueue(puts, timeout)
@@ -272,7 +272,7 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
         `items`: only these, as tickets, ids, or what `failed` has returned.
         """
-        return await self._settle(items, True, timeout)
+        return await self._retry_or_discard(items, True, timeout)
 
     async def discard(
         self, items: Iterable[HasItemId | int] | None = None, *, timeout: float | None = None
@@ -281,9 +281,9 @@ class AsyncQueue(NotPicklable, Generic[V]):
 
         `items`: these instead, as for `retry`. They may also be free or delayed, but not taken.
         """
-        return await self._settle(items, False, timeout)
+        return await self._retry_or_discard(items, False, timeout)
 
-    async def _settle(
+    async def _retry_or_discard(
         self, items: Iterable[HasItemId | int] | None, retry: bool, timeout: float | None
     ) -> int:
         label, total = self._builder.label, 0
@@ -335,9 +335,9 @@ class AsyncQueue(NotPicklable, Generic[V]):
         builder, rule = self._builder, ScheduleRule.of(when, zone, missed)
         is_named = name is not None
         name = default_name(when) if name is None else name
-        terms = builder.terms(priority, 0.0, expires, kept=False)
-        named, data = name_bytes("a schedule", name), builder.encoded(value)
-        fields = builder.label, named, rule.stored(), wall_us(), data, terms
+        terms = builder.enqueue_options(priority, 0.0, expires, kept=False)
+        named, data = name_bytes("a schedule", name), builder.encode_value(value)
+        fields = builder.label, named, rule.encode(), wall_us(), data, terms
         try:
             ticked: ScheduleState = await self._client.submit(ReplaceSchedule(*fields), timeout)
         except errors.Unsupported:  # by a member of an earlier release

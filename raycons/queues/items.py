@@ -80,7 +80,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
         self._may_resume = False
         # The result of its release: True; False if another program has had it; or an exception.
         self._ending: asyncio.Future[Any] | None = None
-        claim.end, claim.lost = FAILED, self._lose
+        claim.end, claim.lost = FAILED, self._handle_loss
 
     # Made at their first use: few items are ever lost.
 
@@ -177,7 +177,7 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
             raise errors.LockLost(f"{name!r} was lost: {self._loss}")
         raise errors.NotHeld(f"item {self.id} of queue {name!r} is not held: it is finished")
 
-    def _lose(self, reason: str) -> None:
+    def _handle_loss(self, reason: str) -> None:
         if self._is_held:
             self._is_held, self._may_resume, self._loss = False, True, reason
             self.lost.set()
@@ -421,7 +421,11 @@ def stored_result(
     item: AsyncItem[V], result: Any, builder: QueueOperationBuilder[Any]
 ) -> bytes | None:
     """The bytes of a result, with the codec of the values; None if the queue keeps none."""
-    return None if result is None or not item._claim.item.keeps_result else builder.encoded(result)
+    return (
+        None
+        if result is None or not item._claim.item.keeps_result
+        else builder.encode_value(result)
+    )
 
 
 def is_from(item: object, builder: QueueOperationBuilder[V]) -> bool:

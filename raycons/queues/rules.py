@@ -131,7 +131,7 @@ class ScheduleRule(msgspec.Struct, frozen=True):
             problem = str(error)
         raise _bad_expression(self.cron, problem)
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """The bytes that the cluster keeps."""
         return msgspec.json.encode(self)
 

@@ -48,7 +48,7 @@ class QueueSteps(Generic[V]):
     ) -> QueueTxnStep:
         """Add an item; its result is the item's id, for `queue.ticket`."""
         builder = self._builder
-        put = builder.put(value, key, builder.terms(priority, after, expires))
+        put = builder.put(value, key, builder.enqueue_options(priority, after, expires))
         return QueueTxnStep(put, builder.cluster, first_id)
 
     def done(self, item: AsyncItem[V] | Item[V], result: Any = None) -> QueueTxnStep:
@@ -82,10 +82,10 @@ class _FinishStep(QueueTxnStep):
         await self._item.resume()
         return self._finish(*self._item.claim.id)
 
-    def carried_out(self) -> None:
+    def on_applied(self) -> None:
         finished_elsewhere(self._item)
 
-    def doubted(self) -> None:
+    def on_unknown_outcome(self) -> None:
         # The end of a `with` block must not remove the item without the keys' changes.
         if not self._item.finished:
             error = "the outcome of the transaction that finished it was unknown"

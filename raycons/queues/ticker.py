@@ -71,12 +71,12 @@ class ScheduleTicker:
         """Propose ticks until the client is closed."""
         while not self._client.closed:
             try:
-                await self._until_changed(await self._client.ask(ListSchedules()))
+                await self._wait_for_change(await self._client.ask(ListSchedules()))
             except errors.RayconsError as error:  # also while some members run an earlier release
                 _log.debug("event=ticks-postponed error=%s", error)
                 await asyncio.sleep(RETRY_S)
 
-    async def _until_changed(self, listing: SchedulesListed) -> None:
+    async def _wait_for_change(self, listing: SchedulesListed) -> None:
         known = self._followed
         self._followed = {
             each.id: known[each.id] if each.id in known else _track(each)

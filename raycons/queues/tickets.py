@@ -48,7 +48,7 @@ class BaseTicket:
         if self._origin is None:
             raise not_picklable_error(self, BY_NAME)
         blocking = not isinstance(self, AsyncTicket)
-        return self._origin.remade_ticket(self.queue, self.id, self._codec, blocking=blocking)
+        return self._origin.reduce_ticket(self.queue, self.id, self._codec, blocking=blocking)
 
 
 class AsyncTicket(BaseTicket):

@@ -110,7 +110,7 @@ class FunctionCodec(Generic[V]):
         try:
             return self._encode(value)
         except Exception as error:  # a user's encoder may raise anything
-            raise self._refusal(value, error) from error
+            raise self._encode_error(value, error) from error
 
     def decode(self, data: bytes) -> V:
         """See ValueCodec."""
@@ -124,7 +124,7 @@ class FunctionCodec(Generic[V]):
                 " read it with the codec that wrote it"
             ) from error
 
-    def _refusal(self, value: object, error: Exception) -> BadValueType:
+    def _encode_error(self, value: object, error: Exception) -> BadValueType:
         """The error for a value that the encoder refused, with the part that caused it."""
         if isinstance(error, RecursionError) or isinstance(error.__cause__, RecursionError):
             return BadValueType(
@@ -155,7 +155,7 @@ class PickleCodec(FunctionCodec[Any]):
         except PickleTooLong:
             raise _too_large_error(f"more than {most_bytes}", self.name, most_bytes) from None
         except Exception as error:  # a value's own methods may raise anything
-            raise self._refusal(value, error) from error
+            raise self._encode_error(value, error) from error
 
 
 class LosslessCodec(FunctionCodec[V]):
@@ -183,7 +183,7 @@ class LosslessCodec(FunctionCodec[V]):
         try:
             data = self._encode(value)
         except Exception as error:  # a user's encoder may raise anything
-            raise self._refusal(value, error) from error
+            raise self._encode_error(value, error) from error
         if len(data) > most_bytes:
             return data
         # Checking the types is usually enough, and takes less than half the time of decoding.

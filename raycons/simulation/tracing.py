@@ -85,7 +85,7 @@ class _ProcessTracer:
         start()
         if process.engine is not None:
             status = process.engine.status(process.now)
-            self.witness.became(status["role"], status["term"], "started")
+            self.witness.role_changed(status["role"], status["term"], "started")
 
     def crash(self, crash: Callable[[], None]) -> None:
         """Crash the process."""

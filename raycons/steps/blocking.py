@@ -80,7 +80,7 @@ class Once(NotPicklable):
                     except LOST as error:  # of a lock that the step itself held
                         failed = error
                         raise
-                    self._keep(name, function, finished[0], lock, token)
+                    self._store_result(name, function, finished[0], lock, token)
                     return finished[0]
             except LOST:
                 if failed is not None:
@@ -122,12 +122,12 @@ class Once(NotPicklable):
 
         return self._client.run(find)
 
-    def _keep(
+    def _store_result(
         self, name: str, step: Callable[..., Any], answer: Any, lock: Lock, token: int
     ) -> None:
         self._client.run(
             lambda client: retry_until_served(
-                partial(StepResultStore(client).keep, name, step, answer, lock, token)
+                partial(StepResultStore(client).store, name, step, answer, lock, token)
             )
         )
 

@@ -105,7 +105,7 @@ class StepResultStore:
             parts.append(part)
         return StepResult(name, b"".join(parts))
 
-    async def keep(
+    async def store(
         self, name: str, step: Callable[..., Any], answer: Any, holding: Holdable, token: int
     ) -> None:
         """Store a result atomically; raises LockLost."""
@@ -197,7 +197,7 @@ class AsyncOnce(NotPicklable):
                         failed = error
                         raise
                     await retry_until_served(
-                        partial(self._answers.keep, name, step, finished[0], lock, token)
+                        partial(self._answers.store, name, step, finished[0], lock, token)
                     )
                     return finished[0]
             except LOST:

@@ -225,7 +225,7 @@ class MemberDirectory:
             )
         return store
 
-    def keep_settings(self, settings: bytes) -> None:
+    def save_settings(self, settings: bytes) -> None:
         """Write the cluster's settings, in JSON, if the file beside the store is unreadable.
 
         Older releases did not sync it, so a power failure may have left an empty file.
@@ -239,28 +239,28 @@ class MemberDirectory:
             except OSError as error:
                 raise store_error(error, self.path) from error
 
-    def keep_secret(self, secret: bytes) -> None:
+    def save_secret(self, secret: bytes) -> None:
         """Keep the cluster's secret for its next start, if the disk has room.
 
         Clients with this secret can then connect again without asking Ray.
         """
-        self._keep(SECRET, secret)
+        self._save(SECRET, secret)
 
-    def keep_address(self, address: bytes) -> None:
+    def save_address(self, address: bytes) -> None:
         """Keep the address at which the member listens, in JSON, if the disk has room.
 
         Programs on this host find the member there while Ray's head is away.
         """
-        self._keep(ADDRESS, address)
+        self._save(ADDRESS, address)
 
     def gateways(self) -> str:
-        """What `keep_gateways` has written; "" if nothing, or if it is unreadable."""
+        """What `save_gateways` has written; "" if nothing, or if it is unreadable."""
         try:
             return (self.path / GATEWAYS).read_text("utf-8")
         except (OSError, UnicodeError):
             return ""
 
-    def keep_gateways(self, order: str) -> None:
+    def save_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways, in JSON, durably."""
         try:
             replace_file(self.path / GATEWAYS, order.encode())
@@ -283,7 +283,7 @@ class MemberDirectory:
         except OSError as error:
             raise store_error(error, self.path) from error
 
-    def _keep(self, name: str, content: bytes) -> None:
+    def _save(self, name: str, content: bytes) -> None:
         file = self.path / name
         with contextlib.suppress(OSError):
             if not file.exists() or file.read_bytes() != content:

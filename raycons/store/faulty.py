@@ -38,7 +38,7 @@ class FaultyStore:
         self._slow = (delay_s, threading.Event())
         waiting.set()
 
-    def break_down(self) -> None:
+    def fail_syncs(self) -> None:
         """Let the next sync, and all later ones, fail; this cannot be undone."""
         self._broken = True
         self.slow_down(0.0)

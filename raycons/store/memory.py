@@ -53,7 +53,7 @@ class MemoryStore:
         if self._closed:
             raise StoreError("this store in memory was closed; open a new one")
         if self._views:
-            self._hand_over(batch)
+            self._preserve_for_views(batch)
         for action, space, key, value in batch.operations:
             values = self._values[space]
             if action == PUT:
@@ -104,7 +104,7 @@ class MemoryStore:
             del values[key]
         del keys[first:last]
 
-    def _hand_over(self, batch: Batch) -> None:
+    def _preserve_for_views(self, batch: Batch) -> None:
         for action, space, key, value in batch.operations:
             values = self._values[space]
             touched = (
@@ -115,7 +115,7 @@ class MemoryStore:
             for changed in touched:
                 before = values.get(changed)
                 for view in self._views:
-                    view.remember(space, changed, before)
+                    view.preserve(space, changed, before)
 
     def _forget(self, view: MemoryView) -> None:
         if view in self._views:
@@ -132,7 +132,7 @@ class MemoryView:
             SortedDict() for _ in Space
         )
 
-    def remember(self, space: Space, key: bytes, before: bytes | None) -> None:
+    def preserve(self, space: Space, key: bytes, before: bytes | None) -> None:
         """`key` is about to change from `before`; only the first change matters."""
         replaced = self._replaced[space]
         if key not in replaced:

@@ -134,10 +134,10 @@ class RocksStore:
     def get(self, space: Space, key: bytes) -> bytes | None:
         """The value of `key`, or None."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         try:
             if space is _LOG:
-                self._carry_out_waiting()
+                self._apply_pending()
             value: bytes | None = self._families[space].get(key)
         except Exception as error:
             raise self._fail(error) from error
@@ -148,14 +148,14 @@ class RocksStore:
     ) -> Iterator[tuple[bytes, bytes]]:
         """The pairs from `start` up to, not including, `end`, as they are now."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         if start >= end:
             return iter(())
         bounds = ReadOptions()
         bounds.set_iterate_upper_bound(end)  # otherwise RocksDB scans all deleted keys after `end`
         try:
             if space is _LOG:
-                self._carry_out_waiting()
+                self._apply_pending()
             cursor = self._families[space].iter(bounds)
             if reverse:
                 cursor.seek_to_last()
@@ -171,7 +171,7 @@ class RocksStore:
     def write(self, batch: Batch) -> None:
         """Pass `batch` to the kernel, atomically and in order; it is on disk only after `sync`."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         try:
             operations = batch.operations
             for space, start, end, size_bytes in batch.freed:
@@ -179,11 +179,11 @@ class RocksStore:
             self._waiting_bytes += self._log.append(operations)
             self._waiting.append((operations, self._log.position))
             if len(self._waiting) >= MAX_WAITING or self._waiting_bytes >= MAX_WAITING_BYTES:
-                self._carry_out_waiting()
+                self._apply_pending()
                 return
             for _, space, _, _ in operations:  # not `any`: a generator is slow for a single element
                 if space is not _LOG:
-                    self._carry_out_waiting()
+                    self._apply_pending()
                     return
         except Exception as error:
             raise self._fail(error) from error
@@ -191,7 +191,7 @@ class RocksStore:
     def sync(self) -> None:
         """Block until all batches written before this call are on disk, while others write."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         try:
             self._log.sync()
         except Exception as error:
@@ -200,13 +200,13 @@ class RocksStore:
     def begin_sync(self) -> list[int] | None:
         """See `FileSyncable`."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         return self._log.begin_sync()
 
     def end_sync(self, error: OSError | None = None) -> None:
         """See `FileSyncable`."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         if error is not None:
             raise self._fail(error) from error
         self._log.end_sync()
@@ -222,9 +222,9 @@ class RocksStore:
     def view(self) -> RocksView:
         """A consistent view of the present content."""
         if self._failure is not None:
-            raise self._again()
+            raise self._repeat_error()
         try:
-            self._carry_out_waiting()
+            self._apply_pending()
         except Exception as error:
             raise self._fail(error) from error
         view = RocksView(self)
@@ -278,7 +278,7 @@ class RocksStore:
     def close(self) -> None:
         """Flush the buffers and release the directory; end all scans before."""
         if self._failure is None:
-            _ignore_errors(self._carry_out_waiting)
+            _ignore_errors(self._apply_pending)
             self._failure = StoreError(f"the store in {self.path} was closed; open it again")
         for view in list(self._views):
             view.close()
@@ -306,25 +306,25 @@ class RocksStore:
             batch += record.operations()
             position = position._replace(sequence=record.sequence)
             if len(batch) >= REPLAYED_PER_BATCH or len(record.payload) > MIB:
-                self._carry_out([(batch, position)])
+                self._apply_batches([(batch, position)])
                 batch = []
         if batch:
-            self._carry_out([(batch, position)])
+            self._apply_batches([(batch, position)])
         # Flush one after the other: after a crash in between, the log still has what is missing.
         # The position comes last.
         for family in self._families:
             self._flush(family)
         position = position._replace(salt=secrets.randbits(64) or 1)
-        self._carry_out([([], position)])
+        self._apply_batches([([], position)])
         self._flush(self._families[-1])  # this invalidates the records of earlier openings
         return wal.WriteAheadLog(directory, position, self._buffered)
 
-    def _carry_out_waiting(self) -> None:
+    def _apply_pending(self) -> None:
         if self._waiting:
             waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
-            self._carry_out(waiting)
+            self._apply_batches(waiting)
 
-    def _carry_out(self, batches: Iterable[tuple[list[Operation], wal.WalPosition]]) -> None:
+    def _apply_batches(self, batches: Iterable[tuple[list[Operation], wal.WalPosition]]) -> None:
         """Apply batches to the tables, in memory for now, up to the last batch's position."""
         native = WriteBatch(raw_mode=True)
         put, handles = native.put, self._handles
@@ -408,7 +408,7 @@ class RocksStore:
             self._failure = failure
         return failure
 
-    def _again(self) -> StoreError:
+    def _repeat_error(self) -> StoreError:
         failure = self._failure
         assert failure is not None
         return type(failure)(*failure.args)

@@ -59,7 +59,7 @@ class SpaceReserve:
         self.spare_bytes = min(SPARE_BYTES, size_bytes // 4)
         self.free_bytes = 0  # at the last look
 
-    def look(self) -> SpaceLevel:
+    def check_free_space(self) -> SpaceLevel:
         """Check the free space, and release or create the reserve accordingly."""
         disk = os.statvfs(self._directory)
         free_bytes = self.free_bytes = disk.f_bavail * disk.f_frsize

@@ -107,7 +107,7 @@ class ActorMemberTransport:
         """Send `message` to a client; drop it if the client cannot receive it."""
         self.clients.respond(client, group, message)
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """See `MemberTransport`."""
         return False
 
@@ -123,7 +123,7 @@ class ActorMemberTransport:
             self._connected.discard(id)
             self._lines.pop(id).stop()
         for id in known:
-            self._line(id)
+            self._channel(id)
         self._known = known
 
     async def close(self) -> None:
@@ -141,7 +141,7 @@ class ActorMemberTransport:
 
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
         """Handle a call of a peer: a hello, or frames."""
-        sender = self._enter(greeting)
+        sender = self._admit_sender(greeting)
         if isinstance(sender, str):
             return self._reply(sender)
         if frames:
@@ -156,7 +156,7 @@ class ActorMemberTransport:
 
     async def attend(self, greeting: bytes) -> bytes:
         """A peer waits in this call, to notice when this member dies."""
-        sender = self._enter(greeting)
+        sender = self._admit_sender(greeting)
         if isinstance(sender, str):
             return self._reply(sender)
         await asyncio.wait((self._closing,), timeout=LISTEN_S)
@@ -172,19 +172,19 @@ class ActorMemberTransport:
 
     # --- LineOwner --------------------------------------------------------------------------------
 
-    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+    def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
-        return self._judge(greeting)
+        return self._verify_peer(greeting)
 
-    def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
+    def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
         """The line to a peer is up."""
         self._connected.add(id)
         self._handler.connected(id, greeting)
         return partial(self._handler.received, id)
 
-    def line_ended(self, id: PeerId, reason: str) -> None:
+    def channel_closed(self, id: PeerId, reason: str) -> None:
         """A peer's line broke, or could not be made."""
         if id in self._connected:
             self._connected.discard(id)
@@ -194,7 +194,7 @@ class ActorMemberTransport:
 
     # --- admission --------------------------------------------------------------------------------
 
-    def _enter(self, encoded: bytes) -> _Sender | str:
+    def _admit_sender(self, encoded: bytes) -> _Sender | str:
         """The sender of a call, or why it is refused."""
         if self._closing.done():
             return "the member is closing"
@@ -214,22 +214,22 @@ class ActorMemberTransport:
             reason = mismatch_reason(self._greeting.versions, greeting.versions)
             self.counters.reject("rejected_version", reason, f"member {greeting.id}")
             return reason
-        refusal = self._judge(greeting)
+        refusal = self._verify_peer(greeting)
         if refusal is not None:
             self.counters.reject(refusal.counter, refusal.reason, f"member {greeting.id}")
             return refusal.reason
         if sender is not None:
-            sender.inlet.shut()
+            sender.inlet.stop()
         sender = _Sender(greeting, FrameReceiver(self._common))
         sender.inlet.open(greeting.id, version, partial(self._handler.received, greeting.id))
         self._senders[greeting.id] = sender
-        line = self._line(greeting.id)
+        line = self._channel(greeting.id)
         if line.greeting is not None and not same_incarnation(line.greeting, greeting):
-            line.break_off("the actor restarted")
+            line.reset("the actor restarted")
         line.retry_now()
         return sender
 
-    def _judge(self, greeting: Greeting) -> RejectionReason | None:
+    def _verify_peer(self, greeting: Greeting) -> RejectionReason | None:
         own = self._greeting
         if self.gate.closed and self.gate.separates(greeting.id):
             return RejectionReason("dropped_gate", "cut off by fault injection")
@@ -245,7 +245,7 @@ class ActorMemberTransport:
             return RejectionReason("rejected_admission", reason_of_member)
         return None
 
-    def _line(self, id: PeerId) -> ActorChannel:
+    def _channel(self, id: PeerId) -> ActorChannel:
         line = self._lines.get(id)
         if line is None:
             connect = partial(self._connect, id)
@@ -336,7 +336,7 @@ class ActorClientTransport:
 
     # --- LineOwner --------------------------------------------------------------------------------
 
-    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+    def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered for `id` is not the expected member; None: it is."""
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"called member {id}, found {greeting.id}")
@@ -346,7 +346,7 @@ class ActorClientTransport:
             )
         return None
 
-    def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
+    def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
         """The line to a member is up."""
         self._reasons.pop(id, None)
         self._handler.connected(id)
@@ -357,7 +357,7 @@ class ActorClientTransport:
 
         return deliver
 
-    def line_ended(self, id: PeerId, reason: str) -> None:
+    def channel_closed(self, id: PeerId, reason: str) -> None:
         """A member's line broke, or could not be made; reported once until it is up again."""
         first = id not in self._reasons
         self._reasons[id] = reason

@@ -67,7 +67,7 @@ class ActorClients:
 
     async def exchange(self, token: bytes, greeting: bytes, frames: bytes) -> bytes:
         """Handle a client's hello or frames; `collect` returns the answers."""
-        client = self._enter(token, greeting)
+        client = self._admit_client(token, greeting)
         if isinstance(client, str):
             return self._reply(client)
         if frames:
@@ -81,7 +81,7 @@ class ActorClients:
 
     async def collect(self, token: bytes, greeting: bytes) -> bytes:
         """Return the frames for this client as soon as there are some."""
-        client = self._enter(token, greeting)
+        client = self._admit_client(token, greeting)
         if isinstance(client, str):
             return self._reply(client)
         client.flush()  # an earlier `collect` whose caller gave up must not take the frames
@@ -143,7 +143,7 @@ class ActorClients:
         self._clients.clear()
         self._tokens.clear()
 
-    def _enter(self, token: bytes, encoded: bytes) -> _Client | str:
+    def _admit_client(self, token: bytes, encoded: bytes) -> _Client | str:
         """The client with this token, a new one if there is none; or why it is refused."""
         if self._closed:
             return "the member is closing"
@@ -159,7 +159,7 @@ class ActorClients:
         if version is None:
             self._common.counters["rejected_version"] += 1
             return mismatch_reason(self._greeting.versions, greeting.versions)
-        refusal = self._refusal(greeting)
+        refusal = self._rejection_reason(greeting)
         if refusal is not None:
             return refusal
         client = _Client(next_client_id(), FrameReceiver(self._common))
@@ -172,7 +172,7 @@ class ActorClients:
             self._handler.client_connected(client.id)
         return client
 
-    def _refusal(self, greeting: Greeting) -> str | None:
+    def _rejection_reason(self, greeting: Greeting) -> str | None:
         counters = self._common.counters
         if greeting.cluster != self._greeting.cluster:
             counters["rejected_cluster"] += 1
@@ -199,11 +199,11 @@ class ActorClients:
         if client is None:
             return
         del self._tokens[client.id]
-        client.inlet.shut()
+        client.inlet.stop()
         client.flush()
         if client.gone_timer is not None:
             client.gone_timer.cancel()
-        self._handler.client_gone(client.id)
+        self._handler.client_disconnected(client.id)
 
     def _reply(self, refusal: str, frames: bytes = b"") -> bytes:
         return encode_reply(Reply(self._greeting, refusal, frames))
@@ -220,7 +220,7 @@ class WithActorClients:
         self.counters = transport.counters
         self.clients = clients
         self.send = transport.send
-        self.reaches, self.flush = transport.reaches, transport.flush
+        self.is_connected, self.flush = transport.is_connected, transport.flush
         self.update_addresses = transport.update_addresses
         self._transport = transport
 

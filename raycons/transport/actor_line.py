@@ -54,13 +54,13 @@ class ActorMethods(NamedTuple):
 class ChannelOwner(Protocol):
     """Owns the line, and learns about its state."""
 
-    def judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+    def verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         """Why the actor that answered is not the expected one; None: it is."""
 
-    def line_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
+    def channel_opened(self, id: PeerId, greeting: Greeting) -> Deliver:
         """The line is up; returns the handler of its frames."""
 
-    def line_ended(self, id: PeerId, reason: str) -> None:
+    def channel_closed(self, id: PeerId, reason: str) -> None:
         """The line broke, or could not be opened; the next attempt follows after a pause."""
 
 
@@ -147,7 +147,7 @@ class ActorChannel:
         """The actor seems to answer again: retry now, without waiting for the pause to end."""
         self._hurry.set()
 
-    def break_off(self, reason: str) -> None:
+    def reset(self, reason: str) -> None:
         """The actor restarted or must not be used: start again with a hello."""
         if self.greeting is not None and not self._broken.done():
             self._broken.set_result(reason)
@@ -182,7 +182,7 @@ class ActorChannel:
                 await self._attempt()
             except _ChannelBroken as error:
                 self._forget()
-                self._owner.line_ended(self._id, str(error))
+                self._owner.channel_closed(self._id, str(error))
             except RuntimeError as error:
                 if not _is_interpreter_exiting(error):
                     raise
@@ -208,26 +208,26 @@ class ActorChannel:
             raise _ChannelBroken(f"no actor is known for member {self._id}")
         reply = await self._call(calls.hello())
         if reply.refusal:
-            self._common.counters.reject("refused_by_other", reply.refusal, self._who)
+            self._common.counters.reject("refused_by_other", reply.refusal, self._describe)
             raise _ChannelBroken(f"refused: {reply.refusal}")
         version = common_version(self._common.versions, reply.greeting.versions)
         if version is None:
             reason = mismatch_reason(self._common.versions, reply.greeting.versions)
-            self._common.counters.reject("rejected_version", reason, self._who)
+            self._common.counters.reject("rejected_version", reason, self._describe)
             raise _ChannelBroken(reason)
-        refusal = self._owner.judge(self._id, reply.greeting)
+        refusal = self._owner.verify_peer(self._id, reply.greeting)
         if refusal is not None:
-            self._common.counters.reject(refusal.counter, refusal.reason, self._who)
+            self._common.counters.reject(refusal.counter, refusal.reason, self._describe)
             raise _ChannelBroken(refusal.reason)
         self.greeting, self.version, self._calls = reply.greeting, version, calls
         self._broken = self._common.loop.create_future()
         self._common.counters["connections_opened"] += 1
         inlet = FrameReceiver(self._common)
-        inlet.open(self._id, version, self._owner.line_opened(self._id, reply.greeting))
+        inlet.open(self._id, version, self._owner.channel_opened(self._id, reply.greeting))
         try:
             await self._listen(calls, inlet)
         finally:
-            inlet.shut()
+            inlet.stop()
 
     async def _listen(self, calls: ActorMethods, inlet: FrameReceiver) -> None:
         while True:
@@ -244,7 +244,7 @@ class ActorChannel:
                 try:
                     inlet.feed(reply.frames)
                 except Malformed as error:
-                    self._common.counters.reject("rejected_malformed", str(error), self._who)
+                    self._common.counters.reject("rejected_malformed", str(error), self._describe)
                     raise _ChannelBroken(str(error)) from error
 
     async def _call(self, reference: Awaitable[bytes]) -> Reply:
@@ -278,5 +278,5 @@ class ActorChannel:
         self._gathered_bytes = 0
 
     @property
-    def _who(self) -> str:
+    def _describe(self) -> str:
         return f"the actor of member {self._id}"

@@ -127,7 +127,7 @@ class Connection(asyncio.Protocol):
             else:
                 self._inlet.feed(data)
         except HandshakeRejected as rejection:
-            self._part(rejection)
+            self._send_rejection(rejection)
         except FrameTooLarge as error:
             self.reject("rejected_oversize", str(error))
         except Malformed as error:
@@ -156,12 +156,12 @@ class Connection(asyncio.Protocol):
             settings.handshake_deadline_s, self._greeting_overdue
         )
         assert self._handshake is not None
-        self._transport.write(self._handshake.take())
+        self._transport.write(self._handshake.data_to_send())
 
     def _greet(self, handshake: Handshake, data: bytes) -> None:
         assert self._transport is not None
         handshake.feed(data)
-        answer = handshake.take()
+        answer = handshake.data_to_send()
         if answer:
             self._transport.write(answer)
         peer = handshake.peer
@@ -182,7 +182,7 @@ class Connection(asyncio.Protocol):
             return
         self._inlet.open(peer.id, version, deliver)
         self._counters["connections_opened"] += 1
-        rest = handshake.rest
+        rest = handshake.trailing_bytes
         if rest:
             self._inlet.feed(rest)
 
@@ -211,7 +211,7 @@ class Connection(asyncio.Protocol):
             self.reason = reason
             self.abort()
 
-    def _part(self, rejection: HandshakeRejected) -> None:
+    def _send_rejection(self, rejection: HandshakeRejected) -> None:
         """Send the reason, then close. The message is small enough for the socket's buffer."""
         assert self._transport is not None
         self._counters.reject(rejection.counter, rejection.reason, self._describe())
@@ -237,11 +237,11 @@ class Connection(asyncio.Protocol):
             self._transport.close()
 
     @property
-    def other_side_died(self) -> bool:
+    def peer_died(self) -> bool:
         """Whether the process at the other end has ended, as far as this host can see."""
         return bool(self._process) and has_ended(self._process)
 
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         """In a forked child: release the socket, without informing the other side.
 
         The descriptor stays in use, because objects that the child inherited may still close it.
@@ -255,7 +255,7 @@ class Connection(asyncio.Protocol):
     def _end(self) -> None:
         """Neither send nor receive any more."""
         self.ended_by_us = True
-        self._inlet.shut()
+        self._inlet.stop()
 
     def _describe(self) -> str:
         if self.peer is None:

@@ -110,7 +110,7 @@ class MemberHandler(Admission, Protocol):
     def client_received(self, client: ClientId, group: int, message: Any) -> None:
         """A message from a client."""
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """The client's connection ended; `died`: this host saw that the client's process ended."""
 
     def turn_over(self) -> None:
@@ -142,7 +142,7 @@ class MemberTransport(Protocol):
     def respond(self, client: ClientId, group: int, message: Any) -> None:
         """Send to a client, or drop."""
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """Whether a client has an open connection, which ends if its host is silent for long.
 
         False for connections that cannot show this, such as actor calls.

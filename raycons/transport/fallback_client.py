@@ -70,7 +70,7 @@ class FallbackClientTransport:
         """Keep connections to these members, and close all others."""
         for id in self._known.keys() - addresses.keys():
             self._by_socket.discard(id)
-            self._hang_up(id)
+            self._stop_actor_calls(id)
         self._known = dict(addresses)
         self._sockets.update_addresses(addresses)
         for id in addresses:
@@ -94,7 +94,7 @@ class FallbackClientTransport:
 
     def _socket_opened(self, member: PeerId) -> None:
         by_call = member in self._by_call
-        self._hang_up(member)
+        self._stop_actor_calls(member)
         self._by_socket.add(member)
         if by_call:
             self._handler.lost(member)  # requests over actor calls are sent again
@@ -122,18 +122,18 @@ class FallbackClientTransport:
                 break
         del self._waits[member]
         self._called.add(member)
-        self._tell_calls()
+        self._update_actor_transport()
 
-    def _hang_up(self, member: PeerId) -> None:
+    def _stop_actor_calls(self, member: PeerId) -> None:
         wait = self._waits.pop(member, None)
         if wait is not None:
             wait.cancel()
         self._by_call.discard(member)
         if member in self._called:
             self._called.discard(member)
-            self._tell_calls()
+            self._update_actor_transport()
 
-    def _tell_calls(self) -> None:
+    def _update_actor_transport(self) -> None:
         self._calls.update_addresses(
             {id: at for id, at in self._known.items() if id in self._called}
         )
@@ -147,7 +147,7 @@ class FallbackClientTransport:
         reachable = await self._takes_connections(self._known[member])
         del self._waits[member]
         if reachable:
-            self._hang_up(member)
+            self._stop_actor_calls(member)
             self._begin_to_wait(member)
         else:
             self._by_call.add(member)

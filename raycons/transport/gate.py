@@ -35,7 +35,7 @@ class NetworkFilter:
         self._everyone = FilterDirection(0)  # every peer, known or not
         self._ways: dict[PeerId, FilterDirection] = {}
 
-    def stop_talking(
+    def isolate(
         self,
         peers: Collection[PeerId] | None = None,
         *,
@@ -53,12 +53,12 @@ class NetworkFilter:
             self._ways[CLIENTS] = self._ways.get(CLIENTS, FilterDirection(0)) | direction
         self.closed = self.closed or bool(self._everyone) or bool(self._ways)
 
-    def lose(self, *, outward: float = 0.0, inward: float = 0.0) -> None:
+    def drop_messages(self, *, outward: float = 0.0, inward: float = 0.0) -> None:
         """From now on drop these shares of all frames, clients' included; 1 cuts that direction."""
         self._lost_out, self._lost_in = outward, inward
         self.closed = bool(outward or inward or self._everyone or self._ways)
 
-    def talk(self) -> None:
+    def heal(self) -> None:
         """Remove all restrictions."""
         self._lost_out = self._lost_in = 0.0
         self._everyone = FilterDirection(0)
@@ -67,16 +67,18 @@ class NetworkFilter:
 
     def drops_to(self, peer: PeerId) -> bool:
         """Whether a frame to `peer` (CLIENTS: a client) is dropped."""
-        return self._random.random() < self._lost_out or FilterDirection.OUT in self._way(peer)
+        return self._random.random() < self._lost_out or FilterDirection.OUT in self._direction(
+            peer
+        )
 
     def drops_from(self, peer: PeerId) -> bool:
         """Whether a frame from `peer` (CLIENTS: a client) is dropped."""
-        return self._random.random() < self._lost_in or FilterDirection.IN in self._way(peer)
+        return self._random.random() < self._lost_in or FilterDirection.IN in self._direction(peer)
 
     def separates(self, peer: PeerId) -> bool:
         """Whether a handshake with `peer` cannot complete, because it needs both directions."""
-        return max(self._lost_out, self._lost_in) >= 1 or bool(self._way(peer))
+        return max(self._lost_out, self._lost_in) >= 1 or bool(self._direction(peer))
 
-    def _way(self, peer: PeerId) -> FilterDirection:
+    def _direction(self, peer: PeerId) -> FilterDirection:
         way = self._ways.get(peer, FilterDirection(0))
         return way if peer == CLIENTS else way | self._everyone

@@ -72,8 +72,8 @@ _Steps = Generator[int, bytes, Greeting]  # yields the number of bytes that it n
 class Handshake:
     """One side of a greeting; created by `dialing` or `accepting`.
 
-    Send `take()` after creating it and after each `feed`. The greeting is complete when `peer` is
-    set; `rest` then has the bytes that followed it.
+    Send `data_to_send()` after creating it and after each `feed`. The greeting is complete when
+    `peer` is set; `trailing_bytes` then has the bytes that followed it.
     """
 
     def __init__(self, own: Greeting, secret: bytes, judge: AdmissionCheck) -> None:
@@ -106,11 +106,11 @@ class Handshake:
         return handshake
 
     @property
-    def rest(self) -> bytes:
+    def trailing_bytes(self) -> bytes:
         """The bytes after the greeting."""
         return bytes(self._received)
 
-    def take(self) -> bytes:
+    def data_to_send(self) -> bytes:
         """The bytes to send now."""
         outgoing = bytes(self._outgoing)
         self._outgoing.clear()
@@ -136,7 +136,7 @@ class Handshake:
 
     def _dial(self) -> _Steps:
         self._outgoing += self._hello
-        their_hello, peer = yield from self._hear_hello(farewell=b"")
+        their_hello, peer = yield from self._read_hello(farewell=b"")
         hellos = self._hello + their_hello
         self._outgoing += self._proof(_DIALER, hellos)
         verdict = yield 1
@@ -144,7 +144,7 @@ class Handshake:
             raise HandshakeRejected("rejected_secret", "the other side has another secret")
         proof = yield PROOF_BYTES
         self._check(proof, _ACCEPTOR, hellos, farewell=b"")
-        yield from self._hear_reason(verdict)
+        yield from self._read_reason(verdict)
         refusal = self._judge(peer)
         if refusal is not None:
             raise HandshakeRejected(*refusal, farewell=_REFUSED + _encode_reason(refusal.reason))
@@ -153,7 +153,7 @@ class Handshake:
 
     def _accept(self) -> _Steps:
         # A dialer of another version reads ours from the prelude, and can report the mismatch.
-        their_hello, peer = yield from self._hear_hello(farewell=self._prelude)
+        their_hello, peer = yield from self._read_hello(farewell=self._prelude)
         hellos = their_hello + self._hello
         self._outgoing += self._hello
         proof = yield PROOF_BYTES
@@ -165,10 +165,10 @@ class Handshake:
             raise HandshakeRejected(*refusal, farewell=farewell)
         self._outgoing += _WELCOME + own_proof
         verdict = yield 1
-        yield from self._hear_reason(verdict)
+        yield from self._read_reason(verdict)
         return peer
 
-    def _hear_hello(self, farewell: bytes) -> Generator[int, bytes, tuple[bytes, Greeting]]:
+    def _read_hello(self, farewell: bytes) -> Generator[int, bytes, tuple[bytes, Greeting]]:
         """Read the other side's HELLO; `farewell` is the answer if there is no common version."""
         magic = yield len(MAGIC)
         if magic != MAGIC:
@@ -194,7 +194,7 @@ class Handshake:
             raise HandshakeRejected("rejected_malformed", reason)
         return magic + sizes + encoded + nonce, peer
 
-    def _hear_reason(self, verdict: bytes) -> Generator[int, bytes, None]:
+    def _read_reason(self, verdict: bytes) -> Generator[int, bytes, None]:
         if verdict == _WELCOME:
             return
         if verdict != _REFUSED:

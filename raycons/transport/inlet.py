@@ -58,7 +58,7 @@ class FrameReceiver:
         self._counters = common.counters
         self._decode = common.codec.decode
         self._arrived = common.turn.arrived
-        self._read_over = common.turn.read_over
+        self._read_over = common.turn.read_finished
         self._gate = common.gate
         self._incarnation = common.incarnation
         self._parser = FrameParser(self._frame, common.settings.max_frame_bytes)
@@ -75,7 +75,7 @@ class FrameReceiver:
         self.version = version
         self._deliver = deliver
 
-    def shut(self) -> None:
+    def stop(self) -> None:
         """Deliver nothing more, not even from the bytes being read."""
         self._deliver = None
 

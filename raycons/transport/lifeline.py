@@ -118,7 +118,7 @@ class LivenessWatch(asyncio.Protocol):
             self._task = asyncio.get_running_loop().create_task(self._watch(sock))
 
     @property
-    def holds(self) -> bool:
+    def is_connected(self) -> bool:
         """Whether there is a lifeline at the other end."""
         return self._transport is not None
 

@@ -35,7 +35,7 @@ class PeerLink:
             None  # watches that incarnation's lifeline, while connected
         )
 
-    def twin(self, greeting: Greeting) -> bool:
+    def is_duplicate(self, greeting: Greeting) -> bool:
         """Whether `greeting` is from another holder of the connected identity."""
         current = self.greeting
         if self.pipe is None or current is None or same_incarnation(current, greeting):

@@ -158,7 +158,7 @@ class TcpMemberTransport:
         kind, body = self._encode(message)
         connection.send(kind, group, body)
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """See `MemberTransport`: TCP closes the connection after `dead_host_s` of silence."""
         return client in self._clients and not (self.gate.closed and self.gate.separates(CLIENTS))
 
@@ -242,7 +242,7 @@ class TcpMemberTransport:
             )
 
     def _accept(self) -> Connection:
-        handshake = Handshake.accepting(self._greeting, self._secret, self._judge)
+        handshake = Handshake.accepting(self._greeting, self._secret, self._verify_peer)
         return Connection(self, self.common, handshake)
 
     def _dialer(self, id: PeerId, address: Address) -> Dialer:
@@ -256,16 +256,16 @@ class TcpMemberTransport:
         )
 
     def _dial(self, id: PeerId) -> Connection:
-        judge = partial(self._judge_dialed, id)
+        judge = partial(self._verify_dialed, id)
         handshake = Handshake.dialing(self._greeting, self._secret, judge)
         return Connection(self, self.common, handshake, dialed=id)
 
-    def _judge_dialed(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+    def _verify_dialed(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"dialed member {id}, found {greeting.id}")
-        return self._judge(greeting)
+        return self._verify_peer(greeting)
 
-    def _judge(self, greeting: Greeting) -> RejectionReason | None:
+    def _verify_peer(self, greeting: Greeting) -> RejectionReason | None:
         """Why an authenticated greeting is refused; None: it is accepted."""
         if self.gate.closed and self.gate.separates(greeting.id):
             raise HandshakeRejected("dropped_gate", "cut off by fault injection")
@@ -275,7 +275,7 @@ class TcpMemberTransport:
         if greeting.id == self._greeting.id:
             return RejectionReason("rejected_identity", f"this is member {greeting.id} itself")
         link = self._links.get(greeting.id)
-        if link is not None and link.twin(greeting):
+        if link is not None and link.is_duplicate(greeting):
             reason = f"another process with identity {greeting.id} is connected, and is not older"
             return RejectionReason("rejected_identity", reason)
         if greeting.id == CLIENTS and files.free_descriptors() < files.reserved_descriptors():
@@ -316,7 +316,7 @@ class TcpMemberTransport:
         if client is not None:
             del self._clients[client]
             if not self._closed:
-                self._handler.client_gone(client, connection.other_side_died)
+                self._handler.client_disconnected(client, connection.peer_died)
             return
         link = self._links.get(connection.peer_id)
         if link is None or not link.detach(connection) or link.pipe is not None:
@@ -347,7 +347,9 @@ class TcpMemberTransport:
 
     def _open_peer(self, connection: Connection, peer: Greeting) -> Deliver | None:
         link = self._links.setdefault(peer.id, PeerLink())
-        if link.twin(peer):  # the other holder connected while this one was still in its greeting
+        if link.is_duplicate(
+            peer
+        ):  # the other holder connected while this one was still in its greeting
             connection.reject("rejected_identity", "another process with this identity came first")
             return None
         if link.replaces(peer):

@@ -27,7 +27,7 @@ _transports: weakref.WeakSet[TcpClientTransport] = weakref.WeakSet()
 def _leave_connections_to_parent() -> None:
     """Release the inherited sockets: a dead parent would seem alive while a child has them."""
     for transport in _transports:
-        transport.leave_to_parent()
+        transport.detach_after_fork()
 
 
 os.register_at_fork(after_in_child=_leave_connections_to_parent)
@@ -134,10 +134,10 @@ class TcpClientTransport:
         """Why the last attempt to reach a member failed; None: it did not fail."""
         return self._reasons.get(member)
 
-    def leave_to_parent(self) -> None:
+    def detach_after_fork(self) -> None:
         """In a forked child: leave the connections to the parent."""
         for connection in self._connections:
-            connection.leave_to_parent()
+            connection.detach_after_fork()
 
     # --- connections ------------------------------------------------------------------------------
 
@@ -154,10 +154,10 @@ class TcpClientTransport:
         )
 
     def _dial(self, id: PeerId) -> Connection:
-        handshake = Handshake.dialing(self._greeting, self._secret, partial(self._judge, id))
+        handshake = Handshake.dialing(self._greeting, self._secret, partial(self._verify_peer, id))
         return Connection(self, self._common, handshake, dialed=id)
 
-    def _judge(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
+    def _verify_peer(self, id: PeerId, greeting: Greeting) -> RejectionReason | None:
         if greeting.id != id:
             return RejectionReason("rejected_identity", f"dialed member {id}, found {greeting.id}")
         if greeting.cluster != self._greeting.cluster:

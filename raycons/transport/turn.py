@@ -47,10 +47,10 @@ class TurnBatcher:
         self._unflushed: list[Flushable] = []
 
     def arrived(self) -> None:
-        """A message was delivered; `read_over` follows."""
+        """A message was delivered; `read_finished` follows."""
         self._arrived = True
 
-    def read_over(self) -> None:
+    def read_finished(self) -> None:
         """One read is complete: end the turn, now or after the reads of the other sockets."""
         if not self._arrived:
             return

@@ -99,7 +99,7 @@ class Copy:
             names = {key[11:].partition(b"/")[0].decode() for key in disk.below(PREFIX + b"maps/")}
             batch = self.actor.load(head(), 0, fields, pages, names)
         else:
-            batch = self.actor.make((), {})
+            batch = self.actor.create((), {})
         assert disk.commit(self.epoch, batch)
 
     def run(self) -> None:
@@ -243,7 +243,7 @@ def test_a_failed_calls_changes_to_a_map_are_undone_in_restored_fields() -> None
     shelf = maps.MapCache(disk, LIMITS.max_value_bytes)
     maps.install_cache(shelf)
     actor = ActorCore(Cached, PREFIX, shelf, LIMITS)
-    assert disk.commit(disk.epoch, actor.make((), {}))
+    assert disk.commit(disk.epoch, actor.create((), {}))
 
     def call(method: str, *arguments: Any) -> ActorCall:
         made = ActorCall(CallId("a", 1), method, arguments, {})
@@ -283,8 +283,10 @@ def test_every_call_counts_once_whatever_is_lost(first_seed: int) -> None:
     "broken",
     [
         lambda actor: setattr(actor.answers, "find", lambda id: None),
-        lambda actor: setattr(actor._fields, "take_back", lambda: False),
-        lambda actor: setattr(actor._shelf, "keep", lambda changes: actor._shelf.forget()),
+        lambda actor: setattr(actor._fields, "undo_changes", lambda: False),
+        lambda actor: setattr(
+            actor._shelf, "accept_changes", lambda changes: actor._shelf.drop_loaded()
+        ),
     ],
     ids=["answers are forgotten", "nothing is taken back", "uncommitted entries are forgotten"],
 )

@@ -59,7 +59,7 @@ class Actor:
 
     def end_call(self) -> Changes:
         changes = self.shelf.changes()
-        self.shelf.keep(changes)
+        self.shelf.accept_changes(changes)
         self.under_way.append(changes)
         return changes
 
@@ -158,7 +158,7 @@ class LikeADict(RuleBasedStateMachine):
         self.actor.end_call()
         self.actor.map["b/c"] = [1]
         self.actor.map.pop(1, None)
-        self.actor.shelf.forget()
+        self.actor.shelf.drop_loaded()
         self.actor.map = pickle.loads(before)
         assert dict(self.actor.map) == saved
 

@@ -117,7 +117,7 @@ class Running:
         self._ended: queue.SimpleQueue[None] = queue.SimpleQueue()
         self.methods = MethodThread("thing", lambda: self._ended.put(None))
         self._actor = ActorCore(kind, b"actor/", maps.MapCache(Disk(), 1 << 20), ClientSettings())
-        asyncio.run(self.methods.first(lambda: self._actor.make((), {})))
+        asyncio.run(self.methods.run_setup(lambda: self._actor.create((), {})))
 
     def call(self, *methods: str, arguments: tuple[Any, ...] = ()) -> list[Any]:
         """Call these methods at once; returns their results and errors."""
@@ -228,7 +228,7 @@ class Ticking(Thing):
 def test_changes_of_a_thread_are_stored_without_a_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(methods, "SWEEP_S", 0.01)
     running = Running(Ticking)
-    running.methods.sweep(running._actor)
+    running.methods.start_background_checks(running._actor)
     assert running.call("look") == [(0, "opened")]
     running._actor._object._go.set()
     running._ended.get(timeout=SOON_S)

@@ -12,10 +12,10 @@ def test_a_call_waits_for_the_one_before_it() -> None:
     order: CallSequencer[str] = CallSequencer()
     assert order.arrived(CallId("a", 10), 0, "first") == (["first"], 0.0)
     assert order.arrived(CallId("a", 30), 20, "third") == ([], MISSING_S)
-    assert order.holds("a", 20)
+    assert order.is_awaited("a", 20)
     assert order.arrived(CallId("b", 5), 0, "another's") == (["another's"], 0.0)
     assert order.arrived(CallId("a", 20), 10, "second") == (["second", "third"], 0.0)
-    assert not order.holds("a", 20)
+    assert not order.is_awaited("a", 20)
     assert order.release(CallId("a", 30), 20) == []
 
 

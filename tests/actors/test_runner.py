@@ -40,7 +40,7 @@ class NoStorage:
 
 async def opened(run_first: RunOnMethodThread) -> tuple[ActorCore, Any]:
     actor = ActorCore(Log, b"log/", maps.MapCache(Disk(), 1 << 20), ClientSettings())
-    await run_first(lambda: actor.make((), {}))
+    await run_first(lambda: actor.create((), {}))
     return actor, NoStorage()
 
 

@@ -32,7 +32,7 @@ class Program:
         self.make = make  # creates the class, as each process does
         self.kind = make()
         self.actor = self.open()
-        assert self.disk.commit(0, self.actor.make(arguments, {}))
+        assert self.disk.commit(0, self.actor.create(arguments, {}))
 
     def open(self) -> ActorCore:
         shelf = maps.MapCache(self.disk, 10**6)

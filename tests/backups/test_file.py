@@ -44,7 +44,7 @@ def test_a_backup_is_read_as_it_was_written(tmp_path: Path) -> None:
     reader.check()
     assert reader.header == HEADER
     assert reader.count() == len(PIECES)
-    assert [*reader.pieces()] == PIECES
+    assert [*reader.chunks()] == PIECES
     assert os.listdir(tmp_path) == ["prod.backup"]
     assert (tmp_path / "prod.backup").stat().st_mode & 0o777 == 0o600
 

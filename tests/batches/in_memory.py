@@ -74,15 +74,17 @@ def create_batch(
     async def store(client: AsyncClient) -> str:
         batches = BatchCatalog(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
-            draft = await batches.draft(lease)
-            await draft.put_pace(Throughput())
+            draft = await batches.begin_draft(lease)
+            await draft.put_throughput(Throughput())
             intake, recognition = InputMatcher(draft, is_keyed=False), InputHasher(None)
             for first in range(0, len(inputs), per_key):
-                await intake.take(map(recognition.input, inputs[first : first + per_key]))
+                await intake.add_inputs(
+                    map(recognition.digest_input, inputs[first : first + per_key])
+                )
                 await intake.end()
-            packed = await draft.packed_separately(code)
+            packed = await draft.pack_separately(code)
             description = msgspec.structs.replace(wanted, function=packed)
-            assert await batches.make(draft, description)
+            assert await batches.commit_draft(draft, description)
             return draft.id
 
     return client.run(store)
@@ -101,11 +103,11 @@ def run_all(client: BlockingClient, id: str, total: int) -> None:
     missing = UnitSelection([(0, total)]).without(
         {page: each.recorded for page, each in pages.items()}
     )
-    _, description = client.run(lambda client: BatchRecords(client, id).description())
+    _, description = client.run(lambda client: BatchRecords(client, id).read_spec())
     planner, worker = RunPlanner(description.run_options, slots=1), BatchWorker(client, id)
     planner.replan(missing, description.run_options)
     while run := planner.next_run(0.0):
-        planner.finished(run, worker.carry_out(run), 0.0)
+        planner.finished(run, worker.execute(run), 0.0)
     assert planner.is_done
 
 
@@ -115,10 +117,10 @@ def results(client: BlockingClient, id: str) -> list[Any]:
     async def read(client: AsyncClient) -> list[Any]:
         records = BatchRecords(client, id)
         found: list[Any] = []
-        while some := await records.answers_from(len(found)):
+        while some := await records.results_from(len(found)):
             for answer in [answer for record in some for answer in record.answers]:
                 decode = decode_failure if answer.failed else decode_result
-                found.append(decode(await records.unpacked(answer.data)))
+                found.append(decode(await records.unpack(answer.data)))
         return found
 
     return client.run(read)

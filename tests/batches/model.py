@@ -192,7 +192,7 @@ class Task:
             self.execution.stored(change, self.world.now)
         else:
             self.version, coverage = self.world.shelf.pages[self.run.page]
-            self.execution.refused(coverage)
+            self.execution.store_rejected(coverage)
 
     def abandon(self, call: Call) -> None:
         self.execution.abandon(call, FAILURE, self.world.now)
@@ -258,7 +258,7 @@ class Coordinator:
         self.workers = [Worker(self) for _ in range(world.slots)]
         self.waiting: list[Run] = []
         plans = {n: PagePlan(History.decode(data), runs) for n, (data, runs) in shelf.plans.items()}
-        runs = self.planner.restore(plans, missing)
+        runs = self.planner.restore_deaths(plans, missing)
         self.planner.replan(missing, options)
         for run in runs:
             self.end(run, Cause.LOST)

@@ -150,7 +150,7 @@ class ProcessExecutor:
     def kill(self, run: Run) -> None:
         raise AssertionError("there is no time limit")
 
-    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         async with self.free:
             worker = Process(self.world)
             self.workers.append(worker)
@@ -187,7 +187,7 @@ async def work(process: Process, id: str, run: Run, description: BatchSpec) -> R
             if stored:
                 execution.stored(change, now())
             else:
-                execution.refused(page.coverage)
+                execution.store_rejected(page.coverage)
         elif call := execution.next_call(now()):
             unit = run.page * PAGE + call.places[0]
             (packed,) = await retry_until_served(partial(records.inputs, unit, unit + 1))
@@ -200,7 +200,7 @@ async def coordinate(process: Process) -> None:
     """Conduct all batches, as the coordinator's actor does."""
     world, known = process.world, dict[str, tuple[BatchScheduler, BatchSpec]]()
     batches = BatchCatalog(process.client)
-    process.start(retry_until_served(batches.keep_swept))
+    process.start(retry_until_served(batches.keep_deleting_drafts))
     while True:
         present = await retry_until_served(batches.all)
         for id, description in present.items():
@@ -208,7 +208,7 @@ async def coordinate(process: Process) -> None:
                 conductor = BatchScheduler(
                     process.client, id, description, ProcessExecutor(world, id)
                 )
-                process.start(conductor.conduct())
+                process.start(conductor.run())
             elif known[id][1] != description:
                 conductor = known[id][0]
                 conductor.update(description)
@@ -280,7 +280,7 @@ class World:
 
     async def cancel(self, client: AsyncClient) -> None:
         id, _ = await find_batch(client)
-        await BatchCatalog(client).change(
+        await BatchCatalog(client).update(
             id, lambda now: msgspec.structs.replace(now, is_cancelled=True)
         )
 
@@ -330,7 +330,7 @@ class World:
         await asyncio.sleep(self.draw.choice([0.0, 0.02, 5.0]) * self.draw.random())
         program.kill()
         await asyncio.wait([retrying])
-        if (await records.description())[1].retried == description.retried:
+        if (await records.read_spec())[1].retried == description.retried:
             await self.retry(client)
         while await list_failures(records, selection):  # noqa: ASYNC110
             await asyncio.sleep(0.5)
@@ -348,7 +348,7 @@ class World:
         assert {entry.key.split(b"/")[3] async for entry in kv.scan(DATA)} <= {id.encode(), *drafts}
         for page, coverage in (await records.pages()).items():
             recorded = failed = 0
-            async for _, record in records.answers_of(page):
+            async for _, record in records.results_of(page):
                 inputs = await records.inputs(record.first, record.first + len(record.answers))
                 for place, answer in enumerate(record.answers, record.first % PAGE):
                     assert not recorded >> place & 1, "a unit has two answers"

@@ -58,7 +58,7 @@ def finished(client: BlockingClient, pages: Sequence[Page]) -> list[Page]:
     """Start a batch with these pages, run it to its end, and return its results."""
 
     async def conduct(client: AsyncClient) -> list[Page]:
-        task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
+        task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
         results: list[Page] = []
         async with asyncio.timeout(20):
             reading = OrderedReader(BatchRecords(client, id), description)
@@ -193,7 +193,7 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
         for seed in range(3):
             random.Random(seed).shuffle(pages)
             id, _ = await start(client, pages)
-        _, description = await BatchRecords(client, id).description()
+        _, description = await BatchRecords(client, id).read_spec()
         assert len(description.selection) < 100
         selection = await BatchRecords(client, id).selection(description)
         assert sorted(selection.units) == [*range(1000)]
@@ -208,12 +208,12 @@ def test_a_long_selection_is_stored_apart_and_replaced() -> None:
 def test_keys_are_unique_and_stable() -> None:
     same = InputHasher(lambda value: value)
     with pytest.raises(BadArgument, match="inputs 0 and 1 have the same key, 'a'"):
-        [*map(same.input, ["a", "a"])]
+        [*map(same.digest_input, ["a", "a"])]
     with pytest.raises(BadArgument, match="return a text, a number"):
-        [*map(same.input, [object()])]
+        [*map(same.digest_input, [object()])]
     for one, other in ((Path("a/b"), "a/b"), (np.int64(7), 7), (np.str_("c"), "c")):
         with pytest.raises(BadArgument, match="have the same key"):
-            [*map(same.input, [one, other])]
+            [*map(same.digest_input, [one, other])]
 
 
 def test_a_batch_keeps_or_lacks_its_keys() -> None:

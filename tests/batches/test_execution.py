@@ -95,7 +95,7 @@ def test_what_another_worker_has_stored_is_left_to_it() -> None:
     run = execution(range_bitmap(0, 4))
     for _ in range(2):
         run.returned(begin(run), [GOOD], 0.0)
-    run.refused(DoneBitmap(0b101, 0b100))
+    run.store_rejected(DoneBitmap(0b101, 0b100))
     assert store(run, STORE_EVERY_S) == StoreResults(
         DoneBitmap(0b111, 0b100), [ResultRecord(2 * PAGE + 1, [GOOD])]
     )
@@ -105,7 +105,7 @@ def test_what_another_worker_has_stored_is_left_to_it() -> None:
 def test_an_answer_whose_store_had_an_unknown_outcome_is_not_stored_again() -> None:
     run = execution(0b1)
     run.returned(begin(run), [GOOD], 0.0)
-    run.refused(DoneBitmap(0b1))  # it had been stored
+    run.store_rejected(DoneBitmap(0b1))  # it had been stored
     assert run.is_over
 
 

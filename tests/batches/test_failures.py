@@ -108,8 +108,8 @@ def test_a_retry_that_was_killed_goes_on(released: int, monkeypatch: pytest.Monk
 
     async def conduct(client: AsyncClient) -> None:
         records = BatchRecords(client, id)
-        _, description = await records.description()
-        task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
+        _, description = await records.read_spec()
+        task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
         async with asyncio.timeout(20):
             while await list_failures(records, ALL):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)

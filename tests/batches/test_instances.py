@@ -21,7 +21,7 @@ class Room:
         self.made = 0
         self.alive: set[int] = set()
 
-    def make(self) -> int:
+    def create(self) -> int:
         self.made += 1
         self.alive.add(self.made)
         return self.made
@@ -32,7 +32,7 @@ class Room:
         if actor not in sorted(self.alive)[: self.room]:
             await asyncio.Event().wait()
 
-    def end(self, actor: int) -> None:
+    def kill(self, actor: int) -> None:
         self.alive.remove(actor)
 
 
@@ -50,14 +50,14 @@ def test_runs_go_to_the_instances_for_which_there_is_room() -> None:
 
     async def story(instances: ActorPool) -> None:
         async def run(number: int) -> None:
-            actor = await instances.take()
+            actor = await instances.acquire()
             await asyncio.sleep(0)
             done.append(number)
-            instances.give_back(actor)
+            instances.release(actor)
 
         await asyncio.gather(*map(run, range(20)))
         assert room.made <= 4
-        instances.end()
+        instances.close()
 
     played(room, story)
     assert sorted(done) == [*range(20)]
@@ -69,7 +69,7 @@ def test_no_more_instances_start_than_there_are_runs() -> None:
 
     async def story(instances: ActorPool) -> None:
         for _ in range(5):
-            instances.give_back(await instances.take())
+            instances.release(await instances.acquire())
 
     played(room, story)
     assert room.made == 1
@@ -80,13 +80,13 @@ def test_an_instance_ends_that_has_no_work(monkeypatch: pytest.MonkeyPatch) -> N
     room = Room(2)
 
     async def story(instances: ActorPool) -> None:
-        busy, idle = await instances.take(), await instances.take()
-        instances.give_back(idle)
+        busy, idle = await instances.acquire(), await instances.acquire()
+        instances.release(idle)
         while idle in room.alive:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         assert room.alive == {busy}
-        instances.drop(busy)
-        assert await instances.take() == 3
+        instances.kill(busy)
+        assert await instances.acquire() == 3
 
     played(room, story)
 
@@ -96,13 +96,13 @@ def test_a_failed_start_is_reported_only_if_no_instance_works() -> None:
 
     async def story(instances: ActorPool) -> None:
         with pytest.raises(MemoryError):
-            await instances.take()
-        actor = await instances.take()
+            await instances.acquire()
+        actor = await instances.acquire()
         room.faults.append(MemoryError("too large"))
-        waiting = asyncio.create_task(instances.take())
+        waiting = asyncio.create_task(instances.acquire())
         while room.faults:  # noqa: ASYNC110
             await asyncio.sleep(0)
-        instances.give_back(actor)
+        instances.release(actor)
         assert await waiting == actor
 
     played(room, story)
@@ -112,9 +112,9 @@ def test_runs_that_wait_end_with_the_work() -> None:
     room = Room(0)
 
     async def story(instances: ActorPool) -> None:
-        waiting = asyncio.create_task(instances.take())
+        waiting = asyncio.create_task(instances.acquire())
         await asyncio.sleep(0)
-        instances.end()
+        instances.close()
         with pytest.raises(CannotRun, match="was stopped"):
             await waiting
 
@@ -126,11 +126,11 @@ def test_a_retired_instance_ends_after_its_run() -> None:
     room = Room(2)
 
     async def story(instances: ActorPool) -> None:
-        busy, idle = await asyncio.gather(instances.take(), instances.take())
-        instances.give_back(idle)
-        instances.retire()
+        busy, idle = await asyncio.gather(instances.acquire(), instances.acquire())
+        instances.release(idle)
+        instances.drain()
         assert room.alive == {busy}
-        instances.give_back(busy)
+        instances.release(busy)
         assert instances.is_gone
         assert not room.alive
 
@@ -142,15 +142,15 @@ def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
 
     async def play() -> None:
         instances = ActorPool(room, 1, room=2)
-        first, second, third = (asyncio.create_task(instances.take()) for _ in range(3))
+        first, second, third = (asyncio.create_task(instances.acquire()) for _ in range(3))
         assert await first == await second == 1
         assert not third.done()
-        instances.give_back(1)
+        instances.release(1)
         assert await third == 1
-        instances.retire()
-        instances.give_back(1)
+        instances.drain()
+        instances.release(1)
         assert room.alive == {1}
-        instances.give_back(1)
+        instances.release(1)
         assert room.alive == set()
 
     asyncio.run(asyncio.wait_for(play(), 20))
@@ -159,16 +159,16 @@ def test_an_instance_has_several_runs_and_ends_after_the_last() -> None:
 def test_a_run_in_its_last_calls_leaves_room_and_a_suspect_gets_an_actor_of_its_own() -> None:
     async def play() -> None:
         instances = ActorPool(Room(2), 1, room=2)
-        await asyncio.gather(instances.take(), instances.take())
+        await asyncio.gather(instances.acquire(), instances.acquire())
         instances.make_room(1)
-        assert await instances.take() == 1
-        other = asyncio.create_task(instances.take())
-        suspect = asyncio.create_task(instances.take(alone=True))
+        assert await instances.acquire() == 1
+        other = asyncio.create_task(instances.acquire())
+        suspect = asyncio.create_task(instances.acquire(alone=True))
         await asyncio.sleep(0)
-        instances.drop(1)
+        instances.kill(1)
         assert await suspect == 2
         assert not other.done()
-        instances.give_back(2)
+        instances.release(2)
         assert await other == 2
 
     asyncio.run(asyncio.wait_for(play(), 20))

@@ -25,7 +25,7 @@ def test_a_batch_waits_for_the_next_map(monkeypatch: pytest.MonkeyPatch) -> None
         id = create_batch(client, "squares", lambda number: number * number, range(3))
         monkeypatch.setattr(bytecode, "PYTHON", "3.99")
         with pytest.raises(CannotRun, match=r"cannot run in Python 3\.99: call map again"):
-            BatchWorker(client, id).carry_out(Run(1, 0, 0b111, {}))
+            BatchWorker(client, id).execute(Run(1, 0, 0b111, {}))
         assert results(client, id) == []
 
 

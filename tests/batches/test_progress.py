@@ -24,12 +24,12 @@ def test_a_batch_runs_waits_is_cancelled_and_deleted() -> None:
     async def story(client: AsyncClient) -> None:
         records, batches = BatchRecords(client, id), BatchCatalog(client)
         everything = UnitSelection([(0, 10)])
-        await records.put_pace(Throughput(2.0))
+        await records.put_throughput(Throughput(2.0))
         assert await progress_of(records, everything) == Progress(3, 1, 10, 2.0, 3.0)
         assert (await progress_of(records, UnitSelection([(1, 3)]))).finished
-        await records.put_pace(Throughput(2.0, "no GPU"))
+        await records.put_throughput(Throughput(2.0, "no GPU"))
         assert await progress_of(records, everything) == Progress(3, 1, 10, trouble="no GPU")
-        await batches.change(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
+        await batches.update(id, lambda each: msgspec.structs.replace(each, is_cancelled=True))
         assert await progress_of(records, everything) == Progress(3, 1, 10, cancelled=True)
         await batches.delete("inverses", id)
         with pytest.raises(Deleted):
@@ -49,7 +49,7 @@ def test_full_disks_are_shown_although_they_accept_no_pace(monkeypatch: pytest.M
         records, everything = BatchRecords(client, id), UnitSelection([(0, 10)])
         assert not (await progress_of(records, everything)).trouble
         monkeypatch.setattr(records, "_write", refuse)
-        await records.put_pace(Throughput(2.0))
+        await records.put_throughput(Throughput(2.0))
         assert "full" in (await progress_of(records, everything)).trouble
 
     with in_memory_client() as client:
@@ -63,6 +63,6 @@ def test_the_rate_is_steady_between_runs_and_follows_a_change(run_s: float) -> N
     for units in (1, 7):
         for _ in range(1000):
             now += run_s
-            speedometer.count(units, now)
+            speedometer.record(units, now)
         for later in (now, now + 0.9 * run_s):
             assert speedometer.units_per_s(later) == pytest.approx(units / run_s, rel=0.05)

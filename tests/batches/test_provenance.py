@@ -251,7 +251,7 @@ def test_a_batch_without_a_record_is_known_by_its_source(program: Program) -> No
 def test_an_earlier_release_cancels_a_batch_or_changes_its_function(program: Program) -> None:
     def change(**fields: Any) -> None:
         edit = partial(msgspec.structs.replace, fingerprint="", **fields)
-        program.client.run(lambda client: BatchCatalog(client).change(program.id, edit))
+        program.client.run(lambda client: BatchCatalog(client).update(program.id, edit))
 
     program.start("a", range(4))
     program.run(2)
@@ -271,7 +271,7 @@ def test_another_python_compares_the_text_and_the_data() -> None:
 
 def test_a_reader_gets_the_new_result_if_a_redo_has_removed_a_long_one(program: Program) -> None:
     async def begin(records: BatchRecords) -> Results[str]:
-        _, description = await records.description()
+        _, description = await records.read_spec()
         progress: Any = None
         found = Results[str](
             OrderedReader(records, description), records, "raise", ProgressBar("", None), progress

@@ -73,7 +73,7 @@ def test_the_outlook_is_bad_for_a_cancelled_or_deleted_batch() -> None:
         batches, records = BatchCatalog(client), BatchRecords(client, id)
         outlook = LivenessCheck(records, UnitSelection([(0, 10)]))
         await outlook.check()
-        await batches.change(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
+        await batches.update(id, lambda now: msgspec.structs.replace(now, is_cancelled=True))
         with pytest.raises(Cancelled):
             await outlook.check()
         await store(records, 0, 10)

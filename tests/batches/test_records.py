@@ -155,7 +155,7 @@ def test_nothing_is_written_for_a_deleted_batch() -> None:
         with pytest.raises(Deleted):
             client.run(lambda _: records.store(0, page, late))
         with pytest.raises(Deleted):
-            client.run(lambda _: records.put_long(b"late"))
+            client.run(lambda _: records.put_large(b"late"))
         assert results(client, again) == []
         client.run(lambda client: BatchCatalog(client).delete("squares", again))
         assert (
@@ -183,14 +183,14 @@ def test_an_unfinished_batch_is_swept_away() -> None:
     async def scenario(client: AsyncClient) -> None:
         batches, kv = BatchCatalog(client), AsyncKv(client)
         async with AsyncLease(client.coordinator.leases, 10.0, None) as lease:
-            draft = await batches.draft(lease)
+            draft = await batches.begin_draft(lease)
             await draft.add_inputs(0, [b"=1"], b"")
-            assert await batches.sweep() == 0
-        assert await batches.sweep() == 1  # as after the end of its program
+            assert await batches.delete_abandoned_drafts() == 0
+        assert await batches.delete_abandoned_drafts() == 1  # as after the end of its program
         with pytest.raises(Deleted):
             await draft.add_inputs(1, [b"=2"], b"")
         with pytest.raises(Deleted):
-            await batches.make(draft, BatchSpec("late", 2))
+            await batches.commit_draft(draft, BatchSpec("late", 2))
         assert len(await kv.range(prefix=DATA + draft.id.encode())) == 0
 
     with in_memory_client() as client:

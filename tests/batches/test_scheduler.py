@@ -41,10 +41,10 @@ class Threads:
     async def slots(self, description: BatchSpec) -> int:
         return 2
 
-    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         self._refuse()
         try:
-            return await asyncio.to_thread(self._worker.carry_out, run)
+            return await asyncio.to_thread(self._worker.execute, run)
         except Killed:
             raise WorkerDied("out of memory") from None
 
@@ -86,7 +86,7 @@ def conducted(
         async def scenario(client: AsyncClient) -> None:
             records = BatchRecords(client, id)
             conductor = BatchScheduler(client, id, SQUARES, hands)
-            task = asyncio.create_task(conductor.conduct())
+            task = asyncio.create_task(conductor.run())
             try:
                 async with asyncio.timeout(20):
                     await story(client, records, conductor)
@@ -193,7 +193,7 @@ def test_a_cancelled_batch_begins_no_run_that_waited() -> None:
 
     async def scenario(client: AsyncClient) -> None:
         conductor = BatchScheduler(client, id, SQUARES, hands)
-        task = asyncio.create_task(conductor.conduct())
+        task = asyncio.create_task(conductor.run())
         async with asyncio.timeout(20):
             while not hands.began:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
@@ -223,7 +223,7 @@ def test_a_full_disk_is_shown_and_the_work_goes_on(monkeypatch: pytest.MonkeyPat
         conductor.update(retried)
         while conductor.trouble != "the disks are full":  # noqa: ASYNC110
             await asyncio.sleep(0.01)
-        assert (await records.pace()).trouble == "the disks are full"
+        assert (await records.throughput()).trouble == "the disks are full"
         is_full = False
         await read(client, records, conductor)
 
@@ -268,13 +268,13 @@ def test_a_slow_unit_holds_up_no_others_when_the_description_changes() -> None:
     async def scenario(client: AsyncClient) -> None:
         records, two = BatchRecords(client, id), msgspec.structs.replace(SQUARES, parallel=2)
         conductor = BatchScheduler(client, id, two, hands)
-        task = asyncio.create_task(conductor.conduct())
+        task = asyncio.create_task(conductor.run())
         async with asyncio.timeout(20):
             while hands.hanging is None:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             assert len(conductor._live._runs) == 2  # `parallel` is a limit
             conductor.update(msgspec.structs.replace(SQUARES, attempts=2))
-            await records.wait_for_answer(TOTAL - 1)
+            await records.wait_for_result(TOTAL - 1)
             assert await records.pages()
             hands.released.set()
             await read(client, records, conductor)
@@ -310,7 +310,7 @@ def test_a_unit_is_given_up_although_each_death_ends_the_conductor(death: type[W
         while not reading.done():
             assert hands.deaths <= 1 + MIN_DEATHS  # the first one does not show the unit
             hands.has_died, hands.ended = False, asyncio.Event()
-            task = asyncio.create_task(BatchScheduler(client, id, description, hands).conduct())
+            task = asyncio.create_task(BatchScheduler(client, id, description, hands).run())
             ended = asyncio.create_task(hands.ended.wait())
             await asyncio.wait([reading, ended], return_when=asyncio.FIRST_COMPLETED)
             task.cancel()

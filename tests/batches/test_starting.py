@@ -108,7 +108,7 @@ def test_the_rows_of_a_table_are_found_again_by_their_content() -> None:
 
 def test_a_row_has_the_same_few_bytes_in_each_run() -> None:
     table = pandas.DataFrame({"id": [1], "no name": ["a"]})
-    first, second = (InputHasher(None).input(next(table.itertuples())) for _ in range(2))
+    first, second = (InputHasher(None).digest_input(next(table.itertuples())) for _ in range(2))
     assert first == second
     assert len(first.pickled) < 500
     assert repr(loads(first.pickled)) == "Pandas(Index=0, id=1, _2='a')"

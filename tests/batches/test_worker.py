@@ -66,7 +66,7 @@ def test_a_function_gets_lists_although_an_earlier_release_has_dropped_the_size(
 ) -> None:
     id = create_batch(client, "a", doubled, range(2), batch_size=8)
     client.run(
-        lambda it: BatchCatalog(it).change(
+        lambda it: BatchCatalog(it).update(
             id, lambda now: msgspec.structs.replace(now, batch_size=0)
         )
     )
@@ -108,7 +108,7 @@ def hopeless_or_limited(number: int) -> int:
 
 def test_give_up_ends_the_attempts_and_retry_after_costs_none(client: BlockingClient) -> None:
     id = create_batch(client, "a", hopeless_or_limited, range(2), attempts=5)
-    report = BatchWorker(client, id).carry_out(Run(1, 0, 0b11, {1: 4}))
+    report = BatchWorker(client, id).execute(Run(1, 0, 0b11, {1: 4}))
     assert (report.recorded, report.raised, seen) == (0b01, 0b10, [(0, 1), (1, 5)])
     _, status = client.run(lambda it: BatchRecords(it, id).status(1))
     assert status is not None and status.postponed == {1: 7.0}
@@ -152,7 +152,7 @@ def test_the_runs_of_a_worker_share_its_concurrency(client: BlockingClient, kind
     runs = [Run(n, 0, range_bitmap(3 * n, 3 * n + 3), {}) for n in range(4)]
     worker = BatchWorker(client, id)
     with ThreadPoolExecutor(2) as threads:
-        [*threads.map(worker.carry_out, runs)]
+        [*threads.map(worker.execute, runs)]
     assert results(client, id) == [3] * 12
 
 
@@ -190,9 +190,7 @@ def test_while_a_unit_hangs_the_others_are_stored_and_it_is_visible(client: Bloc
         return await running_units(records, UnitSelection([(0, 5)]), loads)
 
     with ThreadPoolExecutor(1) as threads:
-        report = threads.submit(
-            BatchWorker(client, id).carry_out, Run(1, 0, range_bitmap(0, 5), {})
-        )
+        report = threads.submit(BatchWorker(client, id).execute, Run(1, 0, range_bitmap(0, 5), {}))
         (unit,) = client.run(look)
         assert results(client, id) == [0, 1]
         gate.set()

@@ -765,7 +765,7 @@ def test_a_queue_that_was_given_up_is_no_work() -> None:
     driver = Driver()
     driver.connect(1)
     driver.lead(1)
-    driver.core.routing.hold(driver.now)
+    driver.core.routing.back_off(driver.now)
     for pending in [driver.put("a"), driver.get("b"), driver.put("c"), driver.get("d")]:
         driver.core.cancel(pending)
     assert driver.core.next_deadline() == float("inf")
@@ -911,20 +911,20 @@ def test_the_leader_removes_members_that_only_a_search_still_found(driver: Drive
 
 def manage(driver: Driver, deadline: float = FAR) -> None:
     action = TransferLeadership(2)
-    driver.core.manage(action, 5, deadline, lambda result: driver.results.update(m=result))
+    driver.core.change_members(action, 5, deadline, lambda result: driver.results.update(m=result))
 
 
 def test_operations_fail_at_once_while_no_member_can_be_found(driver: Driver) -> None:
     driver.put("sent")
     driver.turn()
-    driver.core.search_in_vain(driver.now)
+    driver.core.discovery_failed(driver.now)
     assert not driver.results  # the connected members may have a leader soon
     for member in (1, 2, 3):
         driver.lose(member)
     driver.get("read")
     driver.tick(1.0)
     driver.core.absence = "this process has left Ray"
-    driver.core.search_in_vain(driver.now)
+    driver.core.discovery_failed(driver.now)
     assert isinstance(driver.results["sent"], errors.OutcomeUnknown)
     assert isinstance(driver.results["read"], errors.Unavailable)
     assert "left Ray" in str(driver.results["read"])
@@ -949,7 +949,7 @@ def test_a_failed_search_overrides_an_earlier_refusal_in_the_error(driver: Drive
     for each in (1, 2, 3):
         driver.lose(each)
     driver.core.absence = "this process has left Ray"
-    driver.core.search_in_vain(driver.now)
+    driver.core.discovery_failed(driver.now)
     assert isinstance(driver.results["a"], errors.Unreachable)
     assert "left Ray" in str(driver.results["a"])
 
@@ -989,7 +989,7 @@ def test_broken_rules_of_management_have_their_errors(
     driver: Driver, code: RefusalCode, error: type[Exception]
 ) -> None:
     action = AddLearner(4, 99, "host")
-    driver.core.manage(action, 5, FAR, lambda result: driver.results.update(m=result))
+    driver.core.change_members(action, 5, FAR, lambda result: driver.results.update(m=result))
     [(_, request)] = driver.turn()
     driver.receive(1, Refused(request.request, code, 0, "why"))
     assert kind_of(driver.results["m"]) is error

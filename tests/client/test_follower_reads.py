@@ -72,7 +72,7 @@ def test_a_write_is_seen_by_the_next_session_read(driver: Driver) -> None:
 def test_right_after_a_write_the_leader_is_asked(driver: Driver) -> None:
     nearest, message = read(driver, "a")
     answer(driver, nearest, message, 30)
-    driver.core.seen.note(31, driver.now)
+    driver.core.seen.observe_revision(31, driver.now)
     leader, message = read(driver, "b")
     assert (leader, message.level) == (1, BOUNDED)  # not linearizable: it need not ask a quorum
     answer(driver, leader, message, 31)
@@ -109,7 +109,7 @@ def test_a_silent_member_is_left_soon(driver: Driver) -> None:
 
 
 def test_a_silent_leader_is_left_soon_right_after_a_write(driver: Driver) -> None:
-    driver.core.seen.note(31, driver.now)
+    driver.core.seen.observe_revision(31, driver.now)
     assert read(driver, "a")[0] == 1
     [(other, message)] = driver.tick(ClientSettings().read_silence_s + 0.02)
     assert other != 1
@@ -189,7 +189,7 @@ def test_one_read_tries_a_silent_member_again(driver: Driver) -> None:
 
 
 def test_an_answer_that_is_too_old_is_not_accepted(driver: Driver) -> None:
-    driver.core.seen.note(40, driver.now - 1)
+    driver.core.seen.observe_revision(40, driver.now - 1)
     member, message = read(driver, "a")
     answer(driver, member, message, 39)
     assert "a" not in driver.results
@@ -211,13 +211,13 @@ def test_after_an_unknown_outcome_the_next_read_is_linearizable(driver: Driver) 
 
 
 def test_another_client_that_continues_the_session_is_in_doubt_too(driver: Driver) -> None:
-    driver.core.seen.note(40, driver.now)
+    driver.core.seen.observe_revision(40, driver.now)
     driver.put("a")
     driver.turn()
     driver.core.close(driver.now)  # a closed handle can still be passed on
     other = Driver()
     other.open()
-    other.core.seen.follow(driver.core.seen.mark, other.now)
+    other.core.seen.merge(driver.core.seen.position, other.now)
     leader, first = read(other, "b")
     assert first.level == ReadLevel.LINEARIZABLE
     answer(other, leader, first, 41)

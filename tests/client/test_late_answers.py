@@ -40,9 +40,9 @@ class Worker(Client):
             elif self.now() >= deadline:
                 then(OutcomeUnknown("no answer"))
             else:
-                self.after(AGAIN_S, attempt)
+                self.call_later(AGAIN_S, attempt)
 
-        self.after(0.0, attempt)
+        self.call_later(0.0, attempt)
 
 
 def worker(local_cluster: LocalCluster) -> tuple[Worker, AsyncQueue[bytes]]:
@@ -168,7 +168,7 @@ class Outdated(Worker):
 
     def submit(self, operation: AnyOperation, timeout_s: float, then: Any) -> None:
         if isinstance(operation, Release) and first_format(operation) > 2:
-            self.after(0.0, lambda: then(Unsupported("some members run an earlier release")))
+            self.call_later(0.0, lambda: then(Unsupported("some members run an earlier release")))
         else:
             super().submit(operation, timeout_s, then)
 
@@ -182,7 +182,7 @@ def test_an_item_that_no_program_has_seen_is_not_set_aside(
     client = kind(local_cluster, 1)
     attempts = 5 if kind is Worker else 0
     *abandoned, holder = (ItemClaim.of(b"queue/jobs", attempts=attempts) for _ in range(6))
-    client.presence.claim(ClaimRequest(b"lock/any").holder())  # for the lease
+    client.presence.claim(ClaimRequest(b"lock/any").new_handle())  # for the lease
     local_cluster.run(1.0)
     local_cluster.group.do(Push(b"queue/jobs", b"work"))
     for each in abandoned:

@@ -39,7 +39,7 @@ USES: dict[str, Use] = {
     "range": lambda kv: kv.range(),
     "scan": lambda kv: _listed(kv.scan()),
     "inspect": lambda kv: kv._client.inspect(),
-    "manage": lambda kv: kv._client.manage(TransferLeadership(0)),
+    "manage": lambda kv: kv._client.change_members(TransferLeadership(0)),
 }
 
 

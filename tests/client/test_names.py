@@ -129,7 +129,7 @@ def test_a_name_that_is_not_utf8_is_the_same_everywhere() -> None:
 
 def test_a_program_whose_file_is_not_utf8_can_hold_locks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "argv", [f"/home/ada/{FILE}"])
-    assert LeaseOwner.here().program == r"caf\udce9.csv"
+    assert LeaseOwner.this_process().program == r"caf\udce9.csv"
 
     async def use(client: AsyncClient, cluster: Cluster) -> None:
         async with lock(client, "reindex") as held:

@@ -59,11 +59,11 @@ class World:
 
     def serve(self) -> None:
         machine, group = self.group.machine, self.group
-        if renewal := machine.sustain(group.now_us, lambda id: self.clients[id].reached):
+        if renewal := machine.keep_alive_command(group.now_us, lambda id: self.clients[id].reached):
             (operation,) = msgspec.msgpack.decode(renewal, type=tuple[AnyOperation])
             group.do(operation)
         group.pass_time(0)
-        for command in self.watches.deaths(self.now):
+        for command in self.watches.due_revocations(self.now):
             (operation,) = msgspec.msgpack.decode(command, type=tuple[AnyOperation])
             self.group.do(operation)
         self.watches.serve(self.now)
@@ -100,7 +100,7 @@ class Client:
     def reached(self) -> bool:
         return self.alive and not self.cut_off
 
-    def after(self, seconds: float, call: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         def run() -> None:
             if self.busy:
                 self.missed.append(run)
@@ -118,9 +118,9 @@ class Client:
         for call in missed:
             call()
 
-    def holds(self, leases: tuple[int, ...]) -> None:
+    def report_held_leases(self, leases: tuple[int, ...]) -> None:
         if not self.cut_off:
-            self.world.group.machine.holds(self.id, msgspec.msgpack.encode(leases))
+            self.world.group.machine.note_held_leases(self.id, msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
         return GRACE_S
@@ -136,12 +136,12 @@ class Client:
         def arrive() -> None:
             result = self.world.group.do(operation)
             if answered:
-                self.after(DELAY_S, lambda: then(result))
+                self.call_later(DELAY_S, lambda: then(result))
 
         if asked:
             self.world.after(DELAY_S * random.uniform(1, 50), arrive)
         if not (asked and answered):
-            self.after(timeout_s, lambda: then(errors.OutcomeUnknown("lost")))
+            self.call_later(timeout_s, lambda: then(errors.OutcomeUnknown("lost")))
 
     def ask(self, question: Question, then: Any) -> None:
         request = len(self.questions) + 1
@@ -149,7 +149,7 @@ class Client:
         read = Read(request, 0, AWAITED, msgspec.msgpack.encode((question,)))
         if not self.cut_off:
             ask = partial(self.world.watches.add, self.id, read)
-            self.after(DELAY_S + self.asks_late_s, lambda: ask(self.world.now))
+            self.call_later(DELAY_S + self.asks_late_s, lambda: ask(self.world.now))
 
     def answered(self, answer: Answer) -> None:
         (reply,) = msgspec.msgpack.decode(answer.body, type=Replies)
@@ -157,16 +157,16 @@ class Client:
         if self.deaf:
             self.unheard.append(hear)
         else:
-            self.after(DELAY_S, hear)
+            self.call_later(DELAY_S, hear)
 
     def hear(self) -> None:
         self.deaf = False
         for each in self.unheard:
-            self.after(DELAY_S, each)
+            self.call_later(DELAY_S, each)
 
     def die(self) -> None:
         self.alive = False
-        self.world.watches.gone(self.id)
+        self.world.watches.disconnected(self.id)
         self.world.after(0.0, lambda: None)  # the member's turn ends
 
 
@@ -182,7 +182,7 @@ class Locker(Client):
         self.holder: ClaimHandle | None = None
 
     def acquire(self, *, waits: bool = True, **wanted: Any) -> None:
-        self.holder = holder = ClaimRequest(self.name, **wanted).holder(waits=waits)
+        self.holder = holder = ClaimRequest(self.name, **wanted).new_handle(waits=waits)
         holder.granted, holder.lost = self.tokens.append, self.losses.append
         self.presence.claim(holder)
 
@@ -369,7 +369,7 @@ def test_a_waiter_queues_again_if_its_grant_expired_before_it_arrived(world: Wor
 def test_giving_up_between_two_attempts_leaves_no_claim(seed: int) -> None:
     world = World(seed)
     first, second = Locker(world, 1), Locker(world, 2)
-    first.presence.claim(ClaimRequest(b"another").holder())
+    first.presence.claim(ClaimRequest(b"another").new_handle())
     world.run(0.5)
     first.deaf = True
     first.acquire()

@@ -19,10 +19,10 @@ def routing_to(*members: int) -> Router:
 
 def test_a_silent_member_is_asked_again_after_a_while() -> None:
     routing = routing_to(1)
-    assert [routing.next_to_ask(now=10.0) for _ in range(2)] == [1, NO_MEMBER]
+    assert [routing.next_to_probe(now=10.0) for _ in range(2)] == [1, NO_MEMBER]
     assert routing.may_send_at() == 11.0
-    assert routing.next_to_ask(now=10.9) == NO_MEMBER
-    assert routing.next_to_ask(now=11.0) == 1
+    assert routing.next_to_probe(now=10.9) == NO_MEMBER
+    assert routing.next_to_probe(now=11.0) == 1
 
 
 def test_a_member_that_answers_without_knowing_does_not_hide_the_silent_ones() -> None:
@@ -30,8 +30,8 @@ def test_a_member_that_answers_without_knowing_does_not_hide_the_silent_ones() -
     asked = []
     for step in range(12):
         # 1 and 2 stay silent: a partition took their probes. 3 was removed and does not know.
-        asked.append(routing.next_to_ask(now=10.0 + step / 4))
-        routing.heard(3, now=10.0 + step / 4)
+        asked.append(routing.next_to_probe(now=10.0 + step / 4))
+        routing.note_message(3, now=10.0 + step / 4)
     assert asked.count(1) == asked.count(2) == 3
 
 

@@ -218,7 +218,7 @@ def test_a_question_that_a_member_holds_keeps_no_renewal_waiting(after_s: float)
     driver = without_leader_terms()
     for member in (1, 3):
         driver.lose(member)
-    driver.core.routing.doubt(2)  # as after a lost answer
+    driver.core.routing.suspect(2)  # as after a lost answer
     driver.core.ask(GetChanges(b"k", None, 0), FAR, lambda result: None)
     if after_s:
         assert [type(message) for _, message in driver.turn()] == [Read]

@@ -67,5 +67,5 @@ def test_the_status_warns_when_hosts_have_joined_since_the_start(
     keeper._losses, keeper._moves, keeper._leader = DowntimeTracker(), Rebalancer(), 0
     keeper._services = {}
     for several in (False, True):
-        assert asyncio.run(keeper._look_at_everyone(fleet))
+        assert asyncio.run(keeper._check_all_members(fleet))
         assert keeper.notes() == (host_count.NO_PERSISTENCE_WARNING,) * several

@@ -221,7 +221,7 @@ def test_only_a_cluster_on_disk_that_started_is_kept_from_other_rays(
     async def start() -> None:
         keeper = membership.MemberManager("prod")
         with contextlib.suppress(ClusterExists):
-            await keeper._opened(ClusterSettings(storage=storage), deadline=0.0)
+            await keeper._open_cluster(ClusterSettings(storage=storage), deadline=0.0)
         other = lock_cluster("prod")  # None: the lock is taken
         assert (other is None) == held
         for lock in filter(None, (other, keeper._lock)):
@@ -237,14 +237,14 @@ def test_a_restarted_supervisor_keeps_other_rays_away_also_if_a_start_reached_it
         return True
 
     monkeypatch.setenv("RAYCONS_HOME", str(tmp_path))
-    monkeypatch.setattr(SupervisorLoop, "_look_at_everyone", look)
+    monkeypatch.setattr(SupervisorLoop, "_check_all_members", look)
     charter = ClusterSpec(name="prod", uuid="u", secret=b"s", settings=ClusterSettings())
 
     async def supervise() -> None:
         supervisor = SupervisorLoop("prod")
         supervisor._task.cancel()
         supervisor._fleet = MemberActors(charter)  # the start has found it
-        await supervisor._look()
+        await supervisor._check_members()
         assert lock_cluster("prod") is None  # the lock is taken
         assert supervisor._lock is not None
         os.close(supervisor._lock)

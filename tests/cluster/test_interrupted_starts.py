@@ -87,7 +87,7 @@ def test_no_founder_begins_if_a_reachable_host_could_not_be_marked(
 
     for step in ("spawn", "make"):
         monkeypatch.setattr(MemberActors, step, nothing)
-    monkeypatch.setattr(MemberActors, "begin", begin)
+    monkeypatch.setattr(MemberActors, "bootstrap", begin)
     monkeypatch.setattr(hosts, "on_every_node", untold)
     monkeypatch.setattr(creation, "discard_cluster", nothing)
     refused = nullcontext() if begins else pytest.raises(ClusterError, match="no space left")
@@ -159,7 +159,7 @@ def test_a_start_without_any_settings_clears_no_cluster_that_may_have_served(
     for module in (hosts, lost_settings):
         monkeypatch.setattr(module, "on_every_node", on_every_node)
     monkeypatch.setattr(MemberActors, "statuses", statuses)
-    monkeypatch.setattr(MemberActors, "gone", nothing)
+    monkeypatch.setattr(MemberActors, "wait_for_names_released", nothing)
     monkeypatch.setattr(opening, "resume_members", nothing)
     monkeypatch.setattr(opening, "create_cluster", found_cluster)
 

@@ -79,7 +79,7 @@ def made(member: FakeMember, monkeypatch: pytest.MonkeyPatch) -> MemberInfo:
     monkeypatch.setattr(member_actors, "PAUSE_S", 0.0)
     one = MemberActors(CHARTER)
     one._handles[1] = member
-    return asyncio.run(one.make(1))
+    return asyncio.run(one.create_store(1))
 
 
 @pytest.mark.parametrize(

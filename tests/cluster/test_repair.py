@@ -97,9 +97,9 @@ def lost_for_most(cycle: list[str], seconds: int) -> float:
     """The longest loss that counts against a replica that repeats these states, one a second."""
     losses, longest = DowntimeTracker(), 0.0
     for second in range(seconds):
-        losses.note({1, 2}, {1: "serving", 2: cycle[second % len(cycle)]}, second)
-        assert 1 not in losses.since
-        longest = max(longest, *(second - since for since in losses.since.values()), 0.0)
+        losses.record({1, 2}, {1: "serving", 2: cycle[second % len(cycle)]}, second)
+        assert 1 not in losses.down_since
+        longest = max(longest, *(second - since for since in losses.down_since.values()), 0.0)
     return longest
 
 
@@ -247,7 +247,7 @@ def test_nobody_moves_to_a_host_that_has_left(monkeypatch: pytest.MonkeyPatch) -
         nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
         monkeypatch.setattr(supervising, "ray_nodes", lambda nodes=nodes: nodes)
         keeper._moves = Rebalancer()
-        planned = asyncio.run(keeper._spread(fleet, configuration("a", "a", "a")))
+        planned = asyncio.run(keeper._rebalance(fleet, configuration("a", "a", "a")))
         assert bool(planned.notes) == there
 
 
@@ -264,7 +264,7 @@ def test_a_host_that_joins_is_looked_at_without_delay(monkeypatch: pytest.Monkey
     for there, looked in ((False, 0), (True, 1), (True, 1)):
         nodes = [{"NodeID": "a", "Alive": True}, {"NodeID": "b", "Alive": there}]
         monkeypatch.setattr(membership, "ray_nodes", lambda nodes=nodes: nodes)
-        asyncio.run(keeper._survey_if_due(ClusterSettings()))
+        asyncio.run(keeper._inspect_hosts_if_due(ClusterSettings()))
         assert len(looks) == looked
 
 

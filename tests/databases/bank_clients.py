@@ -34,7 +34,7 @@ def transfer(
 def transfer_and_die(cluster: str, servers: Servers, requests: int) -> None:
     """Begin a transfer, and die once the coordinator has carried out so many requests."""
     die = partial(os.kill, os.getpid(), signal.SIGKILL)
-    TwoPhaseCommit._do = after(requests, die)  # type: ignore[method-assign]
+    TwoPhaseCommit._execute = after(requests, die)  # type: ignore[method-assign]
     transfer(cluster, servers, f"dies after {requests}", requests)
 
 

@@ -35,8 +35,8 @@ def intervene(monkeypatch: pytest.MonkeyPatch, method: str, action: Callable[[],
 
 
 def after(requests: int, action: Callable[[], object]) -> Do:
-    """A `TwoPhaseCommit._do` that runs `action` once it has carried out so many requests."""
-    original, done = TwoPhaseCommit._do, 0
+    """A `TwoPhaseCommit._execute` that runs `action` once it has carried out so many requests."""
+    original, done = TwoPhaseCommit._execute, 0
 
     async def counted(self: TwoPhaseCommit, request: Request) -> Sequence[Request]:
         nonlocal done

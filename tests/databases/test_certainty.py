@@ -40,13 +40,13 @@ class Announced:
         """Store the databases."""
         for each in participants:
             await add_database(self.records, each)
-        await self.records.forgotten()  # as the real one
+        await self.records.last_deleted()  # as the real one
         return ID
 
-    def doubt(self) -> None:
+    def invalidate_databases(self) -> None:
         """Nothing is kept."""
 
-    def leave(self) -> None:
+    def unregister(self) -> None:
         """Note it."""
         self.left = True
 

@@ -85,7 +85,7 @@ def test_anybody_dies_after_any_step(
             end = partial(kill, eventually(find, within_s=30, what=f"a {victim}"))
         id = f"{victim} {requests}"
         with monkeypatch.context() as patch, ThreadPoolExecutor(1) as threads:
-            patch.setattr(TwoPhaseCommit, "_do", after(requests, end))
+            patch.setattr(TwoPhaseCommit, "_execute", after(requests, end))
             transferred = threads.submit(transfer, cluster.name, dsns, id, requests)
             if victim in servers:
                 assert ended.wait(30)

@@ -26,7 +26,7 @@ import asyncio, threading
 from raycons.consensus.commitment.coordinator import Decide
 from raycons.databases.commit import TwoPhaseCommit
 
-original, deciding = TwoPhaseCommit._do, []
+original, deciding = TwoPhaseCommit._execute, []
 
 async def stay(self, request):
     if not isinstance(request, Decide):
@@ -47,7 +47,7 @@ kv_of(cluster).put("a", b"1")
 recorder.close()
 (home / "pids").write_text(" ".join(str(each.pid) for each in cluster.status().replicas))
 transfer(2)
-TwoPhaseCommit._do = stay
+TwoPhaseCommit._execute = stay
 for account in (0, 1):
     threading.Thread(target=transfer, args=(account,), daemon=True).start()
     eventually(lambda: len(deciding) > account, 30, "the databases are prepared")

@@ -34,7 +34,7 @@ def test_the_first_host_is_silent(servers: Servers) -> None:
             f"host=127.0.0.1,{folder} port={port},5432 dbname=postgres user=postgres"
         )
         async with asyncio.timeout(2):  # less than one host may take
-            assert await reach.ask("SELECT 1") == [("1",)]
+            assert await reach.query("SELECT 1") == [("1",)]
         reach.close()
 
     with silent_port() as port:
@@ -50,9 +50,9 @@ def test_another_database_under_the_same_name(servers: Servers) -> None:
         identity = await database_id(connection)
         await connection.close()
         with pytest.raises(Away, match=f"is another database than .*, not {identity}"):
-            await RecoveryConnection(other, identity).ask("SELECT 1")
+            await RecoveryConnection(other, identity).query("SELECT 1")
         both = RecoveryConnection(f"{one} host={servers[1].folder},{servers[0].folder}", identity)
-        assert await both.ask("SHOW unix_socket_directories") == [(str(servers[0].folder),)]
+        assert await both.query("SHOW unix_socket_directories") == [(str(servers[0].folder),)]
         both.close()
 
     asyncio.run(main())
@@ -61,14 +61,14 @@ def test_another_database_under_the_same_name(servers: Servers) -> None:
 def test_a_server_that_hangs_is_given_up(servers: Servers) -> None:
     async def main() -> None:
         reach = RecoveryConnection(servers[0].dsn)
-        ((pid,),) = await reach.ask("SELECT pg_backend_pid()")
+        ((pid,),) = await reach.query("SELECT pg_backend_pid()")
         os.kill(int(pid or 0), signal.SIGSTOP)
         try:
             async with asyncio.timeout(5):
                 with pytest.raises(TimeoutError):
                     async with asyncio.timeout(0.1):
-                        await reach.ask("SELECT 1")
-                assert await reach.ask("SELECT 2") == [("2",)]  # over another connection
+                        await reach.query("SELECT 1")
+                assert await reach.query("SELECT 2") == [("2",)]  # over another connection
         finally:
             os.kill(int(pid or 0), signal.SIGCONT)
         reach.close()
@@ -83,8 +83,8 @@ def test_a_database_without_an_encoding(servers: Servers) -> None:
 
     async def main() -> None:
         reach = RecoveryConnection(f"{servers[0].dsn} dbname=plain")
-        ((text,),) = await reach.ask("SELECT chr(233)")
-        assert await reach.ask(f"SELECT ascii('{text}')") == [("233",)]
+        ((text,),) = await reach.query("SELECT chr(233)")
+        assert await reach.query(f"SELECT ascii('{text}')") == [("233",)]
         reach.close()
 
     asyncio.run(main())

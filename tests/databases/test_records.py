@@ -23,7 +23,7 @@ def test_old_decisions_are_deleted_unless_a_database_waits(cluster: Cluster) -> 
         long_ago = Mark(time.time() - KEEP_S - 1, revision)
         await records.kv.put(MARKS, msgspec.msgpack.encode([long_ago]))
         await records.decide("young", Outcome.ABORT)
-        await records.forget({"old, open"})
+        await records.delete_decisions({"old, open"})
         found = await records.decisions(["old", "old, open", "young"])
         assert found == {"old, open": Outcome.COMMIT, "young": Outcome.ABORT}
         assert await records.decide("old", Outcome.COMMIT) is None  # nobody knows it any more

@@ -77,7 +77,7 @@ def test_only_a_failure_that_lasts_is_noted_for_programs() -> None:
             (3 * TTL_S, {"a/b": "refused"}, {"a/b": "refused"}),
             (4 * TTL_S, {}, {}),
         ):
-            await resolver.note(reasons, now)
+            await resolver.store(reasons, now)
             await program.read()
             assert program.reasons == noted
 
@@ -111,7 +111,7 @@ def test_a_faulty_participant_does_not_stop_the_resolver() -> None:
         await add_database(rounds.records, Careless())
         await rounds.records.decide(ID, Outcome.COMMIT, [Careless.address])
         for _ in range(3):  # it remains silent
-            survey = await rounds.look()
+            survey = await rounds.list_open()
             assert Careless.address in rounds.silent
             waits = {each.id: each.waits_for for each in survey.transactions()}
             assert waits == {ID: (Careless.address,)}

@@ -38,11 +38,11 @@ def page(port: int, path: str) -> tuple[int, str]:
 @contextlib.contextmanager
 def hanging(cluster: GatewayCluster, ids: Iterable[int]) -> Iterator[None]:
     """These members keep their connections, but neither send nor receive."""
-    wirings = [cluster.local_cluster.members[id].wiring for id in ids]
+    wirings = [cluster.local_cluster.members[id].transports for id in ids]
 
     async def lose(share: float) -> None:
         for wiring in wirings:
-            wiring.lose(outward=share, inward=share)
+            wiring.drop_messages(outward=share, inward=share)
 
     cluster.run(lose(1.0))
     yield

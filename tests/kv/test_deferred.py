@@ -33,7 +33,7 @@ class WorkingCluster(Cluster):
         self.machine.load()
 
     def carry_out(self, member: int, message: Any) -> Any:
-        due = self.machine.due(0)
+        due = self.machine.due_command(0)
         if due is not None:
             self.index += 1
             self.machine.apply(Command(self.index, self.term, 0, self.version, due))

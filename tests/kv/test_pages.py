@@ -39,7 +39,7 @@ def test_the_first_entries_and_the_count_of_the_others(
     asked = machine(work)
     first = LimitedRangePager(Range(b"k", b"l", limit, descending=descending))
     while first.query is not None:
-        first.turn(answer(asked, first.query))
+        first.advance(answer(asked, first.query))
     expected = KEYS[::-1] if descending else KEYS
     shown = expected[: limit or None]
     assert [pair.key for pair in first.pairs] == shown
@@ -48,7 +48,7 @@ def test_the_first_entries_and_the_count_of_the_others(
         others, counted = RangePager(first.uncounted), 0
         while others.query is not None:
             part = answer(asked, others.query)
-            others.turn(part)
+            others.advance(part)
             counted += part.count
         assert len(shown) + counted == len(KEYS)
 
@@ -60,7 +60,7 @@ def test_a_page_costs_its_entries_and_a_long_range_a_part_at_a_time() -> None:
     first = LimitedRangePager(Range(b"k", b"l", 3))
     assert first.query is not None
     before = state.reads
-    first.turn(answer(asked, first.query))
+    first.advance(answer(asked, first.query))
     assert first.query is None
     assert state.reads - before == 4  # one more shows that there are others
     asked = machine(part_work=10)

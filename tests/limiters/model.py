@@ -123,7 +123,9 @@ class World:
         return _decode(self.machine.apply(command))[0]
 
     def _propose_due(self) -> None:
-        while self.now >= self._elect_at and (data := self.machine.due(self._time_of(self._led))):
+        while self.now >= self._elect_at and (
+            data := self.machine.due_command(self._time_of(self._led))
+        ):
             self._apply(data)
         self.after(1.0, self._propose_due)
 
@@ -203,7 +205,7 @@ class Process:
         def note_use() -> None:
             world.uses.append(Use(world.now, permits, self, since))
             if surplus:
-                stock.fill_in(receipt := PermitReceipt())
+                stock.fill_receipt(receipt := PermitReceipt())
                 refund = partial(self._refund, len(world.uses) - 1, surplus, receipt)
                 self.after(world.random.uniform(0, 1.5e-6 * self.rules[0].per_us), refund)
 
@@ -226,14 +228,14 @@ class Process:
             elif not gives_up:
                 return
             ended.append(True)
-            stock.leave(call)
+            stock.dequeue(call)
             self._schedule()
             then()
 
         call = PermitWaiter(
             permits, self.now, timeout != 0, lambda: self.after(world.delay_s() / 10, look)
         )
-        stock.join(call)
+        stock.enqueue(call)
         self._schedule()
         if timeout:
             self.after(timeout, partial(look, gives_up=True))
@@ -252,7 +254,7 @@ class Process:
         if attempts == 5:
             uses[use] = uses[use]._replace(permits=uses[use].permits - surplus)
         if self._stock is not None:
-            self._stock.report(receipt)
+            self._stock.request_report(receipt)
             self._turn()
         asked = CorrectUsage(self.name, self.rules, -surplus, *astuple(receipt))
         self._send(asked, lambda result: self._run(partial(answered, result)))
@@ -264,7 +266,7 @@ class Process:
             self.take(permits, lambda: self.after(gap_s + 1e-5, again))
 
     def close(self) -> None:
-        asked = None if self._stock is None else self._stock.last_draw(self.now)
+        asked = None if self._stock is None else self._stock.final_return(self.now)
         if asked is not None:
             self._send(asked, lambda _: None)
         self.kill()
@@ -283,12 +285,12 @@ class Process:
             self._stock = None
             return
         if stock.due_at(now) <= now:
-            asked = stock.draw(now)
+            asked = stock.next_borrow(now)
             answered = partial(self._answered, stock, asked)
             self._send(asked, lambda result: self._run(partial(answered, result)))
             if self.world.faults:
                 self.after(TIMEOUT_S, partial(answered, errors.OutcomeUnknown()))
-        for call in stock.served(now):
+        for call in stock.ready_waiters(now):
             call.wake()
         next_at = min(stock.due_at(now), stock.unused_at)
         if next_at < self._alarm:

@@ -85,7 +85,7 @@ def test_corrections_leave_nothing_behind() -> None:
     correct(group, 0, 1)
     group.now_us = 10 * SECOND_US
     group.index += 1
-    body = group.machine.due(group.now_us)
+    body = group.machine.due_command(group.now_us)
     assert body is not None
     group.machine.apply(Command(group.index, group.term, group.now_us, 5, body))
     assert not group.quotas()
@@ -135,12 +135,12 @@ def test_a_process_that_stops_calling_soon_returns_its_stock_of_a_long_window() 
 
 def test_a_refund_after_a_failover_finds_the_permits_of_its_own_call() -> None:
     group, stock, receipt = Group(), PermitPool(b"llm", TEN, 1), PermitReceipt()
-    stock.join(call := PermitWaiter(5, 0.0, True, lambda: None))
-    asked = stock.draw(0.0)
+    stock.enqueue(call := PermitWaiter(5, 0.0, True, lambda: None))
+    asked = stock.next_borrow(0.0)
     stock.answered(asked, group.do(asked)[0], 0.0)
     assert stock.claim(call, 0.0)
-    stock.fill_in(receipt)
-    group.do(stock.draw(0.8))  # the group's time has stood still
+    stock.fill_receipt(receipt)
+    group.do(stock.next_borrow(0.8))  # the group's time has stood still
     assert use(group, 0, 2, 5)
     correct(group, 0, -5, used=receipt.used, lent_us=receipt.lent_us)
     assert not use(group, 0.9, 3, 6)

@@ -42,7 +42,7 @@ def cluster(members: fakes.Cluster) -> Iterator[Cluster]:
 
 
 def waiting(cluster: Cluster) -> int:
-    own = cluster._own_limits()
+    own = cluster._process_pools()
     with own._mutex:
         return sum(len(account.stock._waiting) for account in own._accounts.values())
 
@@ -192,7 +192,7 @@ def test_a_process_forgets_names_that_it_no_longer_uses(
     monkeypatch.setattr("raycons.limiters.stock.IDLE_S", 0.02)
     for user in range(50):
         cluster.limiter(f"user/{user}", 5).take()
-    eventually(lambda: not cluster._own_limits()._accounts)
+    eventually(lambda: not cluster._process_pools()._accounts)
 
 
 def test_whole_numbers_may_be_members_of_enums(cluster: Cluster) -> None:

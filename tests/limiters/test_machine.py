@@ -139,7 +139,7 @@ def test_names_that_expire_all_the_time_leave_the_leader_turns_for_other_work() 
     group, ages = Group(), 0
     for step in range(500):  # as often as a leader proposes what is due
         group.lent(0.02 * step, 1, 1, name=b"user/%d" % step)
-        if group.machine.due(group.now_us):
+        if group.machine.due_command(group.now_us):
             group.do(AdvanceClock())
             ages += 1
     assert 0 < ages <= 10
@@ -155,7 +155,7 @@ def test_a_replica_that_starts_from_the_stored_state_decides_the_same() -> None:
         answers = []
         for group in (running, restarting):
             group.now_us += 300_000
-            due = group.machine.due(group.now_us)
+            due = group.machine.due_command(group.now_us)
             answers.append(
                 (due, group.do(asked, *([AdvanceClock()] if due else [])), group.quotas())
             )
@@ -170,7 +170,7 @@ def test_an_entry_works_on_some_hundred_quotas_at_most() -> None:
     for first in range(256, 1024, 256):
         group.do(*(draw(name=b"%d" % number) for number in range(first, first + 256)))
     group.now_us, entries = 10 * SECOND_US, 0
-    while group.machine.due(group.now_us):
+    while group.machine.due_command(group.now_us):
         group.do(AdvanceClock())
         entries += 1
     assert (entries, group.quotas()) == (4, [])

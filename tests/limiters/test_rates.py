@@ -225,9 +225,9 @@ def test_calls_that_do_not_wait_are_told_whether_permits_are_free() -> None:
 def test_a_call_is_not_refused_by_the_answer_to_a_draw_that_did_not_ask_for_it() -> None:
     stock = PermitPool(b"llm", (RateRule(100, 10**6),), taker=1)
     first, second = (PermitWaiter(1, 0.0, False, lambda: None) for _ in range(2))
-    stock.join(first)
-    asked = stock.draw(0.001)
-    stock.join(second)  # its thread had to wait for the mutex
+    stock.enqueue(first)
+    asked = stock.next_borrow(0.001)
+    stock.enqueue(second)  # its thread had to wait for the mutex
     assert stock.answered(asked, PermitsLent(1, False, 0), 0.002) == []
 
 

@@ -59,31 +59,31 @@ class RecordingMachine:
     def query(self, data: bytes) -> bytes:
         return b"answer to " + data
 
-    def ask(self, ticket: int, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: int, data: bytes) -> bytes | None:
         return None
 
-    def withdraw(self, ticket: int) -> None:
+    def cancel_poll(self, ticket: int) -> None:
         pass
 
-    def asker_lost(self, ticket: int) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: int) -> tuple[int, bytes] | None:
         return None
 
-    def holds(self, client: int, data: bytes) -> None:
+    def note_held_leases(self, client: int, data: bytes) -> None:
         pass
 
     def leader_changed(self) -> None:
         pass
 
-    def sustain(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
+    def keep_alive_command(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
         return None
 
-    def woken(self) -> Sequence[int]:
+    def woken_tickets(self) -> Sequence[int]:
         return ()
 
-    def due(self, time_us: int) -> bytes | None:
+    def due_command(self, time_us: int) -> bytes | None:
         return self.due_body
 
-    hurries = False
+    has_urgent_work = False
 
     def next_due_us(self, time_us: int) -> int | None:
         return None
@@ -125,7 +125,7 @@ class Group:
         return self.send(Execute(session, number, acknowledged, raw))
 
     def due(self) -> bytes | None:
-        return self.table.due(round(self.time_s * SECOND))
+        return self.table.due_command(round(self.time_s * SECOND))
 
     def answers_stored(self) -> int:
         return sum(1 for _ in self.state.scan(Table.CURRENT, b"\x11", b"\x12"))

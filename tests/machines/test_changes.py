@@ -174,15 +174,15 @@ def test_the_parts_of_the_history_hold_every_change_whatever_comes_between(
 
     go_on(before)
     feed = WatchFeed(key, end, min(after, reference.revision))
-    question = feed.question
+    question = feed.next_request
     with patch.object(feeds, "MAX_BUFFERED_BYTES", 2000):
         while True:
-            reply = asked(machine, feed.question)
+            reply = asked(machine, feed.next_request)
             if isinstance(reply, Failed):
-                assert feed.question.after < reference.compacted
+                assert feed.next_request.after < reference.compacted
                 return
             assert isinstance(reply, ChangesDone | ChangesPart)
-            feed.told(reply)
+            feed.add_reply(reply)
             if isinstance(reply, ChangesDone):
                 break
             go_on(1)
@@ -195,7 +195,7 @@ def test_a_deletion_is_not_swallowed_by_a_compaction_before_it() -> None:
     machine = KeyValueMachine(DictState())
     do(machine, 1, Put(b"a", b"1"), Put(b"b", b"1"), Delete(b"a"), Put(b"b", b"2"))
     do(machine, 2, Compact(2))
-    body = machine.due(0)
+    body = machine.due_command(0)
     assert body is not None
     machine.apply(Command(3, 1, 0, 1, body))
     reply = asked(machine, GetChanges(b"", b"", 2))

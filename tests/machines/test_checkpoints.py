@@ -70,15 +70,15 @@ def test_a_group_writes_few_checkpoints_and_none_while_nothing_expires() -> None
         group.pass_time(SECOND_US)
     assert group.index < 110
     group.do(RevokeLease(lease))
-    assert group.machine.due(group.now_us + WAIT_US) is None
+    assert group.machine.due_command(group.now_us + WAIT_US) is None
 
 
 def test_a_group_of_the_first_format_with_leases_can_decode_a_checkpoint() -> None:
     group = Group()
     group.do(PutAttached(Put(b"k", b"1"), ttl_us=WAIT_US), version=2)
     group.now_us += 10 * SECOND_US
-    body = group.machine.due(group.now_us)
+    body = group.machine.due_command(group.now_us)
     assert body is not None
     (result,) = msgspec.msgpack.decode(group.apply(body, version=2), type=AnyResults)
     assert not isinstance(result, Failed)
-    assert group.machine.due(group.now_us) is None
+    assert group.machine.due_command(group.now_us) is None

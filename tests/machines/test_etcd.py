@@ -134,7 +134,7 @@ def test_the_history_has_the_leases_of_keys_that_end_in_slices(how: str) -> None
         group.restart()
         assert leases_at(group, 1) == dict.fromkeys(keys, 7)
         assert [each.lease for each in events(group, 0).changes] == [7] * 6 + [0] * 6
-        if (body := group.machine.due(group.now_us)) is None:
+        if (body := group.machine.due_command(group.now_us)) is None:
             break
         group.apply(body)
         slices += 1
@@ -325,7 +325,7 @@ def test_every_revision_keeps_its_leases_through_restarts_slices_and_sweeps(seed
     steady, restarted = groups = Group(limits), Group(limits)
     draw, seen = random.Random(seed), {0: ()}
     for _ in range(150):
-        due = steady.machine.due(steady.now_us) if draw.random() < 0.4 else None
+        due = steady.machine.due_command(steady.now_us) if draw.random() < 0.4 else None
         body = due or msgspec.msgpack.encode((random_operation(draw, steady.machine.revision),))
         restarted.restart()
         assert steady.apply(body) == restarted.apply(body)
@@ -349,7 +349,7 @@ def test_a_new_leader_renews_each_named_lease_once_and_no_other(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def sustain() -> bytes | None:
-        return group.machine.sustain(group.now_us, lambda _: False)
+        return group.machine.keep_alive_command(group.now_us, lambda _: False)
 
     monkeypatch.setattr("raycons.machines.kv.etcd.operations._MAX_RENEWED", 2)
     unnamed = group.lease()

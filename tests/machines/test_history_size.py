@@ -46,7 +46,7 @@ class Replica:
     def settle(self) -> int:
         """Apply all that is due; returns the number of commands."""
         for commands in range(1000):
-            if (data := self.machine.due(self.time_us)) is None:
+            if (data := self.machine.due_command(self.time_us)) is None:
                 return commands
             self.apply(data)
         raise AssertionError("something is always due")
@@ -55,7 +55,7 @@ class Replica:
         return sum(map(len, self.state.tables[Table.HISTORY].values()))
 
     def changes(self, after: int) -> list[tuple[bytes, bytes | None]]:
-        answer = self.machine.ask(1, msgspec.msgpack.encode([GetChanges(b"", b"", after)]))
+        answer = self.machine.long_poll(1, msgspec.msgpack.encode([GetChanges(b"", b"", after)]))
         done: Any = msgspec.msgpack.decode(answer or b"", type=Replies)[0]
         return [(change.key, change.value) for change in done.changes]
 
@@ -147,7 +147,7 @@ def test_a_sweep_reads_a_bounded_number_of_bytes() -> None:
     replica.do(Compact(replica.machine.revision))
     while replica.state.tables[Table.HISTORY]:
         before = replica.state.read_bytes
-        assert replica.machine.hurries
+        assert replica.machine.has_urgent_work
         replica.do(Sweep(2048))
         assert replica.state.read_bytes - before < 8 * MIB
 
@@ -163,7 +163,7 @@ def test_replicas_count_alike_whenever_they_restart(steps: list[tuple[Operation,
         leader.time_us = follower.time_us = leader.time_us + GRACE_US // 2
         if restarts:
             follower.restart()
-        if data := leader.machine.due(leader.time_us):
+        if data := leader.machine.due_command(leader.time_us):
             assert leader.apply(data) == follower.apply(data)
         assert live_rows(leader.state, leader.machine) == live_rows(
             follower.state, follower.machine

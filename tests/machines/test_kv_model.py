@@ -203,7 +203,7 @@ class AgainstReference(RuleBasedStateMachine):
                 assert without_message(part) == expected
                 return
             assert isinstance(part, RangeDone)
-            pages.turn(part)
+            pages.advance(part)
             counted += part.count
             pairs += part.pairs
         assert isinstance(expected, RangeDone)
@@ -219,12 +219,12 @@ class AgainstReference(RuleBasedStateMachine):
     @rule()
     def sweep_it_all(self) -> None:
         for _ in range(1000):
-            body = self.machine.due(0)
+            body = self.machine.due_command(0)
             if body is None:
                 break
             self.index += 1
             self.machine.apply(Command(self.index, 1, 0, VERSION, body))
-        assert self.machine.due(0) is None
+        assert self.machine.due_command(0) is None
         # A page that is half dead is left, with the dead landmarks that its items set.
         live = self.machine.liveness()
         named = {

@@ -71,7 +71,7 @@ class Store:
 
     def run_what_is_due(self) -> int:
         for count in range(1000):
-            body = self.machine.due(0)
+            body = self.machine.due_command(0)
             if body is None:
                 return count
             self.machine.apply(Command(1, 1, 0, 1, body))
@@ -606,7 +606,7 @@ def test_sweeps_delete_the_dead_a_few_at_a_time(store: Store) -> None:
     assert store.do(Sweep(100)) == (SweepDone(2, True),)
     assert store.history() == 2
     assert store.do(Sweep(100)) == (SweepDone(0, True),)
-    assert store.machine.due(0) is None
+    assert store.machine.due_command(0) is None
 
 
 def test_a_page_is_swept_when_all_of_it_is_dead(store: Store) -> None:
@@ -631,7 +631,7 @@ def test_a_restarted_replica_sweeps_the_same_records() -> None:
         restarted.restart()
         assert steady.do(Sweep(2)) == restarted.do(Sweep(2))
         assert rows(steady.state) == rows(restarted.state)
-    assert steady.machine.due(0) is restarted.machine.due(0) is None
+    assert steady.machine.due_command(0) is restarted.machine.due_command(0) is None
 
 
 def test_a_compaction_between_sweeps_takes_them_further(store: Store) -> None:
@@ -656,7 +656,7 @@ def test_old_revisions_are_compacted_by_themselves() -> None:
     store = Store(KeyValueSettings(keep_revisions=10, sweep_records=4))
     for _ in range(20):
         store.do(Put(b"a", b""))
-    assert store.machine.due(0) is None
+    assert store.machine.due_command(0) is None
     store.do(Put(b"a", b""))
     assert store.run_what_is_due() > 1
     assert store.machine.compacted == 11

@@ -84,7 +84,7 @@ class Group:
     def pass_time(self, by_us: int) -> None:
         """Let time go by, and do what a leader would then propose."""
         self.now_us += by_us
-        while (body := self.machine.due(self.now_us)) is not None:
+        while (body := self.machine.due_command(self.now_us)) is not None:
             self.apply(body)
 
     def apply(self, body: bytes, version: int = VERSION) -> bytes:
@@ -177,7 +177,7 @@ def test_only_replicated_time_and_no_later_renewal_end_a_lease(group: Group) -> 
     lease = group.lease()
     group.token(lease)
     group.now_us += TTL_US + 1
-    proposed = group.machine.due(group.now_us)
+    proposed = group.machine.due_command(group.now_us)
     assert proposed is not None
     assert group.do(RenewLeases((lease, 77))) == LeasesRenewed(
         (77,)
@@ -238,7 +238,7 @@ def test_expired_keys_are_deleted_at_the_pace_at_which_the_disks_have_room(group
     assert group.token(waiter) > 0  # the lock need not wait for room
     assert None not in map(group.get, keys)
     room_bytes = 250
-    proposed = group.machine.due(group.now_us)
+    proposed = group.machine.due_command(group.now_us)
     assert proposed is not None
     group.do(Put(b"b", b"new"))  # it overtakes the proposal in the log
     group.machine.apply(Command(99, 1, group.now_us, 2, proposed))

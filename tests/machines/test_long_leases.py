@@ -53,7 +53,7 @@ def count(group: Group, revision: int = 0) -> int:
 def finish(group: Group) -> int:
     """Do what the leader proposes; returns the most writes of one command."""
     most = 0
-    while (body := group.machine.due(group.now_us)) is not None:
+    while (body := group.machine.due_command(group.now_us)) is not None:
         before = group.state.writes
         group.apply(body)
         most = max(most, group.state.writes - before)
@@ -71,7 +71,7 @@ def test_many_keys_vanish_at_one_revision(group: Group) -> None:
         assert (count(group), count(group, MANY)) == (0, MANY)
         group.restart()
         assert finish(group) < WRITES
-    assert not group.machine.hurries
+    assert not group.machine.has_urgent_work
 
 
 def test_a_compaction_within_a_page_of_the_history_frees_the_keys(group: Group) -> None:
@@ -91,7 +91,7 @@ def test_entries_of_the_second_format_delete_all_keys_themselves(group: Group) -
     for number in range(MANY):
         group.do(PutAttached(Put(b"key/%d" % number, b""), lease))
     group.do(RevokeLease(lease), version=2)
-    assert not group.machine.hurries
+    assert not group.machine.has_urgent_work
 
 
 @pytest.mark.parametrize("takes", [False, True])

@@ -40,7 +40,7 @@ def test_a_change_of_leader_adds_little_to_a_delay_in_a_quiet_group() -> None:
     work.pass_time(10 * SECOND_US)
     assert work.stage(place) is ItemState.FREE
     work.do(RevokeLease(work.worker))
-    assert work.machine.due(work.now_us + 1000 * SECOND_US) is None
+    assert work.machine.due_command(work.now_us + 1000 * SECOND_US) is None
 
 
 @pytest.mark.parametrize("discards", [False, True])

@@ -113,7 +113,7 @@ def check_listings(group: Group) -> None:
         ]
         assert [each.free, each.taken, each.aside, each.delayed] == counted
     if stages[ItemState.FREE] and not all(claim.token for claim in who.claims):
-        assert group.machine.due(group.now_us) is not None
+        assert group.machine.due_command(group.now_us) is not None
 
 
 @pytest.mark.parametrize("seed", range(20))

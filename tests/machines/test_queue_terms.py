@@ -148,9 +148,9 @@ def test_a_delay_ends_in_an_entry_which_serves_a_waiting_claim(work: Work) -> No
     work.take(work.worker, 99)
     work.restart()
     assert work.ask(GetQueueLengths(b"")).queues[0].delayed == 1
-    work.machine.sustain(work.now_us, lambda _: False)
+    work.machine.keep_alive_command(work.now_us, lambda _: False)
     assert work.machine.next_due_us(work.now_us) == work.now_us + 30 * SECOND_US
-    assert not work.machine.hurries
+    assert not work.machine.has_urgent_work
     work.pass_time(30 * SECOND_US - 1)
     assert work.stage(place) is ItemState.DELAYED
     work.pass_time(1)
@@ -159,9 +159,9 @@ def test_a_delay_ends_in_an_entry_which_serves_a_waiting_claim(work: Work) -> No
 
 def test_the_leader_looks_again_at_once_after_a_short_delay_was_set(work: Work) -> None:
     work.put(b"soon", after_us=SECOND_US // 10)
-    assert work.machine.hurries
+    assert work.machine.has_urgent_work
     work.pass_time(SECOND_US)
-    assert not work.machine.hurries
+    assert not work.machine.has_urgent_work
 
 
 def test_attempts_wait_for_their_delays_and_the_last_error_is_kept(work: Work) -> None:
@@ -244,12 +244,12 @@ def test_the_end_of_an_item_is_kept_though_two_of_its_timers_were_due_at_once(wo
 def test_a_result_is_kept_for_its_time_and_a_repeated_put_finds_it(work: Work) -> None:
     place = work.put(b"a", key=b"order 7", keep_us=HOUR_US)
     question = msgspec.msgpack.encode((GetItemState(JOBS, place, waits=True),))
-    assert work.machine.ask(1, question) is None
+    assert work.machine.long_poll(1, question) is None
     work.get_many()
-    assert not work.machine.woken()
+    assert not work.machine.woken_tickets()
     work.finish(Disposition.DONE, b"sent")
-    assert work.machine.woken() == [1]
-    answer = msgspec.msgpack.decode(work.machine.ask(1, question) or b"", type=Replies)
+    assert work.machine.woken_tickets() == [1]
+    answer = msgspec.msgpack.decode(work.machine.long_poll(1, question) or b"", type=Replies)
     assert answer == (ItemStatus(ItemState.DONE, b"sent"),)
     work.restart()
     work.pass_time(HOUR_US - 1)
@@ -428,8 +428,8 @@ def test_a_schedule_that_is_set_again_keeps_its_missed_ticks_unless_its_rule_cha
 ) -> None:
     work.do(SetSchedule(JOBS, b"report", b"rule", 100, b"a"))
     known_ids = tuple(each.id for each in work.ask(ListSchedules()).schedules)
-    assert work.machine.ask(1, msgspec.msgpack.encode((ListSchedules(known_ids),))) is None
+    assert work.machine.long_poll(1, msgspec.msgpack.encode((ListSchedules(known_ids),))) is None
     assert work.do(SetSchedule(JOBS, b"report", b"rule", 500, b"b")).last_us == 100
-    assert work.machine.woken() == [1]
+    assert work.machine.woken_tickets() == [1]
     assert work.do(SetSchedule(JOBS, b"report", b"another", 500, b"b")).last_us == 500
     assert work.do(SetSchedule(JOBS, b"report", b"a third", 50, b"b")).last_us == 500

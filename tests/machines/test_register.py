@@ -174,7 +174,7 @@ def test_settling_a_tombstone_changes_nothing_and_reports_what_outlives_it() -> 
 def test_what_a_register_cannot_do_is_refused_with_its_name_and_a_remedy(
     operation: Any, named: str
 ) -> None:
-    refusal = registry().refusal(operation)
+    refusal = registry().validate(operation)
     assert isinstance(refusal, Failed)
     assert refusal.reason is FailureCode.UNSUPPORTED
     assert named in refusal.message
@@ -183,8 +183,8 @@ def test_what_a_register_cannot_do_is_refused_with_its_name_and_a_remedy(
 
 def test_bounds_hold_as_in_the_other_protocols() -> None:
     one = RegisterMachine(KeyValueSettings(max_key_bytes=2, max_value_bytes=3), RegisterSettings())
-    assert one.refusal(Put(b"k", b"123")) is None
+    assert one.validate(Put(b"k", b"123")) is None
     for broken in (Put(b"", b"1"), Put(b"key", b"1"), Put(b"k", b"1234"), Delete(b""), Range(b"")):
-        refusal = one.refusal(broken)
+        refusal = one.validate(broken)
         assert refusal is not None, broken
         assert refusal.reason is FailureCode.INVALID

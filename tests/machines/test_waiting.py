@@ -34,7 +34,7 @@ TICKET = 7
 
 
 def ask(group: Group, question: Question, ticket: int = TICKET) -> Reply | None:
-    answer = group.machine.ask(ticket, msgspec.msgpack.encode((question,)))
+    answer = group.machine.long_poll(ticket, msgspec.msgpack.encode((question,)))
     if answer is None:
         return None
     (reply,) = msgspec.msgpack.decode(answer, type=Replies)
@@ -51,12 +51,12 @@ def test_a_watch_waits_for_the_next_change_of_its_keys(group: Group) -> None:
     watch = GetChanges(b"jobs/", b"jobs0", after=1)
     assert ask(group, watch) is None
     group.do(Put(b"elsewhere", b""))
-    assert group.machine.woken() == []
+    assert group.machine.woken_tickets() == []
     group.do(Txn((), (Put(b"jobs/2", b"new"), Delete(b"jobs/1")), ()))
-    assert group.machine.woken() == [TICKET]
+    assert group.machine.woken_tickets() == [TICKET]
     deleted, put = Change(b"jobs/1", None, 3, 0, 0), Change(b"jobs/2", b"new", 3, 3, 1)
     assert ask(group, watch) == ChangesDone(3, (deleted, put), False)
-    assert group.machine.woken() == []
+    assert group.machine.woken_tickets() == []
 
 
 def test_a_change_beside_very_many_others_wakes_its_watch(group: Group) -> None:
@@ -64,7 +64,7 @@ def test_a_change_beside_very_many_others_wakes_its_watch(group: Group) -> None:
     many = [Put(b"many/%d" % number, b"") for number in range(5000)]
     steps = (Put(b"jobs/1", b"new"), Range(b"jobs/1"), *many)
     group.do(DeferredWrite(Txn((), steps, ())), version=3)
-    assert group.machine.woken() == [TICKET]
+    assert group.machine.woken_tickets() == [TICKET]
 
 
 def test_a_watch_does_not_miss_a_deletion_that_is_no_longer_in_memory() -> None:
@@ -72,7 +72,7 @@ def test_a_watch_does_not_miss_a_deletion_that_is_no_longer_in_memory() -> None:
     keys = [b"%03d" % number for number in range(200)]
     for revision, key in enumerate(keys, 1):
         recent.add(revision, b"a", b"")
-        recent.add_erased(revision, key, key + b"~")
+        recent.add_range_deletion(revision, key, key + b"~")
     recent.trim()
     asked = [GetChanges(key, None, after) for after, key in enumerate(keys)]
     assert not any(map(recent.has, asked))
@@ -85,7 +85,7 @@ def test_a_waiter_is_woken_by_its_own_grant_alone(group: Group) -> None:
     assert ask(group, GetClaimState(first, 1), 1) is None
     assert ask(group, GetClaimState(second, 1), 2) is None
     group.do(RevokeLease(holder))
-    assert group.machine.woken() == [1]
+    assert group.machine.woken_tickets() == [1]
     granted = ask(group, GetClaimState(first, 1), 1)
     assert isinstance(granted, ClaimState)
     assert granted.token > 0
@@ -96,7 +96,7 @@ def test_a_holder_is_woken_when_its_lock_is_lost(group: Group) -> None:
     held = GetClaimState(holder, 1, group.token(holder))
     assert ask(group, held) is None
     group.do(RevokeLease(holder))
-    assert group.machine.woken() == [TICKET]
+    assert group.machine.woken_tickets() == [TICKET]
     refused = ask(group, held)
     assert isinstance(refused, Failed)
     assert refused.reason is FailureCode.LEASE_ENDED
@@ -116,14 +116,14 @@ def test_a_replica_that_is_behind_the_client_waits_until_it_has_caught_up(group:
 def test_a_replaced_state_wakes_everybody(group: Group) -> None:
     assert ask(group, GetChanges(b"a", None, after=0)) is None
     group.machine.load()
-    assert group.machine.woken() == [TICKET]
+    assert group.machine.woken_tickets() == [TICKET]
 
 
 def test_a_question_that_was_withdrawn_before_a_snapshot_gets_its_changes(group: Group) -> None:
     watch = GetChanges(b"a", None, after=0)
     deposed = group.machine
     assert ask(group, watch) is None
-    deposed.withdraw(TICKET)
+    deposed.cancel_poll(TICKET)
     group.restart()  # another leader writes to the same state
     group.do(Put(b"a", b"1"))
     deposed.load()
@@ -133,15 +133,15 @@ def test_a_question_that_was_withdrawn_before_a_snapshot_gets_its_changes(group:
 
 def test_a_cancelled_question_is_not_woken(group: Group) -> None:
     assert ask(group, GetChanges(b"a", None, after=0)) is None
-    group.machine.withdraw(TICKET)
+    group.machine.cancel_poll(TICKET)
     group.do(Put(b"a", b"1"))
-    assert group.machine.woken() == []
+    assert group.machine.woken_tickets() == []
 
 
 def test_an_owner_is_connected_until_its_question_is_lost(group: Group) -> None:
     lease = group.lease()
     assert ask(group, WaitForLeaseEnd(lease, grace_us=250)) is None
-    lost = group.machine.asker_lost(TICKET)
+    lost = group.machine.poller_disconnected(TICKET)
     assert lost is not None
     grace_us, command = lost
     assert grace_us == 250
@@ -150,7 +150,7 @@ def test_an_owner_is_connected_until_its_question_is_lost(group: Group) -> None:
     assert group.do(end) == Revoked(0, False)
     assert ask(group, WaitForLeaseEnd(lease, 250)) is None
     group.do(RevokeLease(lease))
-    assert group.machine.woken() == [TICKET]
+    assert group.machine.woken_tickets() == [TICKET]
     assert ask(group, WaitForLeaseEnd(lease, 250)) == LeasesRenewed((lease,))
 
 
@@ -192,7 +192,7 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def answer(self, data: st.DataObject) -> None:
-        for ticket in self.group.machine.woken():
+        for ticket in self.group.machine.woken_tickets():
             if data.draw(st.booleans()):
                 question = self.waiting.pop(ticket)
                 if ask(self.group, question, ticket) is None:
@@ -203,7 +203,7 @@ class AgainstAskingEverybody(RuleBasedStateMachine):
         if self.waiting:
             data = msgspec.msgpack.encode([*self.waiting.values()])
             replies = msgspec.msgpack.decode(self.group.machine.query(data), type=Replies)
-            woken = {*self.group.machine.woken()}
+            woken = {*self.group.machine.woken_tickets()}
             for (ticket, question), reply in zip(self.waiting.items(), replies, strict=True):
                 assert ticket in woken or not ends_wait(reply, question)
 

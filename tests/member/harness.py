@@ -73,31 +73,31 @@ class RecordingMachine:
     def query(self, data: bytes) -> bytes:
         return b"%d" % self.count
 
-    def ask(self, ticket: int, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: int, data: bytes) -> bytes | None:
         return None
 
-    def withdraw(self, ticket: int) -> None:
+    def cancel_poll(self, ticket: int) -> None:
         pass
 
-    def asker_lost(self, ticket: int) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: int) -> tuple[int, bytes] | None:
         return None
 
-    def holds(self, client: int, data: bytes) -> None:
+    def note_held_leases(self, client: int, data: bytes) -> None:
         pass
 
     def leader_changed(self) -> None:
         pass
 
-    def sustain(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
+    def keep_alive_command(self, time_us: int, reaches: Callable[[int], bool]) -> bytes | None:
         return None
 
-    def woken(self) -> Sequence[int]:
+    def woken_tickets(self) -> Sequence[int]:
         return ()
 
-    def due(self, time_us: int) -> bytes | None:
+    def due_command(self, time_us: int) -> bytes | None:
         return None
 
-    hurries = False
+    has_urgent_work = False
 
     def next_due_us(self, time_us: int) -> int | None:
         return None
@@ -143,13 +143,13 @@ class Node:
     def respond(self, client: int, message: Any) -> None:
         self.world.responses.append((self.id, message))
 
-    def reaches(self, client: int) -> bool:
+    def is_connected(self, client: int) -> bool:
         return True
 
     def flush(self) -> None:
         self.world.flushed.append(len(self.world.responses))
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         self.aside_before.add(len(self.store.batches))
 
     def sync(self, number: int) -> None:
@@ -261,7 +261,7 @@ class World:
         return max(leaders)[1]
 
     def client(self, id: int, message: Any) -> None:
-        self.run_event(id, "client", CLIENT, message)
+        self.run_event(id, "handle_client", CLIENT, message)
 
     def submit(self, id: int, data: bytes) -> int:
         request = next(self._requests)

@@ -63,13 +63,13 @@ class Member:
     def respond(self, client: int, message: Any) -> None:
         self.told.append(message)
 
-    def reaches(self, client: int) -> bool:
+    def is_connected(self, client: int) -> bool:
         return True
 
     def flush(self) -> None:
         pass
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         pass
 
     def sync(self, number: int) -> None:
@@ -130,7 +130,7 @@ class Group:
         """What the member tells its client."""
         member = self.members[id]
         member.told.clear()
-        member.engine.client(CLIENT, message, self.now)
+        member.engine.handle_client(CLIENT, message, self.now)
         member.engine.end_of_turn(self.now)
         self.settle()
         return member.told[-1] if member.told else None

@@ -60,14 +60,14 @@ class World:
     def respond(self, client: int, message: Any) -> None:
         self.responses.append(message)
 
-    def reaches(self, client: int) -> bool:
+    def is_connected(self, client: int) -> bool:
         """See Ports."""
         return True
 
     def flush(self) -> None:
         """See Ports."""
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         """See Ports."""
 
     def sync(self, number: int) -> None:

@@ -93,7 +93,7 @@ def test_a_lost_answer_is_given_again_and_a_lost_copy_begins_anew() -> None:
     assert ask(world, 1, 7, 1) == second != first
     assert not ask(world, 1, 7, 5).records  # never sent
     assert not ask(world, 2, 7, 2).records  # another member
-    world.nodes[1].engine.client_gone(CLIENT)
+    world.nodes[1].engine.client_disconnected(CLIENT)
     assert not ask(world, 1, 7, 2).records
 
 

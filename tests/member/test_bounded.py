@@ -161,14 +161,14 @@ def test_a_member_refuses_while_a_snapshot_replaces_its_state() -> None:
 def test_reads_that_wait_cost_nothing_until_the_state_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    looks, suffices = 0, BoundedStalenessReads._suffices
+    looks, suffices = 0, BoundedStalenessReads._is_recent_enough
 
     def counted(self: BoundedStalenessReads, asked: Any) -> bool:
         nonlocal looks
         looks += 1
         return suffices(self, asked)
 
-    monkeypatch.setattr(BoundedStalenessReads, "_suffices", counted)
+    monkeypatch.setattr(BoundedStalenessReads, "_is_recent_enough", counted)
     world, _, follower = led()
     isolate(world, follower)
     requests = []
@@ -184,6 +184,6 @@ def test_reads_that_wait_are_bounded_and_end_with_their_client() -> None:
     isolate(world, follower)
     requests = [ask(world, follower, 1) for _ in range(3)]
     assert "its bound is 2 reads" in refusal(world, requests[2])
-    world.run_event(follower, "client_gone", CLIENT)
+    world.run_event(follower, "client_disconnected", CLIENT)
     world.run(1.0)
     assert [told(world, request) for request in requests[:2]] == [None, None]

@@ -302,7 +302,7 @@ def test_a_question_is_taken_up_when_a_read_would_be_answered() -> None:
     world, leader = elected()
     machine = world.nodes[leader].machine
     assert machine is not None
-    machine.ask = ask = Mock(return_value=b"so it stands")  # type: ignore[method-assign]
+    machine.long_poll = ask = Mock(return_value=b"so it stands")  # type: ignore[method-assign]
     world.client(leader, Read(500, 0, AWAITED, b"?"))
     ask.assert_not_called()
     world.run(0.1)

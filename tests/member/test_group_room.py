@@ -28,21 +28,21 @@ def voters(*ids: int, shape: Sizes | None = None) -> Configuration:
 
 def test_one_full_disk_of_three_stops_nobody() -> None:
     room, three = GroupDiskSpace(), voters(1, 2, 3)
-    room.heard(1, DiskFull(), now=0.0)
-    room.look(three, now=0.0)
+    room.note_full(1, DiskFull(), now=0.0)
+    room.update(three, now=0.0)
     assert not room.full
-    room.heard(2, DiskFull(), now=1.0)
-    room.look(three, now=1.0)
+    room.note_full(2, DiskFull(), now=1.0)
+    room.update(three, now=1.0)
     assert room.full
-    room.look(three, now=HEARD_S + 0.5)  # the first is silent: it has room again, or is gone
+    room.update(three, now=HEARD_S + 0.5)  # the first is silent: it has room again, or is gone
     assert not room.full
 
 
 def test_flexible_quorums_and_roles_apart_count() -> None:
     room = GroupDiskSpace()
     for id in (1, 2):
-        room.heard(id, DiskFull(), now=0.0)
-    room.look(voters(1, 2, 3, 4, shape=Sizes(3, 2)), now=0.0)
+        room.note_full(id, DiskFull(), now=0.0)
+    room.update(voters(1, 2, 3, 4, shape=Sizes(3, 2)), now=0.0)
     assert not room.full
     apart = Configuration(
         (
@@ -52,9 +52,9 @@ def test_flexible_quorums_and_roles_apart_count() -> None:
         ),
         4,
     )
-    room.look(apart, now=0.0)
+    room.update(apart, now=0.0)
     assert room.full
-    room.look(Configuration((), 1), now=0.0)  # one that joins knows nobody yet
+    room.update(Configuration((), 1), now=0.0)  # one that joins knows nobody yet
     assert not room.full
 
 
@@ -77,7 +77,7 @@ def test_flexible_quorums_and_roles_apart_count() -> None:
     ],
 )
 def test_only_what_stores_a_value_adds_data(operations: list[AnyOperation], adds: bool) -> None:
-    refusal = full_room().refusal(submitted(*operations), None)
+    refusal = full_room().rejection_reason(submitted(*operations), None)
     assert (refusal is not None and refusal[0] is RefusalCode.NO_ROOM) is adds
 
 
@@ -87,8 +87,8 @@ def test_the_mark_of_a_transaction_does_not_enter_the_log() -> None:
 
 
 def test_commands_without_operations_are_accepted() -> None:
-    assert full_room().refusal(Submit(1, 0, encode(KeepAlive(1, 1))), None) is None
-    assert full_room().refusal(Submit(1, 0, b"\xc1", freeing=(7,)), None) is None
+    assert full_room().rejection_reason(Submit(1, 0, encode(KeepAlive(1, 1))), None) is None
+    assert full_room().rejection_reason(Submit(1, 0, b"\xc1", freeing=(7,)), None) is None
 
 
 def submitted(*operations: AnyOperation) -> Submit:
@@ -100,8 +100,8 @@ def full_room(**cramped: object) -> GroupDiskSpace:
     """The room of a group whose members all have full disks."""
     room = GroupDiskSpace()
     for id in (1, 2, 3):
-        room.heard(id, DiskFull(**cramped), now=0.0)  # type: ignore[arg-type]
-    room.look(voters(1, 2, 3), now=0.0)
+        room.note_full(id, DiskFull(**cramped), now=0.0)  # type: ignore[arg-type]
+    room.update(voters(1, 2, 3), now=0.0)
     return room
 
 
@@ -116,49 +116,49 @@ def state() -> DictState:
 
 def test_no_more_is_deleted_at_once_than_the_history_has_room_for(state: DictState) -> None:
     everything, folder = submitted(Delete(b"", b"")), submitted(Delete(b"a", b"b"))
-    refusal = full_room(deletable_bytes=6000).refusal(everything, state)
+    refusal = full_room(deletable_bytes=6000).rejection_reason(everything, state)
     assert refusal is not None
     assert (
         refusal[0] is RefusalCode.NO_ROOM
     )  # it would end the members, and again after each restart
     assert "delete fewer keys at a time" in refusal[1]
-    assert full_room(deletable_bytes=12_000).refusal(everything, state) is None
-    assert full_room(deletable_bytes=6000).refusal(folder, state) is None
+    assert full_room(deletable_bytes=12_000).rejection_reason(everything, state) is None
+    assert full_room(deletable_bytes=6000).rejection_reason(folder, state) is None
     branches = submitted(Txn((), (Delete(b"a/0"),), (Delete(b"a", b"c"),)))
-    assert full_room(deletable_bytes=6000).refusal(branches, state) is not None
+    assert full_room(deletable_bytes=6000).rejection_reason(branches, state) is not None
 
 
 def test_a_long_range_needs_no_room_at_once(state: DictState) -> None:
     KeyValueMachine(state).apply(Command(2, 1, 0, 2, encode([Put(b"a/long", bytes(300_000))])))
-    refusal = full_room(deletable_bytes=6000).refusal
+    refusal = full_room(deletable_bytes=6000).rejection_reason
     assert refusal(submitted(Delete(b"", b"")), state) is not None
     assert refusal(submitted(DeferredWrite(Delete(b"", b""))), state) is None
 
 
 def test_deletions_wait_for_a_new_look_at_the_disks(state: DictState) -> None:
     room, folder = full_room(deletable_bytes=6000), submitted(Delete(b"a", b"b"))
-    assert room.refusal(folder, state) is None
-    refusal = room.refusal(folder, state)
+    assert room.rejection_reason(folder, state) is None
+    refusal = room.rejection_reason(folder, state)
     assert refusal is not None
     assert refusal[0] is RefusalCode.OVERLOADED  # the client tries again by itself
-    room.look(voters(1, 2, 3), now=0.1)
-    assert room.refusal(folder, state) is None
+    room.update(voters(1, 2, 3), now=0.1)
+    assert room.rejection_reason(folder, state) is None
 
 
 def test_deletions_wait_while_the_space_of_earlier_ones_is_freed(state: DictState) -> None:
     room = full_room(deletable_bytes=100, freeing=True)
-    refusal = room.refusal(submitted(Delete(b"a/0")), state)
+    refusal = room.rejection_reason(submitted(Delete(b"a/0")), state)
     assert refusal is not None
     assert refusal[0] is RefusalCode.OVERLOADED
 
 
 def test_a_large_deletion_is_refused_before_the_disk_is_full(state: DictState) -> None:
     room = GroupDiskSpace()
-    room.look(voters(1, 2, 3), now=0.0, own=DiskFull(deletable_bytes=6000))
+    room.update(voters(1, 2, 3), now=0.0, own=DiskFull(deletable_bytes=6000))
     assert room.guarded
     assert not room.full
-    assert room.refusal(submitted(Put(b"a", b"1")), state) is None
-    assert room.refusal(submitted(Delete(b"", b"")), state) is not None
-    room.heard(1, DiskFull(deletable_bytes=0), now=0.0)
-    room.look(voters(1, 2, 3), now=0.0)  # alone, it stops nobody
-    assert room.refusal(submitted(Delete(b"", b"")), state) is None
+    assert room.rejection_reason(submitted(Put(b"a", b"1")), state) is None
+    assert room.rejection_reason(submitted(Delete(b"", b"")), state) is not None
+    room.note_full(1, DiskFull(deletable_bytes=0), now=0.0)
+    room.update(voters(1, 2, 3), now=0.0)  # alone, it stops nobody
+    assert room.rejection_reason(submitted(Delete(b"", b"")), state) is None

@@ -33,7 +33,7 @@ def test_the_log_is_cut_only_where_the_state_is_durable() -> None:
     book = ledger(limit_bytes=500)
     for index in range(1, 9):
         log_and_apply(book, index, index)
-    assert book.write_out()
+    assert book.flush_chunk()
     assert book.durable(8, ALL) is None, "write 8 went before the state"
     log_and_apply(book, 9, 9)
     assert book.durable(8, ALL) is None
@@ -45,11 +45,11 @@ def test_a_state_written_while_a_sync_runs_waits_for_the_next() -> None:
     book = ledger(limit_bytes=500)
     for index in range(1, 9):
         log_and_apply(book, index, index)
-    assert book.write_out()
+    assert book.flush_chunk()
     log_and_apply(book, 9, 9)  # its sync will cover the state up to 8
     for index in range(10, 20):
         log_and_apply(book, index, index)
-    assert book.write_out()  # up to 19, while write 9 is being synced
+    assert book.flush_chunk()  # up to 19, while write 9 is being synced
     for index in range(20, 30):
         log_and_apply(book, index, index)
     cut = book.durable(9, ALL)
@@ -61,7 +61,7 @@ def test_cutting_the_log_writes_nothing_that_is_only_in_memory() -> None:
     book = ledger(limit_bytes=500)
     for index in range(1, 9):
         log_and_apply(book, index, index)
-    assert book.write_out()
+    assert book.flush_chunk()
     log_and_apply(book, 9, 9)
     log_and_apply(book, 10, 10)
     book.log.truncate(10)
@@ -76,7 +76,7 @@ def test_the_log_keeps_about_half_of_its_limit() -> None:
     book = ledger(limit_bytes=4000)
     for index in range(1, 200):
         log_and_apply(book, index, index)
-        book.write_out()
+        book.flush_chunk()
         book.durable(index, ALL)
         assert book.log_bytes < 5000
     assert book.log_bytes > 1500
@@ -87,7 +87,7 @@ def test_a_log_that_a_snapshot_replaces_is_not_cut() -> None:
     book = ledger(limit_bytes=500)
     for index in range(1, 9):
         log_and_apply(book, index, index)
-    assert book.write_out()
+    assert book.flush_chunk()
     log_and_apply(book, 9, 9)
     book.log.reset(EntryId(50, 2), 0)
     assert book.durable(9, ALL) is None

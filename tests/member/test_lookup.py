@@ -114,5 +114,5 @@ def test_members_in_a_ray_that_goes_on_may_come_back(
     reach = ClusterLocator(CHARTER)
     monkeypatch.setattr(ray, "is_initialized", lambda: False)  # this process has left
     with pytest.raises(errors.Unavailable) as raised:
-        asyncio.run(reach.search())
+        asyncio.run(reach.find_addresses())
     assert isinstance(raised.value, errors.Unreachable) == started_here

@@ -55,7 +55,7 @@ def test_one_frame_and_one_sync_cover_many_keys() -> None:
     puts = [commands.Put(b"key-%d" % number, b"v") for number in range(100)]
     body = msgspec.Raw(encode(puts))
     command = encode(sessions.Execute(2**40, 1, 1, body))
-    one.engine.client(CLIENT, Submit(1, 0, command), 0.0)
+    one.engine.handle_client(CLIENT, Submit(1, 0, command), 0.0)
     one.engine.end_of_turn(0.0)
     assert [to for to, _ in one.sent] == [2, 3]
     assert one.asked_sync == 1
@@ -72,7 +72,7 @@ def test_no_bundle_outgrows_a_frame_however_long_the_keys_are() -> None:
     for number in range(30):
         puts = [commands.Put(b"%d.%d" % (number, place) + b"k" * 8000, b"") for place in range(100)]
         command = encode(sessions.Execute(2**40, number + 1, 1, msgspec.Raw(encode(puts))))
-        one.engine.client(CLIENT, Submit(number, 0, command), 0.0)
+        one.engine.handle_client(CLIENT, Submit(number, 0, command), 0.0)
     one.engine.end_of_turn(0.0)
     sizes = [len(encode(bundle)) for to, bundle in one.sent if to == 2]
     assert sum(sizes) > 24_000_000

@@ -57,7 +57,7 @@ def test_only_one_of_two_equal_concurrent_changes_succeeds() -> None:
     """Or two supervisors would make a replica of one id, and each end the other's."""
     group = Group()
     for id in (1, 2):
-        group.members[id].engine.client(CLIENT, ChangeMembership(1, 1, ReserveId()), 0.0)
+        group.members[id].engine.handle_client(CLIENT, ChangeMembership(1, 1, ReserveId()), 0.0)
     for id in (1, 2):
         group.members[id].engine.end_of_turn(0.0)
     group.pass_time(2.0)
@@ -73,7 +73,7 @@ def test_a_change_goes_on_without_the_member_that_began_it() -> None:
     id = reserved.value
     group.members[id] = Member(id, Configuration((), 0))
     based_on = group.members[1].engine.electorate.epoch
-    group.members[1].engine.client(
+    group.members[1].engine.handle_client(
         CLIENT, ChangeMembership(9, based_on, AddLearner(id, 104, "host")), group.now
     )
     for _ in range(200):  # until the joint configuration is chosen, and no further

@@ -49,7 +49,7 @@ def renewals(world: World) -> int | None:
     """How often the lease was renewed; None: it has ended."""
     engines = (node.engine for node in world.nodes.values())
     leases = next(each for each in engines if each.identity.duty.applies)._machine._leases
-    id = leases.named(NAME)
+    id = leases.id_by_name(NAME)
     return leases[id].renewals if id else None
 
 

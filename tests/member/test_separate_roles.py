@@ -40,7 +40,7 @@ def test_only_one_due_command_is_forwarded_at_a_time() -> None:
     service.submit_due(b"sweep", 0.02)
     [first] = ports.sent
     assert isinstance(first, Submit)
-    assert service.from_peer(1, IndexAssigned(first.request, 7, 1), 0.03)
+    assert service.handle_peer(1, IndexAssigned(first.request, 7, 1), 0.03)
     assert service.due_placed == 7
     service.submit_due(b"sweep", 0.04)
     assert len(ports.sent) == 2
@@ -54,7 +54,7 @@ def test_a_lost_change_of_the_members_does_not_keep_leases_from_ending() -> None
     service = ReplicaService(
         replica, unused, unused, unused, unused, ports, unused, unused, random=Random(1)
     )
-    service.asked(7, ChangeMembership(1, TransferLeadership(2), 0), 0.0)
+    service.handle_request(7, ChangeMembership(1, TransferLeadership(2), 0), 0.0)
     service.submit_due(b"lapse", 1.0)
     service.submit_due(b"lapse", 1.1 + COMMAND_S)  # the leader has got neither
     assert [type(each) for each in ports.sent] == [ChangeMembership, Submit, Submit]
@@ -75,6 +75,6 @@ def test_a_command_that_is_too_long_for_the_log_is_not_passed_on() -> None:
         random=Random(1),
     )
     longest = settings.max_command_bytes
-    service.asked(9, Submit(1, 0, bytes(longest)), 0.0)
-    service.asked(9, Submit(2, 0, bytes(longest + 1)), 0.0)
+    service.handle_request(9, Submit(1, 0, bytes(longest)), 0.0)
+    service.handle_request(9, Submit(2, 0, bytes(longest + 1)), 0.0)
     assert [type(message) for message in ports.sent] == [Submit, Refused]

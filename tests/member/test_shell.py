@@ -310,7 +310,7 @@ def test_events_of_one_turn_end_together() -> None:
         engine.end_of_turn = lambda now: (ends.append(now), end_of_turn(now))
         for peer in (2, 3):
             rig.shell.lost(peer)
-        rig.shell.client_gone(7)
+        rig.shell.client_disconnected(7)
         assert ends == []
         await asyncio.sleep(0)
         assert len(ends) == 1
@@ -411,7 +411,7 @@ def test_addresses_of_the_configuration_are_kept_connected() -> None:
         rig.shell.connected(2, greeting(2, 102))
         rig.shell.connected(9, greeting(9, 109))  # not listed: heard, but not called
         assert rig.wire.known == {2: Address("10.0.0.2", 4002)}
-        rig.shell.locate({2: Address("10.0.0.2", 5002)})
+        rig.shell.record_addresses({2: Address("10.0.0.2", 5002)})
         assert rig.wire.known == {2: Address("10.0.0.2", 5002)}
         await rig.shell.stop()
 

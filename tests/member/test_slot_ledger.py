@@ -79,14 +79,14 @@ def test_a_header_holds_the_time_and_the_pending_configurations() -> None:
     apply(book, 1, 500)
     book.configuration_applied(2, later)
     apply(book, 2, 500)  # proposed at time 2, and applied later than that
-    assert book.write_out()
+    assert book.flush_chunk()
     again = ledger(store)
     assert again.start.time_us == 500
     assert list(again.start.configurations) == [(0, FIRST), (2, later)]
     assert again.snapshot_meta().upcoming == ((2, later),)
     for index in range(3, 7):
         apply(again, index, 600)
-    assert again.write_out()
+    assert again.flush_chunk()
     assert list(ledger(store).start.configurations) == [(2, later)]  # in force from slot 6 on
 
 
@@ -98,7 +98,7 @@ def test_the_log_is_cut_below_what_the_state_holds() -> None:
         book.log.put(accepted(slot, 40, b"x" * 50))
         book.log.decide()
         apply(book, slot, slot)
-        book.write_out()
+        book.flush_chunk()
     book.persist(PersistAccepted(21, [accepted(30, 40)], None))
     assert book.log_is_long
     cut = book.durable(21, 20)

@@ -53,7 +53,7 @@ def state_over(
 
 
 def write_all(state: WriteBehindState) -> None:
-    while state.write_out(header) is not None:
+    while state.flush_chunk(header) is not None:
         pass
 
 
@@ -108,11 +108,11 @@ def test_a_chunk_ends_where_an_entry_ends(store: Store) -> None:
     state.put(CURRENT, b"c", b"")
     state.end_entry(3, 2)
     assert (state.pending_chunks(), state.full_chunks) == (2, 1)
-    assert state.write_out(header) == (2, 1)
+    assert state.flush_chunk(header) == (2, 1)
     assert (state.applied_in_store, stored_header(store)) == ((2, 1), (2, 1))
     assert state.applied == (3, 2)
-    assert state.write_out(header) == (3, 2)
-    assert state.write_out(header) is None
+    assert state.flush_chunk(header) == (3, 2)
+    assert state.flush_chunk(header) is None
     assert state.pending_chunks() == 0
 
 
@@ -122,14 +122,14 @@ def test_large_values_fill_a_chunk_by_their_bytes() -> None:
         state.put(CURRENT, b"k%d" % index, bytes(64 * 1024))
         state.end_entry(index, 1)
     assert state.pending_chunks() == 2
-    assert [state.write_out(header) for _ in range(2)] == [(32, 1), (64, 1)]
+    assert [state.flush_chunk(header) for _ in range(2)] == [(32, 1), (64, 1)]
 
 
 def test_entries_that_change_nothing_move_the_header(store: Store) -> None:
     state = state_over(store)
     state.end_entry(5, 2)
     assert state.pending_chunks() == 1
-    assert state.write_out(header) == (5, 2)
+    assert state.flush_chunk(header) == (5, 2)
     assert stored_header(store) == (5, 2)
 
 
@@ -225,7 +225,7 @@ def test_it_behaves_like_a_dict_and_a_crash_goes_back_to_a_whole_entry(
             state.end_entry(index, 1)
             after_entry[index] = (dict(model[0]), dict(model[1]))
             if what == "write":
-                wrote = state.write_out(header)
+                wrote = state.flush_chunk(header)
                 assert wrote == state.applied_in_store == stored_header(store)
         elif what == "get":
             assert state.get(table, a) == model[table].get(a)
@@ -274,7 +274,7 @@ def test_a_view_is_refused_while_something_waits() -> None:
 
 def travelling(pieces: SnapshotEncoder) -> Iterator[bytes]:
     yield pieces.take()
-    while not pieces.over:
+    while not pieces.is_exhausted:
         yield pieces.take()
 
 
@@ -340,7 +340,7 @@ def test_staging_begins_empty_and_is_seen_only_after_the_switch(store: Store) ->
     assert state.get(CURRENT, b"key00001") is None
     assert state.get(CURRENT, b"pending") is None
     assert (state.applied, state.applied_in_store) == ((900, 3), (900, 3))
-    assert state.write_out(header) is None
+    assert state.flush_chunk(header) is None
 
 
 def test_a_long_piece_is_staged_in_slices_with_pauses(store: Store) -> None:

@@ -173,7 +173,7 @@ def test_a_member_that_learns_of_a_newer_group_while_it_serves_says_so(tmp_path:
     async def story() -> None:
         member = MemberProcess(spec)
         await member._opened.wait()
-        member._become(MemberState.SERVING, "")
+        member._set_state(MemberState.SERVING, "")
         member._failed(OutdatedRelease(NEXT, VERSION))
         assert member.state is MemberState.OUTDATED
         assert "run a newer raycons" in member.reason

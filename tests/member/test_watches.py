@@ -82,7 +82,7 @@ def test_an_idle_watch_is_answered_with_the_current_revision(member: Member) -> 
 def test_a_disconnected_client_gets_no_answer(member: Member) -> None:
     member.ask(CLIENT, 1, GetChanges(b"a", None, 0))
     member.ask(OTHER, 1, GetChanges(b"a", None, 0))
-    member.watches.gone(CLIENT)
+    member.watches.disconnected(CLIENT)
     member.group.do(Put(b"a", b"1"))
     member.watches.serve(0.0)
     assert [client for client, *_ in member.take()] == [OTHER]
@@ -91,11 +91,11 @@ def test_a_disconnected_client_gets_no_answer(member: Member) -> None:
 def test_the_death_of_an_owner_ends_its_lease_after_a_grace(member: Member) -> None:
     lease = member.group.lease()
     member.ask(CLIENT, 1, WaitForLeaseEnd(lease, grace_us=250_000))
-    member.watches.gone(CLIENT)
+    member.watches.disconnected(CLIENT)
     member.watches.serve(3.0)
     assert member.watches.next_deadline() == 3.25
-    assert member.watches.deaths(3.2) == []
-    (command,) = member.watches.deaths(3.25)
+    assert member.watches.due_revocations(3.2) == []
+    (command,) = member.watches.due_revocations(3.25)
     (end,) = msgspec.msgpack.decode(command, type=tuple[RevokeLease])
     assert member.group.do(end) == Revoked(0, True)
     assert not member.watches.in_use
@@ -105,18 +105,18 @@ def test_an_owner_that_dies_before_its_question_is_confirmed_is_dead_all_the_sam
     member: Member,
 ) -> None:
     payload = msgspec.msgpack.encode((WaitForLeaseEnd(member.group.lease(), grace_us=250_000),))
-    member.watches.gone(CLIENT, reads=[Read(1, 0, AWAITED, payload)])
+    member.watches.disconnected(CLIENT, reads=[Read(1, 0, AWAITED, payload)])
     member.watches.serve(3.0)
-    assert len(member.watches.deaths(3.25)) == 1
+    assert len(member.watches.due_revocations(3.25)) == 1
 
 
 def test_an_owner_that_comes_back_within_the_grace_lives(member: Member) -> None:
     lease = member.group.lease()
     member.ask(CLIENT, 1, WaitForLeaseEnd(lease, grace_us=250_000))
-    member.watches.gone(CLIENT)
+    member.watches.disconnected(CLIENT)
     member.watches.serve(3.0)
     member.ask(OTHER, 1, WaitForLeaseEnd(lease, grace_us=250_000))
-    assert member.watches.deaths(9.0) == []
+    assert member.watches.due_revocations(9.0) == []
     member.group.do(RevokeLease(lease))
     member.watches.serve(9.0)
     assert member.take() == [(OTHER, 1, LeasesRenewed((lease,)))]

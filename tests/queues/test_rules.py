@@ -39,7 +39,7 @@ def microseconds(text: str) -> int:
 def test_ticks_are_the_same_when_clocks_change_wherever_a_proposer_begins(
     cron: str, start: str, expected: list[str]
 ) -> None:
-    rule = ScheduleRule.read(ScheduleRule.of(cron, ZONE, "all").stored())
+    rule = ScheduleRule.read(ScheduleRule.of(cron, ZONE, "all").encode())
     last_us = microseconds(start)
     ticks = [*islice(rule.ticks(last_us), len(expected))]
     assert [f"{tick_time(t).astimezone(ZoneInfo(ZONE)):%d %H:%M%z}" for t in ticks] == expected
@@ -99,7 +99,7 @@ def test_an_unclear_schedule_is_refused_with_its_cause(when: Any, cause: str) ->
 
 
 def test_a_stored_rule_that_is_refused_today_goes_on_ticking() -> None:
-    stored = ScheduleRule("*/90 * * * *", 0, "UTC", "all").stored()
+    stored = ScheduleRule("*/90 * * * *", 0, "UTC", "all").encode()
     assert next(ScheduleRule.read(stored).ticks(0)) == 3600 * 10**6
 
 

@@ -67,9 +67,12 @@ class Office(Cluster):
         """Move replicated time, which is the index here; the programs renew their leases."""
         self.index += round(seconds * SECOND_US)
         for client in range(len(self.clients)):
-            self.key_value.holds(client, msgspec.msgpack.encode([*self.key_value._leases._leases]))
+            self.key_value.note_held_leases(
+                client, msgspec.msgpack.encode([*self.key_value._leases._leases])
+            )
         while body := (
-            self.key_value.sustain(self.index, lambda _: True) or self.key_value.due(self.index)
+            self.key_value.keep_alive_command(self.index, lambda _: True)
+            or self.key_value.due_command(self.index)
         ):
             self._apply(body)
 
@@ -82,12 +85,12 @@ class Office(Cluster):
         self._wake()
 
     def _wake(self) -> None:
-        for ticket in self.machine.woken():
+        for ticket in self.machine.woken_tickets():
             self._ask(ticket)
 
     def _ask(self, ticket: int) -> None:
         transport, message = self._open[ticket]
-        body = self.machine.ask(ticket, message.payload)
+        body = self.machine.long_poll(ticket, message.payload)
         if body is not None:
             transport.loop.call_soon(transport._answer, self.leader, Answer(message.request, body))
 

@@ -65,7 +65,7 @@ def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(hosting, "_node_id", lambda: "node")
     patch.setattr(ray.util, "get_node_ip_address", lambda: "127.0.0.1")
-    patch.setattr(MemberProcess, "_upkeep", no_upkeep)
+    patch.setattr(MemberProcess, "_maintain", no_upkeep)
 
 
 async def eventually(
@@ -106,11 +106,11 @@ class LocalCluster:
 
     async def bootstrap(self, ids: Iterable[int] = (1, 2, 3), lease_s: float = 0.0) -> None:
         """Make the cluster, and wait for a leader."""
-        made = [await self.open(id).make() for id in ids]
+        made = [await self.open(id).create_store() for id in ids]
         peers = tuple(Peer(each.id, each.nonce, Role.VOTER, host=each.host) for each in made)
         self.configuration = Configuration(peers, len(peers) + 1, lease_s=lease_s)
         for each in made:
-            await self.members[each.id].begin(self.configuration, {})
+            await self.members[each.id].bootstrap(self.configuration, {})
         self.share_addresses()
         await eventually(self.leader, "a leader")
 
@@ -118,12 +118,12 @@ class LocalCluster:
         """Tell everybody where everybody listens."""
         addresses = self.addresses()
         for member in self.members.values():
-            member.locate(addresses)
+            member.update_addresses(addresses)
 
     def addresses(self) -> dict[int, Address]:
         """Where the serving members listen."""
         return {
-            id: member.wiring.transport.address
+            id: member.transports.transport.address
             for id, member in self.members.items()
             if member.state is MemberState.SERVING
         }
@@ -146,7 +146,7 @@ class LocalCluster:
 
     def counters(self, id: int) -> dict[str, int]:
         """What a member's transport counted."""
-        return dict(self.members[id].wiring.transport.counters)
+        return dict(self.members[id].transports.transport.counters)
 
     async def wait_for_counter(self, id: int, counter: str, count: int = 1) -> None:
         """Wait until a member's transport counted something so often."""

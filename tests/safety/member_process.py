@@ -83,21 +83,21 @@ class ControlledMember:
 
     async def make(self) -> dict[str, Any]:
         """Make the store."""
-        made = await self.member.make()
+        made = await self.member.create_store()
         return {"nonce": made.nonce, "host": made.host}
 
     async def begin(self, configuration: dict[str, Any]) -> None:
         """Serve with a first configuration."""
-        await self.member.begin(msgspec.convert(configuration, Configuration), {})
+        await self.member.bootstrap(msgspec.convert(configuration, Configuration), {})
 
     async def address(self) -> tuple[str, int]:
         """Where it listens."""
-        at = self.member.wiring.transport.address
+        at = self.member.transports.transport.address
         return at.host, at.port
 
     async def locate(self, addresses: dict[str, list[Any]]) -> None:
         """Learn where the others listen."""
-        self.member.locate({int(id): Address(*at) for id, at in addresses.items()})
+        self.member.update_addresses({int(id): Address(*at) for id, at in addresses.items()})
 
     async def fault(self, isolate: bool) -> None:
         """Cut off, or heal."""

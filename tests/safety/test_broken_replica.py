@@ -53,9 +53,9 @@ def test_in_memory_it_begins_a_new_life(
     async def story() -> None:
         async with local_cluster(tmp_path, storage="memory", protocol="caspaxos") as members:
             member = members.open(1)
-            made = await member.make()
+            made = await member.create_store()
             founder = Peer(1, made.nonce, Role.VOTER, host=made.host)
-            await member.begin(Configuration((founder,), next_id=2), {})
+            await member.bootstrap(Configuration((founder,), next_id=2), {})
             for life in (1, 2, 3):
                 assert members.status(1)["incarnation"] == life
                 kv = recordings.wrap(AsyncKv(members.client()))

@@ -64,7 +64,7 @@ class Listener:
 
     def client_received(self, client: int, group: int, message: Any) -> None: ...
 
-    def client_gone(self, client: int, died: bool = False) -> None: ...
+    def client_disconnected(self, client: int, died: bool = False) -> None: ...
 
     def turn_over(self) -> None: ...
 
@@ -225,7 +225,7 @@ def test_dialing_a_strange_version_backs_off_and_elects_nobody(tmp_path: Path) -
             address = await newer.serve()
             terms = {id: members.status(id)["term"] for id in others}
             for id in others:
-                members.members[id].locate({upgraded: address})
+                members.members[id].update_addresses({upgraded: address})
             began = asyncio.get_running_loop().time()
             await asyncio.sleep(3.0)
             # Each pause is at least half of what it may be, which doubles up to half a second.

@@ -34,7 +34,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
         reserve.free_bytes = MIB
         return left[int(reserve._directory.parent.name.removeprefix("replica-"))]
 
-    monkeypatch.setattr(SpaceReserve, "look", look)
+    monkeypatch.setattr(SpaceReserve, "check_free_space", look)
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -71,7 +71,7 @@ def test_what_frees_space_may_store_small_records(
         reserve.free_bytes = MIB
         return left[0]
 
-    monkeypatch.setattr(SpaceReserve, "look", look)
+    monkeypatch.setattr(SpaceReserve, "check_free_space", look)
 
     async def story() -> None:
         async with local_cluster(tmp_path) as members:
@@ -80,9 +80,9 @@ def test_what_frees_space_may_store_small_records(
             records, actor = TransactionRecords(client), ActorStorage(AsyncKv(client), "a")
             batch = WriteBatch()
             batch.change(actor.prefix + b"maps/m/1", b"1")
-            assert await actor.begin(HEAD, None)
+            assert await actor.begin_incarnation(HEAD, None)
             await actor.commit(batch)
-            await records.forgotten()  # as each program does before its first transaction
+            await records.last_deleted()  # as each program does before its first transaction
             left[0] = SpaceLevel.NONE
             await eventually(lambda: all(members.status(id)["refuses_data"] for id in (1, 2, 3)))
             with pytest.raises(NoRoom):
@@ -92,7 +92,7 @@ def test_what_frees_space_may_store_small_records(
             answers.change(actor.prefix + b"answers/1", b"the answer")
             with pytest.raises(NoRoom):
                 await actor.commit(answers)
-            assert await actor.begin(replace(HEAD, epoch=2), HEAD)  # it starts again
+            assert await actor.begin_incarnation(replace(HEAD, epoch=2), HEAD)  # it starts again
             batch.change(actor.prefix + b"maps/m/1", None)
             batch.change(actor.prefix + b"answers/1", b"the answer")
             await actor.commit(batch)

@@ -52,7 +52,7 @@ def test_a_constructor_run_again_on_a_lost_disk_makes_nothing(tmp_path: Path) ->
             assert again.state is MemberState.VACANT
             assert not members.store_path(lost).exists()
             with pytest.raises(StoreError, match="vacant, not newly made"):
-                await again.begin(Configuration((), 0), {})
+                await again.bootstrap(Configuration((), 0), {})
 
     run_async(story)
 
@@ -83,7 +83,7 @@ def test_a_constructor_that_makes_a_lost_store_anew_is_seen_and_let_in_by_nobody
                 again = await opened(members.open(lost))
             assert again.state is MemberState.MADE
             assert members.configuration is not None
-            await again.begin(members.configuration, {})
+            await again.bootstrap(members.configuration, {})
             members.share_addresses()
             await members.wait_for_counter(leader, "rejected_admission")
             assert members.status(lost)["connections"] == []
@@ -100,9 +100,9 @@ def test_a_store_made_anew_under_an_old_id_is_a_stranger(tmp_path: Path) -> None
             await members.stop(lost)
             shutil.rmtree(members.store_path(lost))
             again = await opened(members.open(lost))
-            await again.make()
+            await again.create_store()
             assert members.configuration is not None
-            await again.begin(members.configuration, {})
+            await again.bootstrap(members.configuration, {})
             members.share_addresses()
             await members.wait_for_counter(leader, "rejected_admission")
             await asyncio.sleep(0.5)  # more than two election timeouts: it campaigns in vain
@@ -173,7 +173,7 @@ def test_a_damage_found_while_serving_retires_the_identity(tmp_path: Path) -> No
             def damaged(client: int, message: object, now: float) -> None:
                 raise error
 
-            member.shell.engine.client = damaged  # type: ignore[method-assign]
+            member.shell.engine.handle_client = damaged  # type: ignore[method-assign]
             await AsyncKv(members.client()).put("key", b"later")  # another leader took over
             assert member.state is MemberState.RETIRED
             assert members.leader() not in (0, hurt)
@@ -222,14 +222,14 @@ def test_a_store_is_known_by_the_openings_on_the_way() -> None:
     def greeting(incarnation: int, opening: int, *earlier: int) -> Greeting:
         return Greeting(SUPPORTED_VERSIONS, "c", 2, 7, incarnation, opening, None, earlier)
 
-    assert book.meet(greeting(5, 500, 400, 300))
-    assert not book.meet(greeting(5, 500, 400, 300))  # no news
-    assert book.refusal(greeting(6, 600, 500, 400)) is None
-    assert book.refusal(greeting(8, 800, 700, 600, 500)) is None
-    assert "copy" in (book.refusal(greeting(6, 666, 555, 400)) or "")
-    assert "copy" in (book.refusal(greeting(8, 888, 777, 666, 555)) or "")
+    assert book.record_peer(greeting(5, 500, 400, 300))
+    assert not book.record_peer(greeting(5, 500, 400, 300))  # no news
+    assert book.rejection_reason(greeting(6, 600, 500, 400)) is None
+    assert book.rejection_reason(greeting(8, 800, 700, 600, 500)) is None
+    assert "copy" in (book.rejection_reason(greeting(6, 666, 555, 400)) or "")
+    assert "copy" in (book.rejection_reason(greeting(8, 888, 777, 666, 555)) or "")
     # Known limit: more openings lie between than the greeting tells of.
-    assert book.refusal(greeting(9, 999, 888, 777, 666)) is None
+    assert book.rejection_reason(greeting(9, 999, 888, 777, 666)) is None
 
 
 def test_a_greeting_lists_a_bounded_number_of_openings() -> None:
@@ -255,7 +255,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
             await members.connected(leader, copied)
             before = members.counters(leader)
             twin = await opened(MemberProcess(member_spec(tmp_path / "twin", copied)))
-            twin.locate(members.addresses())
+            twin.update_addresses(members.addresses())
             await eventually(
                 lambda: (
                     members.counters(leader)["rejected_identity"]
@@ -343,7 +343,7 @@ def test_a_store_of_another_cluster_of_that_name_is_not_opened(tmp_path: Path) -
         assert member.state is MemberState.VACANT
         assert "another cluster" in member.reason
         with pytest.raises(StoreError, match="exists already"):
-            await member.make()
+            await member.create_store()
         path = directory.replica_path(tmp_path, CLUSTER, 1)
         assert directory.read_identity(path) == before
 

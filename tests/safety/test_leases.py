@@ -67,7 +67,7 @@ def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
             await kv.put("a", b"1")
             await eventually(lambda: leading(members).lease_holds(boottime()), "a lease")
             before, former = members.leader(), leading(members)
-            await members.members[before].wiring.transport.close()
+            await members.members[before].transports.transport.close()
             held = 0
             while members.leader() == before:
                 held += former.lease_holds(boottime())

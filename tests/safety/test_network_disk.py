@@ -24,7 +24,7 @@ def test_an_override_in_the_environment_reaches_all_of_a_member(
     async def refused() -> None:
         async with local_cluster(tmp_path) as members:
             with pytest.raises(StoreError, match="RAYCONS_ALLOW_NETWORK_FILE_SYSTEM=1"):
-                await members.open(1).make()
+                await members.open(1).create_store()
 
     async def made_and_opened_again() -> None:
         async with local_cluster(tmp_path) as members:

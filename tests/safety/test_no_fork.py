@@ -167,7 +167,7 @@ def test_a_start_looks_again_until_its_deadline(monkeypatch: pytest.MonkeyPatch)
     async def start(timeout_s: float) -> Any:
         looks.clear()
         keeper = membership.MemberManager("prod")
-        return await keeper._opened(ClusterSettings(), boottime() + timeout_s)
+        return await keeper._open_cluster(ClusterSettings(), boottime() + timeout_s)
 
     monkeypatch.setattr(membership, "POLL_S", 0.01)
     monkeypatch.setattr(membership, "find_member_actors", nothing)

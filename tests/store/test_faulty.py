@@ -57,7 +57,7 @@ def test_only_a_healthy_one_leaves_its_files_to_the_kernel() -> None:
     assert store.begin_sync() is None
     store.slow_down(0.0)
     assert store.begin_sync() == [7]
-    store.break_down()
+    store.fail_syncs()
     assert store.begin_sync() is None
     assert FaultyStore(Counting()).begin_sync() is None
 
@@ -80,7 +80,7 @@ def test_a_sync_that_hangs_ends_when_it_is_healed_and_syncs() -> None:
 def test_a_broken_one_fails_and_syncs_nothing() -> None:
     disk = Counting()
     store = FaultyStore(disk)
-    store.break_down()
+    store.fail_syncs()
     with pytest.raises(StoreError, match="fault was injected"):
         store.sync()
     assert disk.synced == 0

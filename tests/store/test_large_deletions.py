@@ -27,7 +27,7 @@ class Member:
 
     def write_out(self) -> None:
         self.state.end_entry(self.state.applied[0] + 1, 1)
-        while self.state.write_out(lambda *_: b""):
+        while self.state.flush_chunk(lambda *_: b""):
             pass
 
     def fill(self, prefix: bytes, count: int, value_bytes: int = VALUE_BYTES) -> list[bytes]:

@@ -21,20 +21,20 @@ def test_the_reserve_is_let_go_when_room_is_short_and_taken_again(
 
     monkeypatch.setattr(os, "statvfs", statvfs)
     reserve, file = SpaceReserve(tmp_path), tmp_path / "reserve"
-    assert reserve.look() is SpaceLevel.ENOUGH
+    assert reserve.check_free_space() is SpaceLevel.ENOUGH
     assert file.stat().st_blocks * 512 >= reserve.bytes == 32 * MIB
     free_mib = 400
-    assert reserve.look() is SpaceLevel.SCARCE
+    assert reserve.check_free_space() is SpaceLevel.SCARCE
     assert file.exists()
     free_mib = 255
-    assert reserve.look() is SpaceLevel.NONE
+    assert reserve.check_free_space() is SpaceLevel.NONE
     assert file.exists()  # for when another program takes the rest
     free_mib = 0
-    assert reserve.look() is SpaceLevel.NONE
+    assert reserve.check_free_space() is SpaceLevel.NONE
     assert not file.exists()
     free_mib = 256 + 32  # as much as it takes, and no more
-    assert reserve.look() is SpaceLevel.NONE
+    assert reserve.check_free_space() is SpaceLevel.NONE
     assert not file.exists()
     free_mib = 400
-    assert reserve.look() is SpaceLevel.SCARCE
+    assert reserve.check_free_space() is SpaceLevel.SCARCE
     assert file.exists()

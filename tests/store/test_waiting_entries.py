@@ -36,13 +36,13 @@ def test_small_batches_of_entries_come_to_the_tables_together(
     store: RocksStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     groups: list[int] = []
-    carry_out = store._carry_out
+    carry_out = store._apply_batches
 
     def counting(batches: list[tuple[list[rocks.Operation], wal.WalPosition]]) -> None:
         groups.append(len(batches))
         carry_out(batches)
 
-    monkeypatch.setattr(store, "_carry_out", counting)
+    monkeypatch.setattr(store, "_apply_batches", counting)
     for number in range(2 * rocks.MAX_WAITING):
         store.write(entry(number))
     assert groups == [rocks.MAX_WAITING] * 2

@@ -80,8 +80,8 @@ class Recorder:
         self._note("client_received", client, group, message)
         self.on_received(client, group, message)
 
-    def client_gone(self, client: int, died: bool = False) -> None:
-        self._note("client_gone", client)
+    def client_disconnected(self, client: int, died: bool = False) -> None:
+        self._note("client_disconnected", client)
 
     def turn_over(self) -> None:
         self._note("turn_over")

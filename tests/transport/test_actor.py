@@ -390,9 +390,9 @@ def test_a_client_that_stops_collecting_is_gone(
         member, told = alone(transport_factory)
         hello = encode_greeting(transport_factory.greeting(0, 0))
         await member.collect(b"token", hello)  # longer than GONE_S: one that collects stays
-        assert told.named("client_gone") == []
+        assert told.named("client_disconnected") == []
         ((id,),) = told.named("client_connected")
-        assert await told.until_named("client_gone") == [(id,)]
+        assert await told.until_named("client_disconnected") == [(id,)]
         await member.exchange(b"token", hello, b"")  # the same token is a new client
         assert told.named("client_connected")[1] != (id,)
 
@@ -422,7 +422,7 @@ def test_a_client_that_lets_its_answers_pile_up_is_dropped(play: Play) -> None:
         ((id,),) = told.named("client_connected")
         for _ in range(20):
             member.respond(id, 3, (1, b"x" * 100))
-        assert told.named("client_gone") == [(id,)]
+        assert told.named("client_disconnected") == [(id,)]
         assert member.counters["rejected_slow"] == 1
 
     play(scenario)

@@ -56,11 +56,11 @@ def exchange(dialer: Handshake, acceptor: Handshake) -> list[bytes]:
     """Carry bytes to and fro until both are quiet; everything that the dialer said."""
     said = []
     while True:
-        there = dialer.take()
+        there = dialer.data_to_send()
         if there:
             said.append(there)
             acceptor.feed(there)
-        back = acceptor.take()
+        back = acceptor.data_to_send()
         if back:
             dialer.feed(back)
         if not there and not back:
@@ -77,13 +77,13 @@ def test_two_holders_of_the_secret_learn_each_others_greeting() -> None:
 def test_the_greeting_may_arrive_byte_by_byte_with_frames_right_behind() -> None:
     dialer, acceptor = sides()
     while dialer.peer is None:
-        for byte in dialer.take():
+        for byte in dialer.data_to_send():
             acceptor.feed(bytes([byte]))
-        for byte in acceptor.take():
+        for byte in acceptor.data_to_send():
             dialer.feed(bytes([byte]))
-    acceptor.feed(dialer.take() + b"first frame")
+    acceptor.feed(dialer.data_to_send() + b"first frame")
     assert acceptor.peer == hello_of(1)
-    assert acceptor.rest == b"first frame"
+    assert acceptor.trailing_bytes == b"first frame"
 
 
 def test_a_stranger_is_recognised_and_gets_no_information() -> None:
@@ -92,22 +92,22 @@ def test_a_stranger_is_recognised_and_gets_no_information() -> None:
         acceptor.feed(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")
     assert rejected.value.counter == "rejected_stranger"
     assert rejected.value.farewell == b""
-    assert acceptor.take() == b""
+    assert acceptor.data_to_send() == b""
 
 
 def test_the_acceptor_is_silent_until_it_heard_a_hello() -> None:
     dialer, acceptor = sides()
-    assert acceptor.take() == b""
-    acceptor.feed(dialer.take()[:-1])
-    assert acceptor.take() == b""
+    assert acceptor.data_to_send() == b""
+    acceptor.feed(dialer.data_to_send()[:-1])
+    assert acceptor.data_to_send() == b""
 
 
 def test_a_wrong_secret_is_refused_before_the_acceptor_proved_anything() -> None:
     dialer, acceptor = sides(dialer_secret=b"w" * 32, acceptor_judge=not_called)
-    acceptor.feed(dialer.take())
-    dialer.feed(acceptor.take())
+    acceptor.feed(dialer.data_to_send())
+    dialer.feed(acceptor.data_to_send())
     with pytest.raises(HandshakeRejected) as rejected:
-        acceptor.feed(dialer.take())
+        acceptor.feed(dialer.data_to_send())
     assert rejected.value.counter == "rejected_secret"
     assert len(rejected.value.farewell) == 1  # no proof with it
     with pytest.raises(HandshakeRejected, match="another secret"):
@@ -117,9 +117,9 @@ def test_a_wrong_secret_is_refused_before_the_acceptor_proved_anything() -> None
 def test_an_acceptor_without_the_secret_is_not_believed() -> None:
     dialer = Handshake.dialing(hello_of(1), SECRET, not_called)
     impostor = Handshake.accepting(hello_of(2), b"w" * 32, welcome)
-    impostor.feed(dialer.take())
-    dialer.feed(impostor.take())
-    dialer.take()
+    impostor.feed(dialer.data_to_send())
+    dialer.feed(impostor.data_to_send())
+    dialer.data_to_send()
     with pytest.raises(HandshakeRejected) as rejected:
         dialer.feed(b"\x00" + b"p" * 32)
     assert rejected.value.counter == "rejected_secret"
@@ -132,9 +132,9 @@ def not_called(_: Greeting) -> RejectionReason | None:
 def test_a_proof_sent_back_to_its_maker_is_refused() -> None:
     # Without the direction in the proof, a dialer's own proof would authenticate its reflection.
     dialer = Handshake.dialing(hello_of(1), SECRET, not_called)
-    hello = dialer.take()
+    hello = dialer.data_to_send()
     dialer.feed(hello)
-    proof = dialer.take()
+    proof = dialer.data_to_send()
     with pytest.raises(HandshakeRejected) as rejected:
         dialer.feed(b"\x00" + proof)
     assert rejected.value.counter == "rejected_secret"
@@ -146,7 +146,7 @@ def test_a_recorded_greeting_opens_no_second_connection() -> None:
     _, another = sides(acceptor_judge=not_called)
     hello, proof, _ = recording
     another.feed(hello)
-    another.take()
+    another.data_to_send()
     with pytest.raises(HandshakeRejected) as rejected:
         another.feed(proof)
     assert rejected.value.counter == "rejected_secret"
@@ -155,11 +155,11 @@ def test_a_recorded_greeting_opens_no_second_connection() -> None:
 
 def test_a_greeting_changed_on_the_way_fails_the_proof() -> None:
     dialer, acceptor = sides(acceptor_judge=not_called)
-    changed = dialer.take().replace(b"10.0.0.1", b"10.6.6.6")
+    changed = dialer.data_to_send().replace(b"10.0.0.1", b"10.6.6.6")
     acceptor.feed(changed)
-    dialer.feed(acceptor.take())
+    dialer.feed(acceptor.data_to_send())
     with pytest.raises(HandshakeRejected) as rejected:
-        acceptor.feed(dialer.take())
+        acceptor.feed(dialer.data_to_send())
     assert rejected.value.counter == "rejected_secret"
 
 
@@ -203,7 +203,7 @@ def test_ranges_that_do_not_overlap_are_named_on_both_sides() -> None:
     with pytest.raises(
         HandshakeRejected, match=r"speaks protocol versions 6 to 9, this side .* 4 to 5"
     ) as no:
-        acceptor.feed(newer.take())
+        acceptor.feed(newer.data_to_send())
     assert no.value.counter == "rejected_version"
     with pytest.raises(
         HandshakeRejected, match=r"speaks protocol versions 4 to 5, this side .* 6 to 9"
@@ -213,7 +213,7 @@ def test_ranges_that_do_not_overlap_are_named_on_both_sides() -> None:
 
 def test_a_greeting_that_contradicts_the_range_before_it_is_refused() -> None:
     dialer, acceptor = with_versions(VersionRange(4, 5), VersionRange(4, 5))
-    hello = bytearray(dialer.take())
+    hello = bytearray(dialer.data_to_send())
     hello[len(MAGIC)] = 3  # the oldest version of the prelude
     with pytest.raises(HandshakeRejected, match="announced protocol versions 3 to 5") as rejected:
         acceptor.feed(bytes(hello))
@@ -243,14 +243,14 @@ def test_a_greeting_that_is_none_is_refused() -> None:
 
 def acceptor_after_hello() -> Handshake:
     dialer, acceptor = sides(acceptor_judge=not_called)
-    acceptor.feed(dialer.take())
+    acceptor.feed(dialer.data_to_send())
     return acceptor
 
 
 def dialer_after_hello() -> Handshake:
     dialer, acceptor = sides(dialer_judge=not_called)
-    acceptor.feed(dialer.take())
-    dialer.feed(acceptor.take())
+    acceptor.feed(dialer.data_to_send())
+    dialer.feed(acceptor.data_to_send())
     return dialer
 
 

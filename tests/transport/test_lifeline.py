@@ -67,10 +67,10 @@ def test_a_killed_process_is_missed_while_it_still_has_its_files(
         assert large.stdout is not None
         ended = asyncio.Event()
         grip = LivenessWatch(OPENING, ended.set)
-        await transport_factory.eventually(lambda: grip.holds)
+        await transport_factory.eventually(lambda: grip.is_connected)
         os.kill(large.pid, signal.SIGKILL)
         await ended.wait()
-        assert not grip.holds
+        assert not grip.is_connected
         found = large.stdout.read()  # b"": the end of the pipe
         large.wait()
         return found is None
@@ -94,7 +94,7 @@ def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
         held = LivenessWatch(OPENING, lambda: cut.append("held"))
         released = LivenessWatch(OPENING, lambda: cut.append("released"))
         LivenessWatch(OPENING, lambda: cut.append("released at once")).release()
-        await transport_factory.eventually(lambda: held.holds and released.holds)
+        await transport_factory.eventually(lambda: held.is_connected and released.is_connected)
         released.release()
         lifeline.close()
         lifeline.close()
@@ -103,7 +103,7 @@ def test_closing_a_lifeline_notifies_its_holders_and_leaves_nothing(
         nothing = LivenessWatch(OPENING, lambda: cut.append("nothing"))
         await asyncio.sleep(0.01)
         assert cut == ["held"]
-        assert not nothing.holds
+        assert not nothing.is_connected
 
     async def scenario(transport_factory: Any) -> None:
         await hold_and_let_go(transport_factory)

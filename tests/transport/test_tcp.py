@@ -44,7 +44,7 @@ def test_a_client_gets_answers_and_notifications(play: Play) -> None:
         client.send(1, (8, b"asked"))
         assert await told_member.until_named("client_received") == [(id, 3, (8, b"asked"))]
         await client.close()
-        assert await told_member.until_named("client_gone") == [(id,)]
+        assert await told_member.until_named("client_disconnected") == [(id,)]
         member.respond(id, 3, (9, b"too late"))
         assert member.counters["dropped_unreachable"] == 1
 
@@ -183,13 +183,13 @@ def test_of_two_holders_that_greet_at_once_the_first_to_finish_stays(play: Play)
             handshake = Handshake.dialing(greeting, transport_factory.secret, lambda _: None)
             reader, writer = await transport_factory.socket(member.address)
             while handshake.peer is None:
-                writer.write(handshake.take())
+                writer.write(handshake.data_to_send())
                 handshake.feed(await reader.read(1000))
             holders.append((handshake, reader, writer))
         (first, _, to_first), (second, _, to_second) = holders
-        to_first.write(first.take())  # the last word of the greeting
+        to_first.write(first.data_to_send())  # the last word of the greeting
         await told.until_named("connected")
-        to_second.write(second.take())
+        to_second.write(second.data_to_send())
         await transport_factory.eventually(lambda: member.counters["rejected_identity"] == 1)
         assert told.peers[2].opening == 11
         assert told.events == [("connected", 2)]
@@ -314,7 +314,7 @@ def test_a_client_that_does_not_read_is_disconnected(play: Play) -> None:
         ((id,),) = await told_member.until_named("client_connected")
         client._pipes[1]._transport.pause_reading()
         async with asyncio.timeout(10):
-            while not told_member.named("client_gone"):
+            while not told_member.named("client_disconnected"):
                 member.respond(id, 0, (1, b"x" * 50_000))
                 await asyncio.sleep(0)
         assert member.counters["rejected_slow"] == 1
@@ -530,11 +530,11 @@ def test_a_shut_gate_drops_frames_both_ways_without_closing_anything(
         two.update_addresses({1: one.address})
         await told_one.until_named("connected")
         await told_two.until_named("connected")
-        gate.stop_talking({2})
+        gate.isolate({2})
         one.send(2, 0, (1, b"out"))
         two.send(1, 0, (1, b"in"))
         await transport_factory.eventually(lambda: one.counters["dropped_gate"] == 2)
-        gate.talk()
+        gate.heal()
         one.send(2, 0, (1, b"out again"))
         assert await told_two.until_named("received") == [(1, 0, (1, b"out again"))]
         assert told_one.named("lost") == told_two.named("lost") == []
@@ -552,7 +552,7 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Netw
         client.update_addresses({1: one.address})
         await told_client.until_named("connected")
         await told_two.until_named("connected")
-        gate.stop_talking(direction=FilterDirection.IN)
+        gate.isolate(direction=FilterDirection.IN)
         two.send(1, 0, (1, b"in"))
         one.send(2, 0, (1, b"out"))
         assert len(await told_two.until_named("received")) == 1
@@ -560,8 +560,8 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Netw
         client.send(1, (1, b"clients may"))
         [(id, _, _)] = await told_one.until_named("client_received")
         assert one.reaches(id)
-        gate.talk()
-        gate.stop_talking(set(), clients=True)
+        gate.heal()
+        gate.isolate(set(), clients=True)
         assert not one.reaches(id)
         client.send(1, (1, b"clients may not"))
         await transport_factory.eventually(lambda: one.counters["dropped_gate"] == 2)
@@ -573,14 +573,14 @@ def test_a_gate_may_be_shut_one_way_and_for_clients_alone(play: Play, gate: Netw
 
 def test_no_connection_is_made_through_a_shut_gate(play: Play, gate: NetworkFilter) -> None:
     async def scenario(transport_factory: Any) -> None:
-        gate.stop_talking()
+        gate.isolate()
         one, told_one = await transport_factory.member(1, gate=gate)
         two, _ = await transport_factory.member(2)
         two.update_addresses({1: one.address})
         one.update_addresses({2: two.address})
         await transport_factory.eventually(lambda: one.counters["dropped_gate"] >= 2)
         assert told_one.events == []
-        gate.talk()
+        gate.heal()
         await told_one.until_named("connected")
 
     play(scenario)

@@ -48,7 +48,7 @@ class Rig:
 
     def read(self) -> None:
         self.turn.arrived()
-        self.turn.read_over()
+        self.turn.read_finished()
 
 
 def crowded() -> Rig:
@@ -96,7 +96,7 @@ def test_a_crowd_ends_when_waiting_brings_no_more_messages() -> None:
 
 def test_a_read_that_brings_nothing_whole_ends_no_turn() -> None:
     rig = Rig()
-    rig.turn.read_over()
+    rig.turn.read_finished()
     assert rig.turns == 0
     assert rig.loop.soon == []
 
@@ -116,7 +116,7 @@ def test_real_loops_have_the_clock_that_is_read() -> None:
         ended: list[bool] = []
         turn = TurnBatcher(asyncio.get_running_loop(), lambda: ended.append(True))
         turn.arrived()
-        turn.read_over()
+        turn.read_finished()
         assert ended
 
     asyncio.run(run())

@@ -198,7 +198,7 @@ class _Hasher:
         if self._written.has(value):
             return ["written"]
         if kind in self._ordinary:
-            return self._reduced(value)
+            return self._reduced_parts(value)
         if kind in (list, tuple):
             if value and type(value[0]) is float and {*map(type, value)} == {float}:
                 return [kind.__name__, "floats", array("d", value).tobytes()]  # much faster
@@ -263,9 +263,9 @@ class _Hasher:
             self._written.add_method(value, "__call__")
         elif _package(kind) != "torch":  # another tensor may have `library_parts`
             self._ordinary.add(kind)
-        return self._reduced(value)
+        return self._reduced_parts(value)
 
-    def _reduced(self, value: Any) -> Iterable[Any]:
+    def _reduced_parts(self, value: Any) -> Iterable[Any]:
         kind, parts = type(value), pickle_reduce(value)
         if isinstance(parts[0], str):  # pickled by its name, as a function with a cache is
             return [kind, parts[0], getattr(value, "__wrapped__", None)]
@@ -340,7 +340,7 @@ class _Hasher:
                 hasattr(inspect.getattr_static(kind, each, None), "__get__") for each in names
             ):
                 return {each: attributes[each] for each in names}
-        return self._used(value, found.attributes)
+        return self._used_part(value, found.attributes)
 
     def _has_data(self, value: Any) -> bool:
         """Whether the attributes of this object are the program's, and not a package's."""
@@ -350,7 +350,7 @@ class _Hasher:
             is_instance(value, *each) for each in _NAMESPACES.items()
         )
 
-    def _used(self, value: Any, attributes: frozenset[str]) -> Any:
+    def _used_part(self, value: Any, attributes: frozenset[str]) -> Any:
         """The value; for a module of the program, its variables with these names."""
         if not is_user_module(value):
             return value
@@ -386,9 +386,9 @@ class _Hasher:
         value, found = vars(sys.modules[module]).get(name), self._definition(module, name)
         if found is None:
             is_written = self._written.has(vars(sys.modules[module]), name)
-            return [None if is_written else self._used(value, attributes)]
+            return [None if is_written else self._used_part(value, attributes)]
         is_code = isinstance(value, _CODE) or self._is_registry(value)
-        code = self._used(value, attributes) if is_code else None
+        code = self._used_part(value, attributes) if is_code else None
         uses = [_variable(*each, frozenset(found.attributes)) for each in sorted(found.uses)]
         return [code, found.statements, uses]
 
@@ -433,7 +433,7 @@ class _DataHasher(_Hasher):
     def _class(self, kind: type) -> Iterable[Any]:
         return [kind.__name__] if self._is_own(kind) else []
 
-    def _reduced(self, value: Any) -> Iterable[Any]:
+    def _reduced_parts(self, value: Any) -> Iterable[Any]:
         has_data = self._has_data(value)
         return [self._attributes(value, getattr(value, "__dict__", {}))] if has_data else []
 

@@ -5,7 +5,7 @@
     while call := execution.next_call(now): ...     call the function; then `returned` or `raised`
 
     if change := execution.next_store(): ...        store it unless the coverage of the page has
-                                                    changed; then `stored`, or `refused`
+                                                    changed; then `stored`, or `store_rejected`
     if status := execution.next_status(now): ...    store it, for the planner
     for call in execution.overdue(now): ...         `abandon` it, if it cannot be cancelled
     if execution.is_over: execution.report(now)     the end, for `RunPlanner.finished`
@@ -14,7 +14,7 @@ Up to `concurrency` loops make the calls. The rest is the duty of another thread
 depend on any call's return.
 
 If the outcome of a `StoreResults` is unknown, the worker reads the coverage again and calls
-`refused`. The answers that had been stored are in it, and are not stored again.
+`store_rejected`. The answers that had been stored are in it, and are not stored again.
 """
 
 from __future__ import annotations
@@ -280,7 +280,7 @@ class RunExecution:
         self._stored_at = now
         self._drop_recorded(change.coverage)
 
-    def refused(self, coverage: DoneBitmap) -> None:
+    def store_rejected(self, coverage: DoneBitmap) -> None:
         """The store has refused the last change, because the page has this coverage now."""
         self._drop_recorded(coverage)
         if coverage.recorded & set_of(self._waiting):  # other workers have run them

@@ -112,7 +112,9 @@ class RunPlanner:
 
     # --- the plan ---------------------------------------------------------------------------------
 
-    def restore(self, plans: Mapping[int, PagePlan], missing: Mapping[int, int]) -> list[Run]:
+    def restore_deaths(
+        self, plans: Mapping[int, PagePlan], missing: Mapping[int, int]
+    ) -> list[Run]:
         """Take over from an earlier planner, before `replan`.
 
         Returns its runs, each of which needs a call of `died` or `finished`.
@@ -190,7 +192,7 @@ class RunPlanner:
             for ready in (self._again, self._new):
                 for page in ready:
                     if self._runs_of[page] < RUNS_PER_PAGE:
-                        return self._cut(page, ready[page])
+                        return self._split_off_run(page, ready[page])
         return None
 
     def has_suspects(self, run: Run) -> bool:
@@ -209,7 +211,7 @@ class RunPlanner:
         is_slow = self._unit_s is None or self._unit_s * options.units_per_call >= MAX_S
         return 1 if is_limited or is_slow else RUNS_PER_SLOT
 
-    def _cut(self, page: int, ready: int) -> Run:
+    def _split_off_run(self, page: int, ready: int) -> Run:
         """Begin a run with the first of these units of a page."""
         count, first = self._run_size(), lowest_bits(ready, 1)
         suspects = self._histories[page].suspects if page in self._histories else {}

@@ -83,7 +83,7 @@ class InputHasher:
         self._places: dict[bytes, int] = {}  # by key
         self._definitions: Definitions = {}
 
-    def input(self, value: Any) -> DigestedInput:
+    def digest_input(self, value: Any) -> DigestedInput:
         """The next input; raises BadArgument if it cannot be stored, or has the key of another."""
         self._define_row(type(value))
         try:

@@ -37,11 +37,11 @@ class _NewInput(NamedTuple):
 async def stored_inputs(records: BatchRecords, *, is_keyed: bool) -> AsyncIterator[DigestedInput]:
     """The inputs of all units of a batch."""
     unit = 0
-    async for digests in records.marks(0):
+    async for digests in records.input_digests(0):
         _, inputs = await records.inputs_with(unit)
         marks = split_digests(digests, is_keyed=is_keyed)
         for (content, key), packed in zip(marks, inputs, strict=True):
-            yield DigestedInput(key, content, await records.unpacked(packed))
+            yield DigestedInput(key, content, await records.unpack(packed))
         unit += len(inputs)
 
 
@@ -77,10 +77,10 @@ class InputMatcher:
 
     async def begin(self) -> None:
         """Learn which units the batch has; repeat this for those that other programs add."""
-        async for digests in self._records.marks(self._marks.total):
+        async for digests in self._records.input_digests(self._marks.total):
             self._marks.add(digests)
 
-    async def take(self, inputs: Iterable[DigestedInput]) -> None:
+    async def add_inputs(self, inputs: Iterable[DigestedInput]) -> None:
         """Take the next inputs."""
         for each in inputs:
             place = len(self.units)
@@ -91,7 +91,7 @@ class InputMatcher:
                     raise self._refuse(await self._difference(each, place))
                 await self._add(each, place)
             elif self._has_other_python:
-                await self._renew(unit, each.pickled)
+                await self._restore_pickle(unit, each.pickled)
         await self._records.replace_inputs(self._renewed)
         self._renewed = {}
 
@@ -107,19 +107,19 @@ class InputMatcher:
                 self._marks.add(digests)
                 self._new = []
             else:
-                await self._find_again()
+                await self._rematch()
         self._new_bytes = self._held_bytes = 0
 
-    async def missing(self) -> str:
+    async def first_missing(self) -> str:
         """The first input of the batch that is missing at the end of the list; "": none is."""
         place = len(self.units)
         if place == self._marks.total:
             return ""
-        was = _display(await self._pickled(place))
+        was = _display(await self._stored_input(place))
         return f"it has {self._marks.total} inputs, and {was} is missing now"
 
     async def _add(self, new: DigestedInput, place: int) -> None:
-        packed = await self._records.packed(new.pickled)
+        packed = await self._records.pack(new.pickled)
         size_bytes = len(packed) + 2 * DIGEST_BYTES
         is_full = self._new_bytes + size_bytes > self._records.record_bytes
         if is_full or len(self._new) == PAGE or self._held_bytes > MAX_BUFFERED_BYTES:
@@ -128,12 +128,12 @@ class InputMatcher:
         self._new_bytes += size_bytes
         self._held_bytes += len(new.pickled)
 
-    async def _renew(self, unit: int, pickled: bytes) -> None:
+    async def _restore_pickle(self, unit: int, pickled: bytes) -> None:
         """Store an input again if another Python has pickled the classes in it."""
-        if _THIS_PYTHON in pickled and _THIS_PYTHON not in await self._pickled(unit):
-            self._renewed[unit] = await self._records.packed(pickled)
+        if _THIS_PYTHON in pickled and _THIS_PYTHON not in await self._stored_input(unit):
+            self._renewed[unit] = await self._records.pack(pickled)
 
-    async def _find_again(self) -> None:
+    async def _rematch(self) -> None:
         """Another program has added inputs, which may be the same."""
         await self.begin()
         left = []
@@ -152,23 +152,23 @@ class InputMatcher:
             if self._marks.has(unit, wanted.content):
                 return unit
         for unit in reversed(candidates):  # the same content may have other bytes in another run
-            if _is_same(await self._pickled(unit), wanted.pickled):
+            if _is_same(await self._stored_input(unit), wanted.pickled):
                 return unit
         return None
 
-    async def _pickled(self, unit: int) -> bytes:
+    async def _stored_input(self, unit: int) -> bytes:
         """The input of a unit."""
         first, inputs = self._read
         if not first <= unit < first + len(inputs):
             self._read = first, inputs = await self._records.inputs_with(unit)
-        return await self._records.unpacked(inputs[unit - first])
+        return await self._records.unpack(inputs[unit - first])
 
     async def _difference(self, new: DigestedInput, place: int) -> str:
         if place >= self._marks.total:
             return (
                 f"it has {self._marks.total} inputs, and {_display(new.pickled)} comes after them"
             )
-        return f"its input {place} {_describe_change(await self._pickled(place), new.pickled)}"
+        return f"its input {place} {_describe_change(await self._stored_input(place), new.pickled)}"
 
 
 def _is_same(old: bytes, new: bytes) -> bool:

@@ -85,7 +85,7 @@ class _Attempt(NotPicklable):
 
     async def _number(self) -> int:
         records = self._checkpoints.records
-        return (await records.selection(await records.whole_description())).position(self._unit)
+        return (await records.selection(await records.read_full_spec())).position(self._unit)
 
     @property
     def attempt(self) -> int:
@@ -120,7 +120,7 @@ class _Attempt(NotPicklable):
             lambda _: retry_until_served(partial(self._checkpoints.save, self._unit, pickled))
         )
 
-    def _named(self) -> str:
+    def _display_name(self) -> str:
         return "the values that it has, and call save() in the unit's own process"
 
 

@@ -51,7 +51,7 @@ class CoordinatorLoop:
                 async with await open_connection(self._cluster) as connection:
                     sweeping = asyncio.create_task(_delete_abandoned_inputs(connection.client))
                     try:
-                        await self._follow(connection.client)
+                        await self._watch_catalog(connection.client)
                     finally:
                         sweeping.cancel()
             except RayconsError as error:
@@ -63,23 +63,23 @@ class CoordinatorLoop:
                     self._end(id)
             await asyncio.sleep(RETRY_S)
 
-    async def _follow(self, client: AsyncClient) -> None:
+    async def _watch_catalog(self, client: AsyncClient) -> None:
         """Conduct the batches that there are, and those that programs add."""
         kv: AsyncKv[bytes] = AsyncKv(client, "bytes")
         while True:
             found = await kv.range(prefix=MADE)
             present = {entry.key: entry.value for entry in found}
             for key in {MADE + id.encode() for id in self._conductors} - present.keys():
-                self._take(client, key, None)
+                self._apply_spec(client, key, None)
             for key, value in present.items():
-                self._take(client, key, value)
+                self._apply_spec(client, key, value)
             try:
                 async for change in kv.watch(MADE, after=found.revision):
-                    self._take(client, change.key, change.value)
+                    self._apply_spec(client, change.key, change.value)
             except Compacted:
                 continue
 
-    def _take(self, client: AsyncClient, key: bytes, value: bytes | None) -> None:
+    def _apply_spec(self, client: AsyncClient, key: bytes, value: bytes | None) -> None:
         """A batch has this description now; None: it was deleted."""
         id = key.removeprefix(MADE).decode()
         if value is None:
@@ -91,7 +91,7 @@ class CoordinatorLoop:
             return
         hands = RayExecutor(self._cluster, id)
         conductor = BatchScheduler(client, id, description, hands)
-        self._conductors[id] = conductor, asyncio.create_task(conductor.conduct())
+        self._conductors[id] = conductor, asyncio.create_task(conductor.run())
 
     def _end(self, id: str) -> None:
         if id in self._conductors:
@@ -102,7 +102,7 @@ async def _delete_abandoned_inputs(client: AsyncClient) -> None:
     """Delete the inputs of programs that ended while they stored them."""
     while True:
         try:
-            await BatchCatalog(client).keep_swept()
+            await BatchCatalog(client).keep_deleting_drafts()
         except RayconsError as error:
             log.warning("event=sweep-postponed error=%s", error)
         await asyncio.sleep(SWEEP_RETRY_S)

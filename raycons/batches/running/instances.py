@@ -24,13 +24,13 @@ MAX_RUNS = 128  # in one actor, each of which takes a thread
 class ActorFactory(Protocol):
     """Makes and ends the actors."""
 
-    def make(self) -> Any:
+    def create(self) -> Any:
         """A new actor, which Ray starts when there is room."""
 
     def load(self, actor: Any) -> Awaitable[object]:
         """Wait until it has an instance; raises what prevents that."""
 
-    def end(self, actor: Any) -> None:
+    def kill(self, actor: Any) -> None:
         """End its process, which frees its resources."""
 
 
@@ -52,7 +52,7 @@ class ActorPool:
         self._retry_at = 0.0
         self._is_retired = False
 
-    async def take(self, *, alone: bool = False) -> Any:
+    async def acquire(self, *, alone: bool = False) -> Any:
         """An actor with room for a run; `alone`: one without other runs, unless none becomes free.
 
         Raises what kept the last one from starting if there is none.
@@ -62,7 +62,7 @@ class ActorPool:
         (self._waiting_alone if alone else self._waiting).append(waiting)
         for actor in sorted(self._ready, key=self._runs.__getitem__):
             if not waiting.done():
-                self._offer(actor)
+                self._assign_runs(actor)
         self._start_another()
         patience = loop.call_later(DRAIN_S, self._accept_company, waiting)
         try:
@@ -79,31 +79,31 @@ class ActorPool:
         """A run of this actor is in its last calls, and takes no room any more."""
         if actor in self._ready:
             self._ending[actor] += 1
-            self._offer(actor)
+            self._assign_runs(actor)
 
-    def give_back(self, actor: Any, *, has_made_room: bool = False) -> None:
+    def release(self, actor: Any, *, has_made_room: bool = False) -> None:
         """The run of this actor has ended. Does nothing for an actor that was ended."""
         if actor in self._ready:
             self._runs[actor] -= 1
             self._ending[actor] -= has_made_room
             self._reserved.discard(actor)
-            self._offer(actor)
+            self._assign_runs(actor)
 
     def _accept_company(self, waiting: Future[Any]) -> None:
         if waiting in self._waiting_alone and self._ready and not self._reserved:
             self._waiting_alone.remove(waiting)
             self._waiting.appendleft(waiting)
             for actor in [*self._ready]:
-                self._offer(actor)
+                self._assign_runs(actor)
 
     def _start_another(self) -> None:
         wanted = min(len(self._waiting) + len(self._waiting_alone), self.most - len(self._ready))
         is_time = not self._ready or time.monotonic() >= self._retry_at
         if len(self._starting) < wanted and is_time and not self._is_retired:
-            actor = self._actors.make()
+            actor = self._actors.create()
             self._starting[actor] = asyncio.create_task(self._start(actor))
 
-    def _offer(self, actor: Any) -> None:
+    def _assign_runs(self, actor: Any) -> None:
         """Give an actor the waiting runs for which it has room."""
         while self._waiting_alone and not self._runs[actor]:
             if self._assign(actor, self._waiting_alone.popleft()):
@@ -113,10 +113,10 @@ class ActorPool:
         if self._runs[actor] or actor in self._free:
             return
         if self._is_retired:
-            self.drop(actor)
+            self.kill(actor)
         else:
             loop = asyncio.get_running_loop()
-            self._free[actor] = loop.call_later(self._ready[actor], self.drop, actor)
+            self._free[actor] = loop.call_later(self._ready[actor], self.kill, actor)
 
     def _has_room(self, actor: Any) -> bool:
         runs = self._runs[actor]
@@ -132,14 +132,14 @@ class ActorPool:
         waiting.set_result(actor)
         return True
 
-    def drop(self, actor: Any) -> None:
+    def kill(self, actor: Any) -> None:
         """End an actor."""
         if self._ready.pop(actor, None) is not None:
             self._free.pop(actor, None)
             self._runs.pop(actor, None)
             self._ending.pop(actor, None)
             self._reserved.discard(actor)
-            self._actors.end(actor)
+            self._actors.kill(actor)
             self._start_another()
 
     @property
@@ -147,23 +147,23 @@ class ActorPool:
         """Whether it was retired, and its last run has ended."""
         return self._is_retired and not self._ready
 
-    def retire(self) -> None:
+    def drain(self) -> None:
         """End the waiting runs, and each actor as soon as it has no run."""
         self._is_retired = True
         for actor, task in self._starting.items():
             task.cancel()
-            self._actors.end(actor)
+            self._actors.kill(actor)
         self._starting.clear()
         for actor, idle in [*self._free.items()]:
             idle.cancel()
-            self.drop(actor)
+            self.kill(actor)
         self._fail(CannotRun("the work was stopped"))
 
-    def end(self) -> None:
+    def close(self) -> None:
         """End all actors, and the waiting runs."""
-        self.retire()
+        self.drain()
         for actor in [*self._ready]:
-            self.drop(actor)
+            self.kill(actor)
 
     async def _start(self, actor: Any) -> None:
         began_at = time.monotonic()
@@ -171,7 +171,7 @@ class ActorPool:
             await self._actors.load(actor)
         except Exception as error:  # noqa: BLE001  the user's class may raise anything
             del self._starting[actor]
-            self._actors.end(actor)
+            self._actors.kill(actor)
             self._retry_at = time.monotonic() + RETRY_S
             if not self._ready:
                 self._fail(error)
@@ -179,7 +179,7 @@ class ActorPool:
             del self._starting[actor]
             self._retry_at = 0.0
             self._ready[actor] = max(IDLE_S, time.monotonic() - began_at)
-            self._offer(actor)
+            self._assign_runs(actor)
 
     def _fail(self, error: Exception) -> None:
         for line in (self._waiting, self._waiting_alone):

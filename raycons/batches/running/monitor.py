@@ -155,7 +155,7 @@ class Monitor:
             if is_stored:
                 self.execution.stored(change, time.monotonic())
             else:
-                self.execution.refused(self._page.coverage)
+                self.execution.store_rejected(self._page.coverage)
         return is_stored
 
     async def _try_store(self, change: StoreResults, finished: list[int]) -> tuple[bool, PageState]:
@@ -173,7 +173,7 @@ class Monitor:
             if first + at not in self._long:
                 data = inlined_value(answers[at].data) or b""
                 self._long[first + at] = await retry_while_full(
-                    partial(self._records.put_long, data)
+                    partial(self._records.put_large, data)
                 )
             answers[at] = UnitResult(self._long[first + at], answers[at].failed)
         return record

@@ -81,7 +81,7 @@ class RayOptions:
             self._without_files,
         )
 
-    def give_up_files(self, description: BatchSpec) -> None:
+    def drop_uploaded_files(self, description: BatchSpec) -> None:
         """Ray could not make the environment. The function was stored with its modules."""
         self._without_files = description.environment
 

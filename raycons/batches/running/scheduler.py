@@ -82,7 +82,7 @@ class Executor(Protocol):
     def ask_for(self, slots: int, description: BatchSpec) -> None:
         """There is work for so many more workers."""
 
-    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         """Carry out a run; `alone`: in a process without other runs.
 
         Raises WorkerDied, WorkerKilled, BatchDeleted, or what kept the run from beginning.
@@ -137,18 +137,18 @@ class BatchScheduler:
             self._paused_until, self._pause_s, self._failed_inits = 0.0, MIN_BACKOFF_S, 0
         self._wake.set()
 
-    async def conduct(self) -> None:
+    async def run(self) -> None:
         """Run all units, and those of later descriptions, until the batch is deleted."""
         try:
             while not self._is_deleted:
                 description = self._description
                 try:
                     if not description.is_stopped:
-                        await self._work(description)
+                        await self._run_until_done(description)
                 except BatchDeleted:
                     break
                 except Exception as error:  # noqa: BLE001  the disks are full, for example
-                    await self._wait_for_better(error)
+                    await self._wait_before_retry(error)
                 else:
                     if self._description is description:
                         self._stop()
@@ -165,7 +165,7 @@ class BatchScheduler:
             task.cancel()
         self._planner, self._live = None, LiveRuns()
 
-    async def _work(self, description: BatchSpec) -> None:
+    async def _run_until_done(self, description: BatchSpec) -> None:
         """Run until all units have an answer, or the description changes."""
         records = self._records
         await retry_until_served(
@@ -190,9 +190,9 @@ class BatchScheduler:
             planner.replan(missing, description.run_options)
             if planner.is_done:
                 await self._plans.store(planner, description)
-                await self._put_pace(Throughput(durations=self._durations))
+                await self._put_throughput(Throughput(durations=self._durations))
                 return
-            await self._follow(planner, description)
+            await self._dispatch_runs(planner, description)
 
     async def _begin_planning(self, missing: dict[int, int], description: BatchSpec) -> None:
         """Make a planner that knows what the last one has stored, unless there is no work."""
@@ -202,12 +202,12 @@ class BatchScheduler:
             return
         last_number, plans = await self._plans.begin(), await self._plans.load(description)
         if not self._has_planned:
-            self._durations = (await retry_until_served(self._records.pace)).durations
+            self._durations = (await retry_until_served(self._records.throughput)).durations
         planner = RunPlanner(
             description.run_options, slots=1, last_number=last_number, random=Random()
         )
         lost = WorkerLost("it ended together with the batch's coordinator")
-        runs = planner.restore(plans, missing)
+        runs = planner.restore_deaths(plans, missing)
         planner.replan(missing, description.run_options)
         for run in runs:
             await self._end_run(planner, run, None if self._has_planned else lost)
@@ -216,7 +216,7 @@ class BatchScheduler:
             self._speedometer = RateMeter(time.monotonic())
             self._start(self._follow_statuses(planner))
 
-    async def _follow(self, planner: RunPlanner, description: BatchSpec) -> None:
+    async def _dispatch_runs(self, planner: RunPlanner, description: BatchSpec) -> None:
         """Hand out runs until the plan has none left, or the description changes."""
         while not planner.is_done:
             planner.slots = await self._hands.slots(description)
@@ -228,13 +228,13 @@ class BatchScheduler:
             now = time.monotonic()
             while now >= self._paused_until and (run := planner.next_run(now)):
                 self._live.add(run)
-                self._start(self._carry_out(planner, run, description))
+                self._start(self._execute(planner, run, description))
             self._hands.ask_for(planner.missing_slots, description)
             for run in self._live.take_silent(now):
                 self._start(self._kill_if_silent(planner, run))
             times = self._paused_until, planner.wake_at, self._live.silent_at
             await self._next_event(min([POLL_S, *(at - now for at in times if at and at > now)]))
-            self._tell_pace()
+            self._publish_throughput()
 
     def _is_current(self, description: BatchSpec) -> bool:
         return self._description is description and not self._is_deleted
@@ -250,12 +250,12 @@ class BatchScheduler:
 
     # --- one run ----------------------------------------------------------------------------------
 
-    async def _carry_out(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
+    async def _execute(self, planner: RunPlanner, run: Run, description: BatchSpec) -> None:
         live = self._live
         try:
             await self._plans.store(planner, description)
             try:
-                report = await self._hands.carry_out(
+                report = await self._hands.execute(
                     run, description, alone=planner.has_suspects(run)
                 )
             except (WorkerDied, WorkerKilled) as end:
@@ -270,7 +270,7 @@ class BatchScheduler:
             await self._count_failed_init(description, error)
         except Exception as error:  # noqa: BLE001  a module is missing, or Ray has no such resource
             if self._description is description:  # otherwise the run was ended for that
-                self._pause(error)
+                self._back_off(error)
         finally:  # nothing ran, unless the planner has heard of the end already
             planner.finished(run, NOTHING_RAN, time.monotonic())
             if live.remove(run):
@@ -287,7 +287,7 @@ class BatchScheduler:
             self._durations.add(report.took_s * description.concurrency / calls, report.executed)
         if description.max_failed:
             await self._read_page(run.page)
-        self._speedometer.count(report.executed - report.raised.bit_count(), time.monotonic())
+        self._speedometer.record(report.executed - report.raised.bit_count(), time.monotonic())
         planner.finished(run, report, time.monotonic())
 
     async def _end_run(self, planner: RunPlanner, run: Run, end: Exception | None) -> None:
@@ -377,20 +377,20 @@ class BatchScheduler:
     async def _count_failed_init(self, spec: BatchSpec, error: InitFailed) -> None:
         if spec.code != self._description.code or time.monotonic() < self._paused_until:
             return  # the runs that wait for an instance all fail with it
-        self._pause(error)
+        self._back_off(error)
         self._failed_inits += 1
         if self._failed_inits >= INIT_TRIES:
             reason = f"{error}. Mend it, and call map again"
             with suppress(RayconsError):  # the next failure tries again
                 await pause(self._client, self._records.id, spec, reason, error.args[1])
 
-    async def _wait_for_better(self, error: Exception) -> None:
+    async def _wait_before_retry(self, error: Exception) -> None:
         """Wait for a while, or for another description, because the work could not begin."""
-        self._pause(error)
-        await self._put_pace(Throughput(0.0, self.trouble, self._durations))
+        self._back_off(error)
+        await self._put_throughput(Throughput(0.0, self.trouble, self._durations))
         await self._next_event(max(self._paused_until - time.monotonic(), 0.0))
 
-    def _pause(self, error: Exception) -> None:
+    def _back_off(self, error: Exception) -> None:
         """Hand out nothing for a while, because no unit can run."""
         now, reason = time.monotonic(), str(error).strip() or repr(error)
         if now >= self._paused_until:  # the other runs of this moment failed for the same reason
@@ -401,7 +401,7 @@ class BatchScheduler:
             self._paused_until = now + self._pause_s
             self._pause_s = min(2 * self._pause_s, MAX_BACKOFF_S)
 
-    def _tell_pace(self) -> None:
+    def _publish_throughput(self) -> None:
         """Store the pace from time to time, for those who ask for the progress."""
         now = time.monotonic()
         if now - self._told_at < POLL_S or (self._telling and not self._telling.done()):
@@ -413,11 +413,11 @@ class BatchScheduler:
             self._durations,
             self._live.straggler(time.time(), straggler_age_s(self._durations)),
         )
-        self._telling = asyncio.create_task(self._put_pace(pace))
+        self._telling = asyncio.create_task(self._put_throughput(pace))
 
-    async def _put_pace(self, pace: Throughput) -> None:
+    async def _put_throughput(self, pace: Throughput) -> None:
         with suppress(RayconsError):  # the next one may succeed
-            await self._records.put_pace(pace)
+            await self._records.put_throughput(pace)
 
     async def _next_event(self, timeout_s: float | None) -> None:
         """Wait until a run ends or the description changes."""

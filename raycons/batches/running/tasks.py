@@ -58,7 +58,7 @@ _bringing = asyncio.Lock()
 def carry_out(cluster: str, id: str, attempts: int, code: int, run: Run) -> RunReport:
     """Carry out a run in this process, which keeps its connection and the function."""
     try:
-        return _with_worker(cluster, id, attempts, code, lambda worker: worker.carry_out(run))
+        return _with_worker(cluster, id, attempts, code, lambda worker: worker.execute(run))
     finally:
         return_unused_permits()  # of limiters: after any run, this process may be killed
 
@@ -159,7 +159,7 @@ class RayExecutor:
         """See Hands."""
         self._demand.keep(slots, lambda: self._options.of(description), time.monotonic())
 
-    async def carry_out(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
+    async def execute(self, run: Run, description: BatchSpec, *, alone: bool) -> RunReport:
         """See Hands."""
         from ray.exceptions import RuntimeEnvSetupError
 
@@ -168,9 +168,9 @@ class RayExecutor:
             if description.is_class or description.concurrency > 1:
                 return await self._in_instance(run, description, placed, alone=alone)
             arguments = *self._arguments(description), run
-            report: RunReport = await self._in_task(carry_out, arguments, description, placed)
+            report: RunReport = await self._run_in_task(carry_out, arguments, description, placed)
         except RuntimeEnvSetupError:
-            self._options.give_up_files(description)
+            self._options.drop_uploaded_files(description)
             raise
         except Exception as error:
             if placed.is_killed or isinstance(error, WorkerDied):
@@ -215,17 +215,17 @@ class RayExecutor:
         if placed.instances is None:
             ray.cancel(placed.worker, force=True)
         else:
-            placed.instances.drop(placed.worker)
+            placed.instances.kill(placed.worker)
 
     async def _load(self, arguments: tuple[Any, ...], description: BatchSpec) -> None:
         """Prove that the function can be loaded; raises CannotRun if that kills the worker."""
         try:
-            await self._in_task(load, arguments, description, _Placed())
+            await self._run_in_task(load, arguments, description, _Placed())
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
         self._loaded = description.code
 
-    async def _in_task(
+    async def _run_in_task(
         self,
         function: Callable[..., Any],
         arguments: tuple[Any, ...],
@@ -254,8 +254,8 @@ class RayExecutor:
     ) -> RunReport:
         from ray.exceptions import RayError
 
-        instances = self._instances_for(description)
-        actor = await instances.take(alone=alone)
+        instances = self._pool_for(description)
+        actor = await instances.acquire(alone=alone)
         placed.worker, placed.instances, placed.node = actor, instances, self._nodes.get(actor, "")
         if len(together := [each for each in self._placed.values() if each.worker is actor]) > 1:
             for each in together:
@@ -266,13 +266,13 @@ class RayExecutor:
                 method.remote(*self._arguments(description), run)
             )
         except (WorkerDied, RayError):
-            instances.drop(actor)
+            instances.kill(actor)
             raise
         finally:
-            instances.give_back(actor, has_made_room=placed.has_made_room)
+            instances.release(actor, has_made_room=placed.has_made_room)
         return report
 
-    def _instances_for(self, description: BatchSpec) -> ActorPool:
+    def _pool_for(self, description: BatchSpec) -> ActorPool:
         needs = (
             self._arguments(description),
             description.parallel,
@@ -280,7 +280,7 @@ class RayExecutor:
         )
         if self._instances is None or self._made_for != needs:
             if self._instances is not None:
-                self._instances.retire()
+                self._instances.drain()
                 self._retired = [each for each in self._retired if not each.is_gone]
                 self._retired.append(self._instances)
             options, room = self._options.of(description), 1
@@ -307,7 +307,7 @@ class RayExecutor:
         for task in self._tasks:
             ray.cancel(task, force=True)
         for instances in filter(None, (self._instances, *self._retired)):
-            instances.end()
+            instances.close()
         self._instances, self._retired = None, []
 
 
@@ -329,7 +329,7 @@ class _RayActorFactory:
         self._arguments = arguments
         self._starts = starts
 
-    def make(self) -> Any:
+    def create(self) -> Any:
         actor = self._class.options(max_restarts=1, **self._options).remote(self._name)
         self._starts.submitted(actor, time.monotonic())
         return actor
@@ -342,7 +342,7 @@ class _RayActorFactory:
         except WorkerDied as death:
             raise CannotRun(f"the function cannot be loaded: {death}") from death
 
-    def end(self, actor: Any) -> None:
+    def kill(self, actor: Any) -> None:
         import ray
 
         self._starts.ended(actor, time.monotonic())

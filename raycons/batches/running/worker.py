@@ -85,9 +85,9 @@ class BatchWorker:
         self._room: Room | None = None
         self._watchdog = Watchdog()
 
-    def carry_out(self, run: Run) -> RunReport:
+    def execute(self, run: Run) -> RunReport:
         """Run units until all of `run` have an answer, or its time is over."""
-        loaded = self._given_up(run.given_up) if run.given_up else self._load()
+        loaded = self._poison_stand_in(run.given_up) if run.given_up else self._load()
         _check_references(loaded.references)
         monitor, room, inputs = self._wait(partial(self._begin, run, loaded))
         # To load the input may be what kills the workers.
@@ -108,10 +108,10 @@ class BatchWorker:
 
     def _load(self) -> _LoadedFunction:
         with self._loading:
-            self._loaded = self._loaded or self._load_present()
+            self._loaded = self._loaded or self._load_current()
             return self._loaded
 
-    def _load_present(self) -> _LoadedFunction:
+    def _load_current(self) -> _LoadedFunction:
         fence = CodeVersionFence(self._records)
         program, data = self._wait(fence.function)
         if os.environ.get(PROGRAM_VARIABLE, program) != program:
@@ -131,12 +131,12 @@ class BatchWorker:
                 raise
             raise CannotRun(f"the function cannot be loaded: {error!r}") from error
 
-    def _given_up(self, reason: str) -> _LoadedFunction:
+    def _poison_stand_in(self, reason: str) -> _LoadedFunction:
         """What stands in for the function with a unit that kills its workers."""
 
         def fail(_: Any) -> None:
             if reason == OVERDUE:
-                _, description = self._wait(self._records.description)
+                _, description = self._wait(self._records.read_spec)
                 raise TimeoutError(
                     f"{timeout_error(description.at_most_s)}, in a call that held Python's GIL"
                 )
@@ -158,7 +158,7 @@ class BatchWorker:
             records.page(run.page),
             records.inputs(first, end),
             records.with_checkpoints(first, end),
-            records.description(),
+            records.read_spec(),
         )
         batch_size = (description.batch_size or 1) if loaded.function.takes_lists else 0
         description = replace(description, batch_size=batch_size)
@@ -182,7 +182,7 @@ class BatchWorker:
         packed = inputs[place]
         data = inlined_value(packed)
         if data is None:
-            data = self._wait(partial(self._records.long, packed))
+            data = self._wait(partial(self._records.get_large, packed))
         try:
             return loads(data)
         except PythonMismatch as error:

@@ -45,13 +45,13 @@ class BatchCatalog:
             return None
         return id.decode(), _decode_spec(found)
 
-    async def draft(self, lease: LeaseLike) -> BatchRecords:
-        """Begin to store a batch, which is dropped if the lease ends before `make`."""
+    async def begin_draft(self, lease: LeaseLike) -> BatchRecords:
+        """Begin to store a batch, which is dropped if the lease ends before `commit_draft`."""
         id = secrets.token_urlsafe(9)
         await self._kv.put(DRAFTS + id.encode(), b"", lease=lease)
         return BatchRecords(self._client, id, is_draft=True)
 
-    async def make(self, draft: BatchRecords, description: BatchSpec) -> bool:
+    async def commit_draft(self, draft: BatchRecords, description: BatchSpec) -> bool:
         """Make a batch of what was stored; returns False if another one has the name."""
         kv, id, name = self._kv, draft.id.encode(), _name_key(description.name)
         txn = kv.txn().when(kv.key(name).version == 0, kv.key(DRAFTS + id).version > 0)
@@ -75,10 +75,10 @@ class BatchCatalog:
         txn.then(kv.op.put(key, msgspec.msgpack.encode(description)))
         return (await txn.commit()).succeeded
 
-    async def change(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
+    async def update(self, id: str, change: Callable[[BatchSpec], BatchSpec]) -> BatchSpec:
         """Replace the description of a batch by `change(description)`; raises BatchDeleted."""
         while True:
-            revision, before = await BatchRecords(self._client, id).description()
+            revision, before = await BatchRecords(self._client, id).read_spec()
             changed = change(before)
             if changed == before or await self.replace(id, revision, changed):
                 return changed
@@ -94,28 +94,28 @@ class BatchCatalog:
         txn = Txn((is_same.compare,), tuple(step.operation for step in steps), ())
         return await commit_uncounted(self._client, txn)
 
-    async def sweep(self) -> int:
+    async def delete_abandoned_drafts(self) -> int:
         """Delete the data of drafts whose programs have ended; returns their number."""
         kv, after, swept = self._kv, DATA, 0
         while found := await kv.range(
             start=after, end=_AFTER_DATA, limit=1, keys_only=True, counted=False
         ):
             id = found[0].key.removeprefix(DATA).partition(b"/")[0]
-            swept += await self._sweep(id)
+            swept += await self._delete_draft(id)
             after = DATA + id + b"0"
         return swept
 
-    async def keep_swept(self) -> None:
+    async def keep_deleting_drafts(self) -> None:
         """Delete the data of each draft as soon as its program has ended."""
         while True:
             revision = (await self._kv.range(prefix=DRAFTS, limit=1, counted=False)).revision
-            await self.sweep()
+            await self.delete_abandoned_drafts()
             with suppress(Compacted):
                 async for change in self._kv.watch(DRAFTS, after=revision):
                     if change.value is None:
-                        await self._sweep(change.key.removeprefix(DRAFTS))
+                        await self._delete_draft(change.key.removeprefix(DRAFTS))
 
-    async def _sweep(self, id: bytes) -> bool:
+    async def _delete_draft(self, id: bytes) -> bool:
         # Data is written only while one of these exists, and no identity is used twice.
         owners = tuple((self._kv.key(owner + id).version == 0).compare for owner in (MADE, DRAFTS))
         txn = Txn(owners, (self._delete_data(id).operation,), ())

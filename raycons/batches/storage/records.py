@@ -97,7 +97,7 @@ class BatchRecords:
         """What stands for a value in other records: itself; None: it is too long for them."""
         return inline_value(value) if len(value) <= self.record_bytes else None
 
-    async def put_long(self, value: bytes) -> bytes:
+    async def put_large(self, value: bytes) -> bytes:
         """Store a value in parts; returns what stands for it in other records."""
         token = secrets.token_urlsafe(9)
         starts = range(0, len(value), self._part_bytes)
@@ -106,20 +106,20 @@ class BatchRecords:
             await self._write([self._kv.op.put(self._part(token, number), part)])
         return b"@" + msgspec.msgpack.encode((token, len(starts)))
 
-    async def long(self, packed: bytes) -> bytes:
-        """The value that `put_long` has stored."""
+    async def get_large(self, packed: bytes) -> bytes:
+        """The value that `put_large` has stored."""
         token, count = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
         return b"".join([await self._get(self._part(token, number)) for number in range(count)])
 
-    async def packed(self, value: bytes) -> bytes:
+    async def pack(self, value: bytes) -> bytes:
         """What stands for a value of any length in other records."""
-        return self.inline(value) or await self.put_long(value)
+        return self.inline(value) or await self.put_large(value)
 
-    async def packed_separately(self, value: bytes) -> bytes:
+    async def pack_separately(self, value: bytes) -> bytes:
         """What stands for a value in the description, which has to stay short."""
-        return inline_value(value) if len(value) <= SEPARATE_BYTES else await self.put_long(value)
+        return inline_value(value) if len(value) <= SEPARATE_BYTES else await self.put_large(value)
 
-    async def drop_long(self, packed: bytes) -> None:
+    async def delete_large(self, packed: bytes) -> None:
         """Delete a value that nothing stands for any more."""
         if packed and inlined_value(packed) is None:
             token, _ = msgspec.msgpack.decode(packed[1:], type=tuple[str, int])
@@ -127,10 +127,10 @@ class BatchRecords:
                 [self._kv.op.delete_range(prefix=self._data + f"long/{token}/".encode())]
             )
 
-    async def unpacked(self, packed: bytes) -> bytes:
+    async def unpack(self, packed: bytes) -> bytes:
         """The value that `packed` stands for."""
         value = inlined_value(packed)
-        return await self.long(packed) if value is None else value
+        return await self.get_large(packed) if value is None else value
 
     def _part(self, token: str, number: int) -> bytes:
         return self._data + f"long/{token}/{number}".encode()
@@ -139,7 +139,7 @@ class BatchRecords:
 
     async def function(self) -> tuple[str, bytes]:
         """The present `BatchSpec.program`, and its function."""
-        description, function = await self._described(lambda each: each.function)
+        description, function = await self._spec_and_value(lambda each: each.function)
         return description.program, function
 
     async def add_inputs(self, first: int, inputs: Sequence[bytes], digests: bytes) -> bool:
@@ -148,15 +148,15 @@ class BatchRecords:
         Returns False if another program has stored inputs there. So units are numbered without
         gaps, and a program that adds one has seen all before it.
         """
-        kv, key = self._kv, self._at("in", first)
+        kv, key = self._kv, self._unit_key("in", first)
         txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).version == 0)
         txn.then(
             kv.op.put(key, encode_list(inputs)),
-            kv.op.put(self._at("marks", first), digests),
+            kv.op.put(self._unit_key("marks", first), digests),
         )
         done = await txn.otherwise(kv.op.get(self._owner)).commit()
         if not done.succeeded and done.results[0] is None:
-            raise self._deleted()
+            raise self._deleted_error()
         return done.succeeded
 
     async def replace_inputs(self, inputs: Mapping[int, bytes]) -> None:
@@ -170,9 +170,9 @@ class BatchRecords:
             if (await txn.then(kv.op.put(entry.key, value)).commit()).succeeded:
                 left = {unit: new for unit, new in left.items() if unit not in stored}
 
-    async def marks(self, first: int) -> AsyncIterator[bytes]:
+    async def input_digests(self, first: int) -> AsyncIterator[bytes]:
         """The digests of the units from `first` on, which is the first of an `add_inputs`."""
-        start, end = self._at("marks", first), self._data + b"marks0"
+        start, end = self._unit_key("marks", first), self._data + b"marks0"
         async for entry in self._kv.scan(start=start, end=end, page=DIGESTS_PER_READ):
             yield entry.value or b""
 
@@ -183,14 +183,14 @@ class BatchRecords:
 
     async def _inputs_entry(self, unit: int) -> Entry[bytes]:
         found = await self._kv.range(
-            start=self._at("in", 0),
-            end=self._at("in", unit + 1),
+            start=self._unit_key("in", 0),
+            end=self._unit_key("in", unit + 1),
             limit=1,
             descending=True,
             counted=False,
         )
         if not found:
-            raise self._deleted()
+            raise self._deleted_error()
         return found[0]
 
     async def inputs(self, first: int, end: int) -> list[bytes]:
@@ -199,53 +199,53 @@ class BatchRecords:
         found = found[first - begin :]
         if len(found) < end - first:
             async for entry in self._kv.scan(
-                start=self._at("in", first + len(found)),
-                end=self._at("in", end),
+                start=self._unit_key("in", first + len(found)),
+                end=self._unit_key("in", end),
                 page=RECORDS_PER_BATCH,
             ):
                 if unit_of_key(entry.key) != first + len(found):
                     break  # the batch was deleted meanwhile, and the history keeps none of its data
                 found += decode_inputs(entry)
         if len(found) < end - first:
-            raise self._deleted()
+            raise self._deleted_error()
         return found[: end - first]
 
     # --- the description --------------------------------------------------------------------------
 
-    async def description(self) -> tuple[int, BatchSpec]:
+    async def read_spec(self) -> tuple[int, BatchSpec]:
         """The description, and the revision that has stored it. Raises BatchDeleted."""
         entry = await self._kv.get_entry(self._owner)
         if entry is None:
-            raise self._deleted()
+            raise self._deleted_error()
         return entry.mod_revision, msgspec.msgpack.decode(entry.value or b"", type=BatchSpec)
 
-    async def whole_description(self) -> BatchSpec:
+    async def read_full_spec(self) -> BatchSpec:
         """The description with its selection inside, where no later start can delete that."""
-        description, selection = await self._described(lambda each: each.selection or b"=")
+        description, selection = await self._spec_and_value(lambda each: each.selection or b"=")
         if not description.is_keyed:
             return description
         return msgspec.structs.replace(description, selection=inline_value(selection))
 
-    async def _described(self, part: Callable[[BatchSpec], bytes]) -> tuple[BatchSpec, bytes]:
+    async def _spec_and_value(self, part: Callable[[BatchSpec], bytes]) -> tuple[BatchSpec, bytes]:
         """The description, and the value that a part of it stands for. Raises BatchDeleted."""
         while True:
-            _, description = await self.description()
+            _, description = await self.read_spec()
             with suppress(BatchDeleted):  # another program has just replaced it
-                return description, await self.unpacked(part(description))
+                return description, await self.unpack(part(description))
 
     async def selection(self, description: BatchSpec) -> UnitSelection:
         """The units of the inputs; raises BatchDeleted, and Replaced if it has others now."""
         if not description.is_keyed:
             return UnitSelection([(0, description.total)])
         try:
-            return UnitSelection.decode(await self.unpacked(description.selection))
+            return UnitSelection.decode(await self.unpack(description.selection))
         except BatchDeleted:
-            _, present = await self.description()
+            _, present = await self.read_spec()
             raise inputs_replaced_error(present) from None
 
     # --- the versions of the function -------------------------------------------------------------
 
-    async def code(self) -> tuple[int, bytes | None]:
+    async def code_record(self) -> tuple[int, bytes | None]:
         """The record of `provenance`, after the revision that has stored it; 0: there is none."""
         entry = await self._kv.get_entry(self._data + b"code")
         return (0, None) if entry is None else (entry.mod_revision, entry.value)
@@ -279,7 +279,7 @@ class BatchRecords:
 
     async def page(self, page: int) -> PageState:
         """Which units of a page have an answer."""
-        return _state(await self._kv.get_entry(self._page(page)))
+        return _state(await self._kv.get_entry(self._page_key(page)))
 
     async def pages(self) -> dict[int, DoneBitmap]:
         """The coverage of all pages with an answer."""
@@ -298,13 +298,13 @@ class BatchRecords:
 
         Returns whether it was and the conditions held, and the state now. Raises BatchDeleted.
         """
-        kv, key = self._kv, self._page(page)
+        kv, key = self._kv, self._page_key(page)
         txn = kv.txn().when(kv.key(self._owner).version > 0, *conditions)
         txn.when(kv.key(key).mod_revision == before.revision)
         txn.then(kv.op.put(key, change.coverage.encode()), *steps)
         txn.then(
             *(
-                kv.op.put(self._at("out", each.first), encode_record(each))
+                kv.op.put(self._unit_key("out", each.first), encode_record(each))
                 for each in change.records
             )
         )
@@ -313,14 +313,14 @@ class BatchRecords:
             return True, PageState(done.revision, change.coverage)
         owner, entry = done.results
         if owner is None:
-            raise self._deleted()
+            raise self._deleted_error()
         assert isinstance(entry, Entry | None)
         return False, _state(entry)
 
-    async def answers_from(self, first: int) -> list[ResultRecord]:
+    async def results_from(self, first: int) -> list[ResultRecord]:
         """Some records that follow one another from the one that begins with unit `first`."""
         records: list[ResultRecord] = []
-        for entry in await self._stored(first, self._data + b"out0"):
+        for entry in await self._read_records(first, self._data + b"out0"):
             if unit_of_key(entry.key) != first:
                 break  # the next one is not there yet
             records.append(decode_record(entry))
@@ -330,8 +330,8 @@ class BatchRecords:
     async def record_with(self, unit: int) -> ResultRecord | None:
         """The record that has the answer of a unit."""
         found = await self._kv.range(
-            start=self._at("out", unit // PAGE * PAGE),
-            end=self._at("out", unit + 1),
+            start=self._unit_key("out", unit // PAGE * PAGE),
+            end=self._unit_key("out", unit + 1),
             limit=1,
             descending=True,
             counted=False,
@@ -339,11 +339,11 @@ class BatchRecords:
         record = decode_record(found[0]) if found else ResultRecord(0, [])
         return record if unit < record.first + len(record.answers) else None
 
-    async def answers_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
+    async def results_of(self, page: int) -> AsyncIterator[tuple[int, ResultRecord]]:
         """All records of a page, with the revisions that stored them."""
         first = page * PAGE
         while True:
-            found = await self._stored(first, self._at("out", (page + 1) * PAGE))
+            found = await self._read_records(first, self._unit_key("out", (page + 1) * PAGE))
             for entry in found:
                 record = decode_record(entry)
                 yield entry.mod_revision, record
@@ -351,9 +351,9 @@ class BatchRecords:
             if len(found) < RECORDS_PER_BATCH:
                 return
 
-    async def _stored(self, first: int, end: bytes) -> Entries[bytes]:
+    async def _read_records(self, first: int, end: bytes) -> Entries[bytes]:
         """The next few records, from unit `first` to before the key `end`."""
-        start = self._at("out", first)
+        start = self._unit_key("out", first)
         return await self._kv.range(start=start, end=end, limit=RECORDS_PER_BATCH, counted=False)
 
     async def replace(
@@ -369,7 +369,7 @@ class BatchRecords:
 
         As `store`; the record must be the one that `revision` has stored.
         """
-        key = self._at("out", first)
+        key = self._unit_key("out", first)
         steps = (
             [] if any(each.first == first for each in change.records) else [self._kv.op.delete(key)]
         )
@@ -378,27 +378,27 @@ class BatchRecords:
 
     async def clear(self, page: int, before: PageState, condition: Condition) -> bool:
         """Delete all answers of a page; as `store`."""
-        start, end = self._at("out", page * PAGE), self._at("out", (page + 1) * PAGE)
+        start, end = self._unit_key("out", page * PAGE), self._unit_key("out", (page + 1) * PAGE)
         steps = [self._kv.op.delete_range(start=start, end=end)]
         return (await self.store(page, before, StoreResults(DoneBitmap(), []), [condition], steps))[
             0
         ]
 
-    async def put_pace(self, pace: Throughput) -> None:
+    async def put_throughput(self, pace: Throughput) -> None:
         """Store the present pace. Full disks accept only deletions, so none stands for them."""
         try:
             await self._write([self._kv.op.put(self._data + b"pace", msgspec.msgpack.encode(pace))])
         except NoRoom:
             await self._kv.delete(self._data + b"pace")
 
-    async def pace(self) -> Throughput:
+    async def throughput(self) -> Throughput:
         """The last stored pace."""
         found = await self._kv.get(self._data + b"pace")
         return FULL_DISKS if found is None else msgspec.msgpack.decode(found, type=Throughput)
 
     async def put_pause_failure(self, reason: str, failure: bytes) -> None:
         """Store the error for which the batch will be paused with this reason."""
-        value = msgspec.msgpack.encode((reason, await self.packed(failure)))
+        value = msgspec.msgpack.encode((reason, await self.pack(failure)))
         await self._write([self._kv.op.put(self._data + b"pause", value)])
 
     async def pause_failure(self, reason: str) -> bytes:
@@ -407,18 +407,18 @@ class BatchRecords:
         if found is None:
             return b""
         stored, packed = msgspec.msgpack.decode(found, type=tuple[str, bytes])
-        return await self.unpacked(packed) if stored == reason else b""
+        return await self.unpack(packed) if stored == reason else b""
 
     async def revision(self) -> int:
         """The store's revision."""
         return (await self._kv.range(prefix=self._owner, limit=1, counted=False)).revision
 
-    async def wait_for_answer(self, unit: int) -> bool:
+    async def wait_for_result(self, unit: int) -> bool:
         """Wait until a unit has an answer, or its page has others.
 
         Returns False if some seconds have passed without any.
         """
-        key = self._page(unit // PAGE)
+        key = self._page_key(unit // PAGE)
         found = await self._kv.range(prefix=key, counted=False)
         if found and _state(found[0]).coverage.recorded >> unit % PAGE & 1:
             return True
@@ -427,7 +427,7 @@ class BatchRecords:
                 return True
         return False
 
-    def news(self) -> ResultFeed:
+    def result_feed(self) -> ResultFeed:
         """All records, in the order in which they were stored."""
         return ResultFeed(self._kv, self._data + b"out/", RECORDS_PER_BATCH, CHECK_S)
 
@@ -441,9 +441,11 @@ class BatchRecords:
         """Store or delete the plans of some pages, and delete the statuses of these runs."""
         op, steps = self._kv.op, list[Step]()
         for page, plan in plans.items():
-            key = self._at("plans", page)
+            key = self._unit_key("plans", page)
             steps.append(op.delete(key) if plan is None else op.put(key, plan))
-        await self._write([*steps, *(op.delete(self._at("runs", number)) for number in ended)])
+        await self._write(
+            [*steps, *(op.delete(self._unit_key("runs", number)) for number in ended)]
+        )
 
     async def plans(self) -> dict[int, bytes]:
         """The stored plans, by page."""
@@ -453,12 +455,12 @@ class BatchRecords:
     async def put_status(self, number: int, status: RunStatus) -> None:
         """Store the status of the run with this number."""
         await self._write(
-            [self._kv.op.put(self._at("runs", number), msgspec.msgpack.encode(status))]
+            [self._kv.op.put(self._unit_key("runs", number), msgspec.msgpack.encode(status))]
         )
 
     async def status(self, number: int) -> tuple[int, RunStatus | None]:
         """The status of a run, after the revision that has stored it; 0: there is none."""
-        entry = await self._kv.get_entry(self._at("runs", number))
+        entry = await self._kv.get_entry(self._unit_key("runs", number))
         return (0, None) if entry is None else (entry.mod_revision, _status(entry.value))
 
     async def statuses(self) -> dict[int, RunStatus]:
@@ -481,50 +483,50 @@ class BatchRecords:
 
     async def with_checkpoints(self, first: int, end: int) -> set[int]:
         """The units from `first` to before `end` that have a checkpoint."""
-        start, stop = self._at("saved", first), self._at("saved", end)
+        start, stop = self._unit_key("saved", first), self._unit_key("saved", end)
         found = await self._kv.range(start=start, end=stop, keys_only=True, counted=False)
         return {unit_of_key(entry.key) for entry in found}
 
     async def checkpoint(self, unit: int) -> tuple[int, bytes | None]:
         """The checkpoint of a unit, after the revision that has stored it; 0: there is none."""
-        entry = await self._kv.get_entry(self._at("saved", unit))
+        entry = await self._kv.get_entry(self._unit_key("saved", unit))
         return (0, None) if entry is None else (entry.mod_revision, entry.value)
 
     async def put_checkpoint(self, unit: int, checkpoint: bytes, revision: int) -> bool:
         """Store a checkpoint; returns False unless `revision` has stored the present one."""
-        kv, key = self._kv, self._at("saved", unit)
+        kv, key = self._kv, self._unit_key("saved", unit)
         txn = kv.txn().when(kv.key(self._owner).version > 0, kv.key(key).mod_revision == revision)
         done = await txn.then(kv.op.put(key, checkpoint)).otherwise(kv.op.get(self._owner)).commit()
         if not done.succeeded and done.results[0] is None:
-            raise self._deleted()
+            raise self._deleted_error()
         return done.succeeded
 
     def checkpoint_deletion(self, unit: int) -> Step:
         """The step that deletes the checkpoint of a unit."""
-        return self._kv.op.delete(self._at("saved", unit))
+        return self._kv.op.delete(self._unit_key("saved", unit))
 
     # --- keys -------------------------------------------------------------------------------------
 
-    def _at(self, kind: str, unit: int) -> bytes:
+    def _unit_key(self, kind: str, unit: int) -> bytes:
         return self._data + f"{kind}/{unit:012d}".encode()
 
-    def _page(self, page: int) -> bytes:
-        return self._at("pages", page)
+    def _page_key(self, page: int) -> bytes:
+        return self._unit_key("pages", page)
 
     async def _get(self, key: bytes) -> bytes:
         found = await self._kv.get(key)
         if found is None:
-            raise self._deleted()
+            raise self._deleted_error()
         return found
 
     async def _write(self, steps: Iterable[Step]) -> int:
         kv = self._kv
         done = await kv.txn().when(kv.key(self._owner).version > 0).then(*steps).commit()
         if not done.succeeded:
-            raise self._deleted()
+            raise self._deleted_error()
         return done.revision
 
-    def _deleted(self) -> BatchDeleted:
+    def _deleted_error(self) -> BatchDeleted:
         return BatchDeleted(f"the batch with the identity {self.id} was deleted")
 
 

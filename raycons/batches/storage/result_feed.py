@@ -32,7 +32,7 @@ class ResultFeed:
             if self._unread:
                 return decode_record(self._unread.popleft())
             if self._after is not None:
-                await self._read_present(self._after)
+                await self._read_existing(self._after)
                 continue
             if self._watch is None:
                 self._watch = self._kv.watch(
@@ -48,7 +48,7 @@ class ResultFeed:
             if change.value is not None:
                 return ResultRecord(unit_of_key(change.key), decode_results(change.value))
 
-    async def _read_present(self, after: bytes) -> None:
+    async def _read_existing(self, after: bytes) -> None:
         found = await self._kv.range(
             start=after + b"\0", end=self._prefix[:-1] + b"0", limit=self._page, counted=False
         )

@@ -42,7 +42,7 @@ class LeaseOwner(msgspec.Struct, frozen=True):
     program: str
 
     @classmethod
-    def here(cls) -> LeaseOwner:
+    def this_process(cls) -> LeaseOwner:
         """This process."""
         program = os.path.basename(sys.argv[0] if sys.argv and sys.argv[0] else sys.executable)
         return cls(socket.gethostname()[:64], os.getpid(), printable(program)[:64])
@@ -63,7 +63,7 @@ class LeaseManager:
         self._client = client
         self._loop = asyncio.get_running_loop()
         self._under_way: set[Future[Any]] = set()  # operations only, without questions
-        self.leases = LeaseKeeper(self, msgspec.msgpack.encode(LeaseOwner.here()))
+        self.leases = LeaseKeeper(self, msgspec.msgpack.encode(LeaseOwner.this_process()))
         self.presence = ClaimSession(self, self.leases, cluster=client.cluster)
         _coordinators.add(self)
         before_ray_ends(_release_at_exit)
@@ -78,14 +78,14 @@ class LeaseManager:
         if self._under_way:
             await asyncio.wait(self._under_way, timeout=END_LEASES_S)
 
-    def give_back(self) -> concurrent.futures.Future[None] | None:
+    def release_at_exit(self) -> concurrent.futures.Future[None] | None:
         """As `close`, at the end of the program, and from another thread than the loop's."""
         if not self._loop.is_running():
             return None
-        return asyncio.run_coroutine_threadsafe(self._give_back(), self._loop)
+        return asyncio.run_coroutine_threadsafe(self._release_at_exit(), self._loop)
 
-    async def _give_back(self) -> None:
-        self.leases.give_back()
+    async def _release_at_exit(self) -> None:
+        self.leases.release_at_exit()
         await self._client.end_claims()  # a later step of the program can begin new ones
 
     # --- Ports ------------------------------------------------------------------------------------
@@ -94,7 +94,7 @@ class LeaseManager:
         """See Ports."""
         return boottime()
 
-    def after(self, seconds: float, call: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         """See Ports."""
         call_later(self._loop, seconds, call)
 
@@ -118,10 +118,10 @@ class LeaseManager:
             return
         done.add_done_callback(lambda done: then(_outcome(done)))
 
-    def holds(self, leases: tuple[int, ...]) -> None:
+    def report_held_leases(self, leases: tuple[int, ...]) -> None:
         """See Ports."""
         with contextlib.suppress(ClusterLost):
-            self._client.holds(msgspec.msgpack.encode(leases))
+            self._client.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
         """See Ports."""
@@ -139,7 +139,7 @@ def _release_at_exit() -> None:
     daemon thread works until the process is gone, so what it may hold ends with the process.
     """
     if not others_run():
-        ending = [each.give_back() for each in [*_coordinators]]
+        ending = [each.release_at_exit() for each in [*_coordinators]]
         concurrent.futures.wait([each for each in ending if each], timeout=2 * END_LEASES_S)
 
 

@@ -44,7 +44,7 @@ class LeaseEnvironment(Protocol):
     def now(self) -> float:
         """Seconds of a clock that counts suspension."""
 
-    def after(self, seconds: float, call: Callable[[], None]) -> None:
+    def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         """Call `call` later, never synchronously."""
 
     def submit(self, operation: Coordination, timeout_s: float, then: Callback) -> None:
@@ -53,7 +53,7 @@ class LeaseEnvironment(Protocol):
     def ask(self, question: Question, then: Callback) -> None:
         """Ask a question that the leader answers when there is news."""
 
-    def holds(self, leases: tuple[int, ...]) -> None:
+    def report_held_leases(self, leases: tuple[int, ...]) -> None:
         """Report to all members which leases this client holds in all, now and when it connects."""
 
     def grace_s(self) -> float:
@@ -94,7 +94,7 @@ class ClientLease:
             self.renew_at = sent_at + self.ttl_s / RENEWALS
             self.in_doubt = False
 
-    def doubt(self, now: float) -> bool:
+    def allow_late_renewal(self, now: float) -> bool:
         """Allow one more renewal, if the client did not run when it should have sent the last ones.
 
         Returns False if it did, or if it has asked before and got no answer.
@@ -122,7 +122,7 @@ class LeaseKeeper:
     def grant(self, ttl_s: float, granted: Callback, lost: Callable[[str], None]) -> None:
         """Begin a lease; calls `granted` with a Lease, or with an exception.
 
-        `lost` is called once, with the reason, when the lease ends, unless `end` ended it.
+        `lost` is called once, with the reason, when the lease ends, unless `revoke` ended it.
         """
         sent_at = self._ports.now()
 
@@ -137,32 +137,32 @@ class LeaseKeeper:
                 return
             self._leases[lease.id] = lease
             self._report()
-            self._ring_at(lease.renew_at)
+            self._set_timer(lease.renew_at)
             self._stay_connected(lease)
             granted(lease)
 
         self._ports.submit(GrantLease(round(ttl_s * 1e6), self._owner), ttl_s, answered)
 
-    def end(self, lease: ClientLease, then: Callback) -> None:
+    def revoke(self, lease: ClientLease, then: Callback) -> None:
         """End a lease; calls `then` with whether it had lasted until now, or with an exception."""
         if lease.ended:
             then(False)
             return
         self._forget(lease)
-        self._end(lease, then)
+        self._revoke(lease, then)
 
     def has_run_out(self, lease: ClientLease) -> bool:
         """Whether the lease has ended, or its time has passed by this client's clock."""
         now = self._ports.now()
         if lease.ended or now < lease.expires_at:
             return lease.ended
-        if lease.doubt(now):
-            self._ring_at(now)
+        if lease.allow_late_renewal(now):
+            self._set_timer(now)
         else:
-            self.lose(lease, f"the cluster could not be reached for {lease.ttl_s:g} s")
+            self.mark_lost(lease, f"the cluster could not be reached for {lease.ttl_s:g} s")
         return lease.ended
 
-    def lose(self, lease: ClientLease, reason: str) -> None:
+    def mark_lost(self, lease: ClientLease, reason: str) -> None:
         """Treat the lease as ended."""
         if not lease.ended:
             self._forget(lease)
@@ -173,13 +173,13 @@ class LeaseKeeper:
         """End all leases."""
         self._closed = True
         for lease in [*self._leases.values()]:
-            self.lose(lease, "the client was closed")
+            self.mark_lost(lease, "the client was closed")
 
-    def give_back(self) -> None:
+    def release_at_exit(self) -> None:
         """End all leases because the program ends; `lost` is not called."""
         for lease in [*self._leases.values()]:
             lease.given_back = True
-            self.end(lease, _ignore)
+            self.revoke(lease, _ignore)
 
     def _forget(self, lease: ClientLease) -> None:
         lease.ended = True
@@ -190,18 +190,18 @@ class LeaseKeeper:
         """Report all leases, once for all changes of a moment."""
         if not self._reports:
             self._reports = True
-            self._ports.after(0.0, self._report_now)
+            self._ports.call_later(0.0, self._report_now)
 
     def _report_now(self) -> None:
         self._reports = False
-        self._ports.holds(tuple(self._leases))
+        self._ports.report_held_leases(tuple(self._leases))
 
-    def _end(self, lease: ClientLease, then: Callback) -> None:
+    def _revoke(self, lease: ClientLease, then: Callback) -> None:
         """Retry until the cluster answers, or the lease has expired."""
 
         def ended(result: Any) -> None:
             if is_transient(result) and self._ports.now() < lease.expires_at:
-                self._ports.after(RETRY_S, lambda: self._end(lease, then))
+                self._ports.call_later(RETRY_S, lambda: self._revoke(lease, then))
             else:
                 then(result if isinstance(result, Exception) else result.ended)
 
@@ -209,13 +209,13 @@ class LeaseKeeper:
 
     # --- renewal ----------------------------------------------------------------------------------
 
-    def _ring_at(self, at: float) -> None:
+    def _set_timer(self, at: float) -> None:
         """Check the leases at `at`, or before."""
         if at < self._rings_at:
             self._rings_at = at
-            self._ports.after(max(at - self._ports.now(), 0.001), lambda: self._ring(at))
+            self._ports.call_later(max(at - self._ports.now(), 0.001), lambda: self._on_timer(at))
 
-    def _ring(self, at: float) -> None:
+    def _on_timer(self, at: float) -> None:
         if at != self._rings_at:
             return  # an earlier timer replaced this one, and sets the next
         self._rings_at = math.inf
@@ -228,7 +228,7 @@ class LeaseKeeper:
         for first in range(0, len(due), RENEWAL_BATCH):
             self._renew(due[first : first + RENEWAL_BATCH], now)
         if self._leases:
-            self._ring_at(min(min(each.renew_at, each.expires_at) for each in leases))
+            self._set_timer(min(min(each.renew_at, each.expires_at) for each in leases))
 
     def _renew(self, leases: list[ClientLease], now: float) -> None:
         timeout_s = min(lease.ttl_s for lease in leases) / RENEWALS
@@ -241,12 +241,12 @@ class LeaseKeeper:
                 if lease.ended:
                     continue
                 if lease.id in ended:
-                    self.lose(lease, "its lease has ended")
+                    self.mark_lost(lease, "its lease has ended")
                 elif isinstance(result, LeasesRenewed):
                     lease.renewed(now)
                 else:
                     lease.renew_at = self._ports.now() + RETRY_S
-                    self._ring_at(lease.renew_at)
+                    self._set_timer(lease.renew_at)
 
         self._ports.submit(RenewLeases(tuple(lease.id for lease in leases)), timeout_s, renewed)
 
@@ -257,11 +257,11 @@ class LeaseKeeper:
             if lease.ended:
                 return
             if isinstance(result, LeasesRenewed) and result.ended:
-                self.lose(lease, "its lease has ended")
+                self.mark_lost(lease, "its lease has ended")
             elif isinstance(result, LeasesRenewed):
                 self._stay_connected(lease)
             else:
-                self._ports.after(RETRY_S, lambda: self._stay_connected(lease))
+                self._ports.call_later(RETRY_S, lambda: self._stay_connected(lease))
 
         self._ports.ask(WaitForLeaseEnd(lease.id, round(self._ports.grace_s() * 1e6)), answered)
 

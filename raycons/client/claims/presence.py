@@ -104,7 +104,7 @@ class ClaimHandle:
         """The request under this id."""
         return msgspec.structs.replace(self.request, lease=claim[0], number=claim[1])
 
-    def note(self, answer: ClaimState) -> None:
+    def note_reply(self, answer: ClaimState) -> None:
         """An answer has arrived, which may be too old to rely on."""
 
     def accept(self, answer: ClaimState) -> Sequence[ClaimHandle]:
@@ -119,7 +119,7 @@ class ClaimHandle:
         """The end of granted claims of its `release_group`."""
         return ClaimRelease((self.number,))
 
-    def withdrawal(self) -> ClaimRelease:
+    def cancellation(self) -> ClaimRelease:
         """The end of all claims that its request has made, or may still make."""
         return ClaimRelease((self.number,))
 
@@ -189,7 +189,7 @@ class ClaimSession:
             if held:
                 groups.setdefault((tenure, holder.release_group()), []).append((holder, then))
             else:
-                self._withdraw(tenure, holder, then)
+                self._cancel_claim(tenure, holder, then)
         for (tenure, _), group in groups.items():
             holders = [holder for holder, _ in group]
             thens = {holder.number: then for holder, then in group}
@@ -240,7 +240,7 @@ class ClaimSession:
         def granted(result: Any) -> None:
             if _may_be_granted_later(result) and self._waiting:
                 # If this attempt did create a lease, nobody renews it, so it expires.
-                self._ports.after(RETRY_S, self._grant)
+                self._ports.call_later(RETRY_S, self._grant)
                 return
             self._granting = False
             waiting, self._waiting = self._waiting, []
@@ -293,7 +293,7 @@ class ClaimSession:
                 tenure.unsettled.discard(number)
             if _may_be_granted_later(result):
                 again = partial(self._claim, tenure, holder, number, late)
-                self._ports.after(RETRY_S, again)
+                self._ports.call_later(RETRY_S, again)
             else:
                 self._claim_answered(tenure, holder, result)
 
@@ -304,13 +304,13 @@ class ClaimSession:
         if self._leases.has_run_out(tenure.lease) or holder.given_up:
             return
         if isinstance(result, ClaimState):
-            holder.note(result)
+            holder.note_reply(result)
         if isinstance(result, Failed) and result.reason is FailureCode.LEASE_ENDED:
-            self._leases.lose(tenure.lease, "its lease has ended")
+            self._leases.mark_lost(tenure.lease, "its lease has ended")
         elif tenure.lease.in_doubt:  # this answer may be old
-            self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
+            self._ports.call_later(RETRY_S, lambda: self._wait(tenure, holder))
         elif isinstance(result, ClaimState) and result.token and not holder.token:
-            self._hold(tenure, holder, result)
+            self._mark_granted(tenure, holder, result)
             holder.granted(result.token)
         elif isinstance(result, ClaimState) and (result.waits or result.token):
             self._wait(tenure, holder)  # nothing changed
@@ -318,7 +318,7 @@ class ClaimSession:
             self._remove(tenure, holder)
             holder.lost(f"it was held for more than {holder.at_most_s:g} s")
         elif _may_be_granted_later(result) or (holder.token and is_transient(result)):
-            self._ports.after(RETRY_S, lambda: self._wait(tenure, holder))
+            self._ports.call_later(RETRY_S, lambda: self._wait(tenure, holder))
         elif isinstance(result, errors.Unreachable):
             self.release(holder, ignore)  # it may have a place in the queue
             holder.granted(result)
@@ -337,9 +337,9 @@ class ClaimSession:
         """
         del tenure.holders[holder.number]
         if holder.number in tenure.unsettled:
-            self._release(tenure, holder.withdrawal(), {})
+            self._release(tenure, holder.cancellation(), {})
 
-    def _hold(self, tenure: _LeaseClaims, first: ClaimHandle, answer: ClaimState) -> None:
+    def _mark_granted(self, tenure: _LeaseClaims, first: ClaimHandle, answer: ClaimState) -> None:
         """Hold a granted claim, and those beside it, which have the next numbers and tokens."""
         first.beside = first.accept(answer)
         for step, holder in enumerate((first, *first.beside)):
@@ -355,9 +355,9 @@ class ClaimSession:
             standing = GetClaimState(tenure.lease.id, holder.number, holder.token)
             self._ports.ask(standing, lambda result: self._claim_answered(tenure, holder, result))
 
-    def _withdraw(self, tenure: _LeaseClaims, holder: ClaimHandle, then: Callback) -> None:
+    def _cancel_claim(self, tenure: _LeaseClaims, holder: ClaimHandle, then: Callback) -> None:
         """End a claim that waits, as far as this client knows, and any that were made beside it."""
-        self._release(tenure, holder.withdrawal(), {holder.number: lambda ended: then(False)})
+        self._release(tenure, holder.cancellation(), {holder.number: lambda ended: then(False)})
 
     def _release(
         self,
@@ -380,7 +380,9 @@ class ClaimSession:
                     own = {number: thens[number] for number in each.numbers if number in thens}
                     self._release(tenure, each, own, may_be_done)
             elif is_transient(result) and not tenure.lease.ended:
-                self._ports.after(RETRY_S, partial(self._release, tenure, release, thens, in_doubt))
+                self._ports.call_later(
+                    RETRY_S, partial(self._release, tenure, release, thens, in_doubt)
+                )
             else:
                 missing = release.missing(result)
                 for number, then in thens.items():

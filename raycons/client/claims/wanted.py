@@ -16,7 +16,7 @@ class ClaimRequest(msgspec.Struct, frozen=True):
     capacity: int = 1
     at_most_s: float = 0.0
 
-    def holder(self, *, waits: bool = True) -> ClaimHandle:
+    def new_handle(self, *, waits: bool = True) -> ClaimHandle:
         """A new claim; `waits`: whether it joins the queue if others hold the name."""
         at_most_us = round(self.at_most_s * 1e6)
         claim = Claim(0, 0, self.name, self.units, self.capacity, waits, at_most_us)

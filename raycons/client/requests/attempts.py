@@ -34,7 +34,7 @@ class InFlightAttempts:
         self._calls[request] = call
         return call.message(request)
 
-    def postpone(self, call: Call, until: float) -> None:
+    def extend_timeout(self, call: Call, until: float) -> None:
         """The last attempt, which has just timed out, may still take until then."""
         call.wait_s /= 2
         call.bucket = self._timeouts.add(call, until)
@@ -72,7 +72,7 @@ class InFlightAttempts:
                 touched[call] = None
         return [*touched]
 
-    def asked(self, member: PeerId) -> list[Call]:
+    def sent_to(self, member: PeerId) -> list[Call]:
         """The calls that need the leader, and whose last attempt went to `member`."""
         return [
             call
@@ -84,7 +84,7 @@ class InFlightAttempts:
         """Every call that waits for an answer, in the order of the first attempts."""
         return [*dict.fromkeys(self._calls.values())]
 
-    def silent(self, now: float) -> list[Call]:
+    def timed_out(self, now: float) -> list[Call]:
         """The calls whose last attempt timed out; doubles the timeout of their next attempt."""
         silent = self._timeouts.expired(now)
         for call in silent:

@@ -253,15 +253,15 @@ class Call:
         """The message of one attempt."""
         raise NotImplementedError
 
-    def repeatable(self) -> bool:
+    def is_idempotent(self) -> bool:
         """Whether the client may send it again after an attempt with an unknown outcome."""
         return True
 
-    def impatient(self) -> bool:
+    def retries_on_timeout(self) -> bool:
         """Whether a timeout alone starts another attempt."""
         return True
 
-    def prompt(self) -> bool:
+    def expects_fast_reply(self) -> bool:
         """Whether a working leader answers at once."""
         return True
 
@@ -381,7 +381,7 @@ class LongPoll(Call):
         """See Call."""
         return Read(request, self._machine, AWAITED, self.payload)
 
-    def prompt(self) -> bool:
+    def expects_fast_reply(self) -> bool:
         """See Call."""
         return False
 
@@ -402,7 +402,7 @@ class MembershipCall(Call):
         """See Call."""
         return ChangeMembership(request, self._based_on, self._action)
 
-    def repeatable(self) -> bool:
+    def is_idempotent(self) -> bool:
         """See Call."""
         return self.unresolved == 0
 
@@ -427,10 +427,10 @@ class StatusCall(Call):
         """See Call."""
         return msgspec.structs.replace(self._asked, request=request)
 
-    def impatient(self) -> bool:
+    def retries_on_timeout(self) -> bool:
         """See Call. A digest reads the whole state, so a second request would only slow it down."""
-        return not self._asked.digest and self.prompt()
+        return not self._asked.digest and self.expects_fast_reply()
 
-    def prompt(self) -> bool:
+    def expects_fast_reply(self) -> bool:
         """See Call."""
         return type(self._asked.archive) not in (AwaitArchived, AwaitSync)

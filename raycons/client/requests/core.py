@@ -147,7 +147,7 @@ class ClientCore:
         """Ask a question that a member answers when there is news; raises the same as `submit`."""
         return self._admit(question, deadline, done, self._gathering.questions)
 
-    def holds(self, data: bytes) -> None:
+    def report_held_leases(self, data: bytes) -> None:
         """Report what this client holds to all members, now and when they connect."""
         self._holds = data
         for member in self.routing.connected:
@@ -158,7 +158,7 @@ class ClientCore:
         queue = pending.queue
         return queue is not None and not len(queue.members) % queue.full_at
 
-    def manage(
+    def change_members(
         self, action: Action, based_on: int, deadline: float, done: Done
     ) -> PendingOperation:
         """Change the members, unless the configuration has changed since index `based_on`.
@@ -195,7 +195,7 @@ class ClientCore:
         self.routing.update_addresses(addresses)
         self._outbox.update_addresses(self.routing.addresses)
 
-    def search_in_vain(self, now: float) -> None:
+    def discovery_failed(self, now: float) -> None:
         """No member can be found, as `absence` says, and waiting does not change that.
 
         Without a connection, all operations end now, as if their time had run out. A later one
@@ -204,9 +204,9 @@ class ClientCore:
         self._now = now
         if self.routing.connected:
             return  # these may have a leader soon
-        self._searching.ended_in_vain(now)
+        self._searching.note_failure(now)
         waiting = self._gathering.expired(math.inf)
-        for pending, error in [(pending, self._late(pending)) for pending in waiting]:
+        for pending, error in [(pending, self._timeout_error(pending)) for pending in waiting]:
             if isinstance(error, errors.NotApplied):  # an earlier refusal does not matter any more
                 error = errors.Unreachable(f"{self.absence}; nothing was done")
             self._give_up(pending, error)
@@ -222,26 +222,26 @@ class ClientCore:
     def lost(self, member: PeerId, now: float) -> None:
         """The connection to `member` ended, so the attempts sent over it will get no answer."""
         self._now = now
-        self.routing.lose(member)
+        self.routing.disconnect(member)
         for call in self._attempts.lost(member):
-            self._replies.try_again(call, now)
+            self._replies.retry(call, now)
 
     def received(self, member: PeerId, message: Any, now: float) -> None:
         """Handle a message from `member`; answers to finished calls are ignored."""
         self._now = now
-        self.routing.heard(member, now)
+        self.routing.note_message(member, now)
         match message:
             case Answer():
                 self._replies.answered(member, message, now)
             case Refused():
                 self._replies.refused(member, message, now)
             case LeaderHint():
-                self._replies.learn(member, message)
+                self._replies.update_leader(member, message)
             case MembershipChanged() | StatusReply():
                 self.routing.answered(member)
                 call = self._attempts.find(message.request)
                 if call is not None:
-                    self._replies.conclude(call, (message,))
+                    self._replies.complete(call, (message,))
             case _:
                 pass  # a newer member sent it, and the client does not need it
 
@@ -249,21 +249,21 @@ class ClientCore:
         """Handle the deadlines that have passed."""
         self._now = now
         # Decide all errors first, because a cancellation can take the others out of their frame.
-        late = [(pending, self._late(pending)) for pending in self._gathering.expired(now)]
+        late = [(pending, self._timeout_error(pending)) for pending in self._gathering.expired(now)]
         for pending, error in late:
             call = pending.call
             if call is not None and call.member is None:
                 for member in [*call.requests.values()]:
-                    self.routing.missed(member, now)
+                    self.routing.note_failure(member, now)
             elif isinstance(call, ReadBatch) and call.latest in call.requests:
                 self._nearby.avoid(call.requests[call.latest], now)
             self._give_up(pending, error)
-        for call in self._attempts.silent(now):
-            self._replies.lose_patience(call, now)
-        if self.routing.silent_at() <= now:
-            silent = self.routing.leave()
-            for call in self._attempts.asked(silent):
-                self._replies.lose_patience(call, now)
+        for call in self._attempts.timed_out(now):
+            self._replies.handle_timeout(call, now)
+        if self.routing.timeout_at() <= now:
+            silent = self.routing.switch_member()
+            for call in self._attempts.sent_to(silent):
+                self._replies.handle_timeout(call, now)
         if self._registration.renewal_due <= now:
             self._replies.renew()
 
@@ -274,7 +274,7 @@ class ClientCore:
             self._attempts.next_deadline(),
             self._outbox.next_deadline(self._now),
             self._registration.renewal_due,
-            self.routing.silent_at(),
+            self.routing.timeout_at(),
         )
         if not self.routing.connected and self._gathering.operations:
             # While members are connected, an attempt times out before a search is due.
@@ -289,8 +289,8 @@ class ClientCore:
         routing, searching = self.routing, self._searching
         if not routing.connected or now >= routing.unserved_since + searching.patience_s:
             if self._gathering.operations and now >= searching.due(routing):
-                searching.begun(now)
-                self._outbox.search()
+                searching.note_started(now)
+                self._outbox.start_discovery()
         return self._outbox.drain()
 
     def send_frame(self, pending: PendingOperation, now: float) -> list[Output]:
@@ -304,13 +304,13 @@ class ClientCore:
         """End every operation and the session; later calls raise Closed."""
         self._now = now
         self._admit = _reject
-        for pending in self._gathering.take_everything() + self._outbox.take_everything():
+        for pending in self._gathering.take_all() + self._outbox.take_all():
             error = outcome.closed_error(pending.call, _is_read_only(pending))
             self.seen.note_error(error)
             self._gathering.finish(pending, error)
         session = self._registration.end()
         if session is not None:
-            self._outbox.send_ending(CloseSessionCall(session, self._settings), now)
+            self._outbox.send_close_session(CloseSessionCall(session, self._settings), now)
         return self._outbox.drain()
 
     def _remove(self, pending: PendingOperation) -> Done:
@@ -320,12 +320,12 @@ class ClientCore:
         if done is None:
             return None
         if call is not None:
-            self._leave(call)
+            self._note_cancelled(call)
         elif pending.queue is not None:
             pending.queue.cancelled()
         return done
 
-    def _leave(self, call: Call) -> None:
+    def _note_cancelled(self, call: Call) -> None:
         """Account for a cancelled operation of `call`."""
         call.live -= 1
         if call.live == 0:
@@ -342,7 +342,7 @@ class ClientCore:
             self.seen.note_error(error)
             self._tell(done, error)
 
-    def _late(self, pending: PendingOperation) -> Exception:
+    def _timeout_error(self, pending: PendingOperation) -> Exception:
         """The error for an operation whose deadline has passed."""
         call = pending.call
         if type(call) is SessionReadBatch and call.shortfalls:

@@ -56,7 +56,7 @@ class AvoidedMember:
         self.until = now + self.pause_s
         self.on_trial = False
 
-    def failed_again(self, now: float) -> None:
+    def extend_backoff(self, now: float) -> None:
         """It did not answer; reads that were sent to it together count once."""
         if self.on_trial or now >= self.until:
             self.pause_s = min(2 * self.pause_s, LAST_AVOIDANCE_S)
@@ -92,21 +92,21 @@ class ReadWatermark:
         self.resolved = 0  # how many of them had ended before the newest linearizable read
 
     @property
-    def in_doubt(self) -> bool:
+    def needs_linearizable(self) -> bool:
         """Whether the next session read must be linearizable."""
         return self.doubts > self.resolved
 
     @property
-    def mark(self) -> SessionPosition:
+    def position(self) -> SessionPosition:
         """How far the session is."""
-        return SessionPosition(self.revision, self.in_doubt)
+        return SessionPosition(self.revision, self.needs_linearizable)
 
-    def follow(self, mark: SessionPosition, now: float) -> None:
+    def merge(self, mark: SessionPosition, now: float) -> None:
         """Continue another session, too."""
-        self.note(mark.revision, now)
+        self.observe_revision(mark.revision, now)
         self.doubts += mark.in_doubt
 
-    def note(self, revision: int, now: float) -> None:
+    def observe_revision(self, revision: int, now: float) -> None:
         """The client was told about `revision`."""
         if revision > self.revision:
             self.revision, self.at = revision, now
@@ -116,12 +116,12 @@ class ReadWatermark:
         if isinstance(error, OutcomeUnknown):
             self.doubts += 1
 
-    def learn(self, results: Sequence[Any], now: float) -> None:
+    def observe_results(self, results: Sequence[Any], now: float) -> None:
         """The leader answered one frame or question with these results."""
         for result in reversed(results):
             revision = newest_revision((result,))
             if revision:
-                self.note(revision, now)
+                self.observe_revision(revision, now)
                 return
             self.doubts += _shows_state(result)
 
@@ -220,7 +220,7 @@ class ReadRouter:
     def avoid(self, member: PeerId, now: float) -> None:
         """`member` was behind, or did not answer."""
         if member in self._avoided:
-            self._avoided[member].failed_again(now)
+            self._avoided[member].extend_backoff(now)
         else:
             self._avoided[member] = AvoidedMember(now)
 
@@ -232,7 +232,7 @@ class ReadRouter:
         if avoided is not None and now >= avoided.until:
             avoided.until, avoided.on_trial = now + TRIAL_S, True
 
-    def silent_at(self, call: ReadBatch) -> float:
+    def timeout_at(self, call: ReadBatch) -> float:
         """When the member that `call` was sent to last counts as silent, so another one is asked.
 
         A member that sends anything is only busy, and repeated reads would add to its load. But on
@@ -247,7 +247,7 @@ class ReadRouter:
         silence_s = settings.silence_s if slow else settings.read_silence_s
         return min(lost_at, heard_at + silence_s)
 
-    def wait_longer(self, now: float) -> None:
+    def extend_timeout(self, now: float) -> None:
         """A member that counted as silent was only slow, as all of them may be for a while."""
         self._slow_until = now + LAST_AVOIDANCE_S
 

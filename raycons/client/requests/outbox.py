@@ -89,7 +89,7 @@ class Outbox:
         """Send a message that has no answer."""
         self._outputs.append(Transmit(member, message))
 
-    def search(self) -> None:
+    def start_discovery(self) -> None:
         """Start a search for the members."""
         self._outputs.append(DiscoverMembers())
 
@@ -107,7 +107,7 @@ class Outbox:
         """The frames that wait for an attempt."""
         return [call for call in self._for_leader if isinstance(call, CommandBatch)]
 
-    def take_everything(self) -> list[PendingOperation]:
+    def take_all(self) -> list[PendingOperation]:
         """Remove all calls; returns their operations."""
         taken: list[PendingOperation] = []
         for call in [*self._for_leader, *self._for_others, *self._attempts.all()]:
@@ -126,13 +126,13 @@ class Outbox:
             self._send_to_others(now)
         needs_version = gathering.coordination.members or gathering.questions.members
         if needs_version and self._routing.version is None:
-            self._routing.unserved(now)  # the connected members have not said what they accept
+            self._routing.note_waiting(now)  # the connected members have not said what they accept
         if now >= self._routing.held_until and self._has_work():
             leader = self._routing.reachable_leader
             if leader != NO_MEMBER:
                 self._send_to_leader(leader, now)
             else:
-                self._ask_around(now)
+                self._probe_for_leader(now)
 
     def send_frame(self, queue: OperationQueue, now: float) -> None:
         """Send one frame of `queue`, unless its reads or writes have to wait."""
@@ -149,7 +149,7 @@ class Outbox:
             self._form_frames(queue, 1)
         self._transmit_waiting(leader, now)
 
-    def send_ending(self, ending: CloseSessionCall, now: float) -> None:
+    def send_close_session(self, ending: CloseSessionCall, now: float) -> None:
         """Send the last call, if the leader is reachable; the client ignores the answer."""
         if self._routing.reachable_leader != NO_MEMBER:
             self._transmit(ending, self._routing.reachable_leader, now, ending.wait_s)
@@ -177,8 +177,8 @@ class Outbox:
         if self._for_leader or gathering.linearizable.members:
             return True
         if gathering.writes.members:
-            return not self._registration.under_way
-        if gathering.coordination.members and not self._registration.under_way:
+            return not self._registration.is_opening
+        if gathering.coordination.members and not self._registration.is_opening:
             return self._routing.version is not None
         return bool(gathering.questions.members) and self._routing.version is not None
 
@@ -197,40 +197,40 @@ class Outbox:
         for call in calls:
             self._transmit(call, leader, now, call.wait_s)
 
-    def _ask_around(self, now: float) -> None:
+    def _probe_for_leader(self, now: float) -> None:
         """Find the leader by sending one of the calls to some member; the others wait.
 
         A question comes last, and no call waits for its answer: a member that serves holds it
         without a word, while the client's leases would run out.
         """
-        member = self._routing.next_to_ask(now)
+        member = self._routing.next_to_probe(now)
         if member == NO_MEMBER:
             return
-        if self._first_prompt() is None and self._gathering.writes:
+        if self._first_fast_call() is None and self._gathering.writes:
             self._form_frames(self._gathering.writes, 1)
-        if self._first_prompt() is None:
+        if self._first_fast_call() is None:
             self._form_coordination()
         # Add reads to calls that only a leader accepts, because a follower may be able to answer
         # reads.
         self._form_queries(ReadLevel.LINEARIZABLE)
         if not self._for_leader:
             return
-        call = self._first_prompt() or next(iter(self._for_leader))
+        call = self._first_fast_call() or next(iter(self._for_leader))
         del self._for_leader[call]
         # A live member that is not the leader refuses at once, so the timeout need not grow.
         self._transmit(call, member, now, self._settings.attempt_timeout_s)
-        if not call.prompt():
+        if not call.expects_fast_reply():
             self._routing.may_probe(member)
-        self._routing.hold(now)
+        self._routing.back_off(now)
 
-    def _first_prompt(self) -> Call | None:
+    def _first_fast_call(self) -> Call | None:
         """The first waiting call that a working leader answers at once."""
-        return next((call for call in self._for_leader if call.prompt()), None)
+        return next((call for call in self._for_leader if call.expects_fast_reply()), None)
 
     def _send_to_others(self, now: float) -> None:
         self._form_queries(ReadLevel.STALE)
         for bound in [*self._gathering.bounded]:
-            self._form_bounded(bound)
+            self._form_session_reads(bound)
         for call in [*self._for_others]:
             member = self._destination(call, now)
             if member != NO_MEMBER and now >= call.not_before:
@@ -245,7 +245,7 @@ class Outbox:
             return self._nearby.destination(call, now)
         if type(call) is ReadBatch:
             return self._nearby.any_member(call.attempts, now)
-        member = call.member or self._routing.anyone(call.attempts)
+        member = call.member or self._routing.any_connected(call.attempts)
         return member if member in self._routing.connected else NO_MEMBER
 
     def _form_coordination(self) -> None:
@@ -259,7 +259,7 @@ class Outbox:
         if version is None:
             return
         if version < VERSION:
-            gathering.refuse_later_formats(version)
+            gathering.reject_newer_formats(version)
         if gathering.coordination.members:
             self._form_frames(gathering.coordination)
         for pending in gathering.questions.take():
@@ -283,7 +283,7 @@ class Outbox:
             queries.doubts = self._nearby.seen.doubts
             self.wait(queries)
 
-    def _form_bounded(self, bound: StalenessBound) -> None:
+    def _form_session_reads(self, bound: StalenessBound) -> None:
         """Form calls from session reads, or linearizable reads where any member may not do."""
         gathering = self._gathering
         queue, seen = gathering.bounded[bound], self._nearby.seen
@@ -291,7 +291,7 @@ class Outbox:
             if bound != SESSION:
                 del gathering.bounded[bound]  # a program may compute each limit anew
             return
-        certain = not seen.in_doubt and self._routing.has_log
+        certain = not seen.needs_linearizable and self._routing.has_log
         for operations in gathering.batches(queue):
             # A member that is behind would refuse a revision that only others have.
             if certain and all(each.operation.revision <= seen.revision for each in operations):
@@ -300,6 +300,6 @@ class Outbox:
                 gathering.make_linearizable(operations)
 
     def _transmit(self, call: Call, member: PeerId, now: float, wait_s: float) -> None:
-        if call.member is None and call.prompt():
+        if call.member is None and call.expects_fast_reply():
             self._routing.sent(member, now)
         self._outputs.append(Transmit(member, self._attempts.begin(call, member, now, wait_s)))

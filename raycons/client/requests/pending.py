@@ -89,12 +89,12 @@ class PendingOperations:
             operations > settings.max_in_flight_operations
             or total_bytes > settings.max_in_flight_bytes
         ):
-            raise self._overloaded(size_bytes)
+            raise self._overloaded_error(size_bytes)
         self.operations = operations
         self.size_bytes = total_bytes
         cohort = self._cohort
         if cohort.deadline != deadline:
-            cohort = self._new_cohort(deadline)
+            cohort = self._new_deadline_group(deadline)
         pending = PendingOperation(operation, size_bytes, cohort, queue, done)
         cohort.live += 1
         cohort.members.append(pending)
@@ -123,7 +123,7 @@ class PendingOperations:
                 cohort = pending.cohort
                 cohort.live -= 1
                 if not cohort.live:
-                    self._remove_cohort(cohort)
+                    self._remove_deadline_group(cohort)
                 tell(done, result)
 
     def remove(self, pending: PendingOperation) -> Done:
@@ -137,7 +137,7 @@ class PendingOperations:
             cohort = pending.cohort
             cohort.live -= 1
             if not cohort.live:
-                self._remove_cohort(cohort)
+                self._remove_deadline_group(cohort)
         return done
 
     def requeue(self, frame: CommandBatch, chosen: Sequence[bool]) -> None:
@@ -162,7 +162,7 @@ class PendingOperations:
             pending.queue = self.linearizable
         self.linearizable.members += reads
 
-    def refuse_later_formats(self, version: int) -> None:
+    def reject_newer_formats(self, version: int) -> None:
         """End the queued operations and questions that some members cannot decode yet."""
         for queue in (self.coordination, self.questions):
             taken = queue.take()
@@ -171,7 +171,7 @@ class PendingOperations:
                     self.finish(pending, outcome.unsupported_error(version))
             queue.members += [pending for pending in taken if pending.done is not None]
 
-    def take_everything(self) -> list[PendingOperation]:
+    def take_all(self) -> list[PendingOperation]:
         """Empty all queues; returns their operations."""
         reads = (*self.queries.values(), *self.bounded.values())
         queues = (self.writes, self.coordination, self.questions, *reads)
@@ -213,11 +213,11 @@ class PendingOperations:
         if self.size_bytes <= self._settings.max_frame_bytes:  # all operations together fit
             batches = [waiting[i : i + room] for i in range(0, len(waiting), room)][:at_most]
         else:
-            batches = self._weighed(waiting, at_most)
+            batches = self._split_by_size(waiting, at_most)
         queue.members = waiting[sum(map(len, batches)) :]
         return batches
 
-    def _weighed(
+    def _split_by_size(
         self, waiting: list[PendingOperation], at_most: int | None
     ) -> list[list[PendingOperation]]:
         settings = self._settings
@@ -237,20 +237,20 @@ class PendingOperations:
             batches.append(batch)
         return batches
 
-    def _new_cohort(self, deadline: float) -> DeadlineGroup:
+    def _new_deadline_group(self, deadline: float) -> DeadlineGroup:
         cohort = DeadlineGroup(deadline)
         cohort.bucket = self._deadlines.add(cohort, deadline)
         self._cohort = cohort
         return cohort
 
-    def _remove_cohort(self, cohort: DeadlineGroup) -> None:
+    def _remove_deadline_group(self, cohort: DeadlineGroup) -> None:
         """Remove a cohort whose members have all ended."""
         self._deadlines.discard(cohort, cohort.bucket)
         cohort.members.clear()
         if cohort is self._cohort:
             self._cohort = _empty_group()
 
-    def _overloaded(self, size_bytes: int) -> errors.Overloaded:
+    def _overloaded_error(self, size_bytes: int) -> errors.Overloaded:
         if self.operations >= self._settings.max_in_flight_operations:
             return errors.Overloaded(
                 f"{self.operations} operations are in flight, which is this client's limit;"

@@ -22,7 +22,7 @@ class SessionKeeper:
         self._settings = settings
 
     @property
-    def under_way(self) -> bool:
+    def is_opening(self) -> bool:
         """Whether the client waits for its session."""
         return self.session is None and self._opening is not None
 

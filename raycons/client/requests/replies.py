@@ -74,7 +74,7 @@ class ReplyHandler:
 
     # --- finished operations ----------------------------------------------------------------------
 
-    def conclude(self, call: Call, results: Sequence[Any]) -> None:
+    def complete(self, call: Call, results: Sequence[Any]) -> None:
         """Finish `call`, and give each of its operations its result."""
         self._outbox.remove(call)
         if len(results) != len(call.operations):
@@ -87,35 +87,35 @@ class ReplyHandler:
 
     def _fail(self, call: Call, error: Exception, now: float) -> None:
         if isinstance(call, OpenSessionCall):
-            self._routing.hold(now)
+            self._routing.back_off(now)
         self._registration.failed(call, now)
         self._seen.note_error(error)
-        self.conclude(call, [error] * len(call.operations))
+        self.complete(call, [error] * len(call.operations))
 
     # --- failed attempts --------------------------------------------------------------------------
 
-    def try_again(self, call: Call, now: float) -> None:
+    def retry(self, call: Call, now: float) -> None:
         """Queue `call` for another attempt, unless one is in progress or retrying is useless."""
         if call.latest in call.requests:
             return
-        if not call.repeatable():
+        if not call.is_idempotent():
             self._fail(call, outcome.unknown_change_error(), now)
         elif isinstance(call, CommandBatch) and call.session.ended:
             self._end_with_session(call, now)
         else:
             self._outbox.wait(call)
 
-    def lose_patience(self, call: Call, now: float) -> None:
+    def handle_timeout(self, call: Call, now: float) -> None:
         """Handle a timeout on an open connection, where the request or the answer may be lost."""
-        if not call.repeatable() or not call.impatient():
+        if not call.is_idempotent() or not call.retries_on_timeout():
             return  # its deadline or a lost connection will end it
         if call.member is None:
             # Only the last member counts: earlier ones may have answered other calls since.
-            self._routing.outwaited(call.requests[call.latest], now)
+            self._routing.timed_out(call.requests[call.latest], now)
         elif isinstance(call, ReadBatch):
-            silent_at = self._nearby.silent_at(call)
+            silent_at = self._nearby.timeout_at(call)
             if silent_at > now:
-                self._attempts.postpone(call, silent_at)
+                self._attempts.extend_timeout(call, silent_at)
                 return
             self._nearby.avoid(call.requests[call.latest], now)
         if isinstance(call, CommandBatch) and call.session.ended:
@@ -125,10 +125,10 @@ class ReplyHandler:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def learn(self, member: PeerId, news: LeaderHint) -> None:
+    def update_leader(self, member: PeerId, news: LeaderHint) -> None:
         """`member` reported the leader and the members' addresses."""
         known = self._routing.addresses
-        changed = self._routing.learn(member, news)
+        changed = self._routing.update_leader(member, news)
         if self._routing.addresses != known:
             self._outbox.update_addresses(self._routing.addresses)
         if not changed or self._routing.leader == NO_MEMBER:
@@ -137,10 +137,10 @@ class ReplyHandler:
         # old leader may be paused or disconnected. The session prevents a second execution.
         for call in self._attempts.all():
             elsewhere = self._routing.leader not in call.requests.values()
-            if call.member is None and elsewhere and call.repeatable():
+            if call.member is None and elsewhere and call.is_idempotent():
                 self._outbox.wait(call)
 
-    def _move_questions(self) -> None:
+    def _move_long_polls(self) -> None:
         """Send the questions that wait at other members to the one that now serves this client."""
         for call in self._attempts.all():
             if isinstance(call, LongPoll) and self._routing.leader not in call.requests.values():
@@ -166,7 +166,7 @@ class ReplyHandler:
             self._fail(call, outcome.permanent_refusal_error(call, refusal), now)
             return
         if type(call) is SessionReadBatch:
-            self._pass_on(call, member, refusal.message, now)
+            self._fall_back_to_leader(call, member, refusal.message, now)
         elif call.member is not None:
             call.not_before = now + self._routing.pause_s(call.attempts)
         elif refusal.code == RefusalCode.UNAVAILABLE and not self._routing.term:
@@ -177,7 +177,7 @@ class ReplyHandler:
             self._routing.pushed_back(member, now)
         else:
             self._routing.redirect(member, refusal.leader, now)
-        self.try_again(call, now)
+        self.retry(call, now)
 
     def _split(self, frame: CommandBatch) -> bool:
         """Divide `frame`, if the members may have room for a part of it.
@@ -202,7 +202,9 @@ class ReplyHandler:
                 self._outbox.wait(CommandBatch(members, frame.session, self._settings))
         return True
 
-    def _pass_on(self, call: SessionReadBatch, member: PeerId, shortfall: str, now: float) -> None:
+    def _fall_back_to_leader(
+        self, call: SessionReadBatch, member: PeerId, shortfall: str, now: float
+    ) -> None:
         """`member` is behind: ask the leader at once, and after a pause the others."""
         self._nearby.avoid(member, now)
         call.shortfalls[member] = shortfall
@@ -216,19 +218,19 @@ class ReplyHandler:
             self._routing.answered(member)  # too late for the caller, but the member serves
             return
         self.last_refusal = None
-        if call.member is None and self._shows_service(call, member):
+        if call.member is None and self._proves_leader(call, member):
             left = self._routing.leader
             self._routing.served(member)
             if self._routing.leader != left:
-                self._move_questions()
+                self._move_long_polls()
         try:
             match call:
                 case ReadBatch():
                     self._queries_answered(call, member, answer, now)
                 case LongPoll():
                     replies = _decode_replies(answer.body)
-                    self._seen.learn(replies, now)
-                    self.conclude(call, replies)
+                    self._seen.observe_results(replies, now)
+                    self.complete(call, replies)
                 case CommandBatch() | OpenSessionCall() | KeepAliveCall():
                     self._session_answered(call, member, answer, now)
                 case _:
@@ -236,7 +238,7 @@ class ReplyHandler:
         except msgspec.DecodeError:
             self._fail(call, outcome.unreadable_reply_error(call), now)
 
-    def _shows_service(self, call: Call, member: PeerId) -> bool:
+    def _proves_leader(self, call: Call, member: PeerId) -> bool:
         """Whether the answer shows that `member` can serve this client.
 
         Without a leader, any member answers for a session by itself. This proves little while
@@ -244,7 +246,7 @@ class ReplyHandler:
         """
         if self._routing.term or not isinstance(call, OpenSessionCall | KeepAliveCall):
             return True
-        return self._attempts.asked(member) == [call]
+        return self._attempts.sent_to(member) == [call]
 
     def _queries_answered(
         self, call: ReadBatch, member: PeerId, answer: Answer, now: float
@@ -269,9 +271,9 @@ class ReplyHandler:
         else:
             self._nearby.answered(member, revision)
             if answer.request != call.latest:
-                self._nearby.wait_longer(now)
+                self._nearby.extend_timeout(now)
             results = [StaleResult(result, answer.lag_s) for result in results]
-        seen.note(revision, now)
+        seen.observe_revision(revision, now)
         asked = call.operations
         if 0 < len(results) < len(asked) and not _is_failed(results):
             # The answer had no room for the others, so ask them again at once.
@@ -279,7 +281,7 @@ class ReplyHandler:
             call.operations = asked[: len(results)]
             if rest.operations:
                 self._outbox.wait(rest)
-        self.conclude(call, results)
+        self.complete(call, results)
 
     def _is_behind(self, asked: PendingOperation, result: Any) -> bool:
         """Whether a member lacks a revision that exists, such as that of a scan's first page."""
@@ -304,14 +306,14 @@ class ReplyHandler:
             case CommandBatch(), sessions.Executed(body):
                 results: Sequence[Any] = _decode_results(body)
                 call.session.refreshed(now)
-                self._seen.learn(results, now)
+                self._seen.observe_results(results, now)
                 if 0 < len(results) < len(call.operations) and not _is_failed(results):
                     # The answer had no room for the others, so the member did not carry them out.
                     places = range(len(call.operations))
                     self._gathering.requeue(call, [place >= len(results) for place in places])
                 if commands.FORGOTTEN in results or commands.DOUBTFUL in results:
                     results = self._requeue_forgotten(call, results, now)
-                self.conclude(call, results)
+                self.complete(call, results)
             case OpenSessionCall(), sessions.SessionOpened() as opened:
                 self._registration.opened(opened, now)
                 self._outbox.remove(call)
@@ -320,7 +322,7 @@ class ReplyHandler:
                 self._outbox.remove(call)
             case CommandBatch(), sessions.UnknownSession():
                 self._attempts.refused(answer.request)  # this attempt had no effect
-                self.try_again(call, now)  # first, so that `_session_ended` finds it in the queue
+                self.retry(call, now)  # first, so that `_session_ended` finds it in the queue
                 self._session_ended(call.session, now)
             case KeepAliveCall(), sessions.UnknownSession():
                 self._session_ended(call.session, now)

@@ -76,12 +76,12 @@ class Router:
         first = min((asked.get(member, 0.0) for member in self.connected), default=math.inf)
         return max(self.held_until, first)
 
-    def anyone(self, attempts: int) -> PeerId:
+    def any_connected(self, attempts: int) -> PeerId:
         """Some connected member, the same one until attempts fail; NOBODY if there is none."""
         members = list(self.connected)
         return members[attempts % len(members)] if members else NO_MEMBER
 
-    def next_to_ask(self, now: float) -> PeerId:
+    def next_to_probe(self, now: float) -> PeerId:
         """The member to probe for the leader: each connected one in turn; NOBODY if none is left.
 
         Each probe is a command that may take effect. So the client skips a member that has not
@@ -91,7 +91,7 @@ class Router:
         members = [
             member for member in self.connected if self._silent_until.get(member, 0.0) <= now
         ]
-        self.unserved(now)  # for watches, which do not call `sent`
+        self.note_waiting(now)  # for watches, which do not call `sent`
         if not members:
             return NO_MEMBER
         # Ids in a ring, beginning after the last one asked.
@@ -100,7 +100,7 @@ class Router:
         self._silent_until[self._asked_last] = now + self._settings.attempt_timeout_s
         return self._asked_last
 
-    def silent_at(self) -> float:
+    def timeout_at(self) -> float:
         """When to leave the member in use if it stays silent; infinity: never.
 
         If a leader fails, the other members report the next one. In a group without a leader, the
@@ -112,12 +112,12 @@ class Router:
 
     # --- news -------------------------------------------------------------------------------------
 
-    def learn(self, sender: PeerId, news: LeaderHint) -> bool:
+    def update_leader(self, sender: PeerId, news: LeaderHint) -> bool:
         """Handle a member's news of the leader; returns whether commands now go elsewhere."""
         self._versions[sender] = news.version
         if news.term < self.term:
             if self.reachable_leader == NO_MEMBER:  # the sender may be the only member in reach
-                self._learn_addresses(sender, addresses(news))
+                self._merge_addresses(sender, addresses(news))
             return False
         before = self.leader
         # In a group without terms any member can answer, so keep the current one.
@@ -126,15 +126,15 @@ class Router:
         credible = news.term > self.term or news.leader != NO_MEMBER or sender == self.leader
         if credible and not served:
             self.term = news.term
-            self._turn_to(news.leader)
-        self._learn_addresses(sender, addresses(news))
+            self._switch_to(news.leader)
+        self._merge_addresses(sender, addresses(news))
         if self.leader == before:
             return False
         self.release()
         return True
 
-    def _learn_addresses(self, sender: PeerId, listed: dict[PeerId, Address]) -> None:
-        listed = self._wanted(listed)
+    def _merge_addresses(self, sender: PeerId, listed: dict[PeerId, Address]) -> None:
+        listed = self._connection_targets(listed)
         if sender == self.leader:
             # A leader's list is the newest, but may lack a member whose address it has not received
             # yet, so keep connected members.
@@ -153,11 +153,11 @@ class Router:
         The search may have missed a member that was busy or restarting. Without a new leader, no
         message would name it again, so only a leader's list removes members.
         """
-        found = self._wanted(known)
+        found = self._connection_targets(known)
         self._missed = self.addresses.keys() - found.keys() - self.connected.keys()
         self.addresses = {**self.addresses, **found}
 
-    def _wanted(self, members: Mapping[PeerId, Address]) -> dict[PeerId, Address]:
+    def _connection_targets(self, members: Mapping[PeerId, Address]) -> dict[PeerId, Address]:
         only = self._settings.only_member
         return {id: at for id, at in members.items() if only in (0, id)}
 
@@ -173,14 +173,14 @@ class Router:
             self._asked_last = member - 1
             self.release()
 
-    def lose(self, member: PeerId) -> None:
+    def disconnect(self, member: PeerId) -> None:
         """The connection to `member` ended; if it was the leader, the leader is now unknown."""
         if member not in self.connected:
             return  # it was never connected, so this is no news about the leader
         del self.connected[member]
         self._versions.pop(member, None)
         if self.leader == member:
-            self._turn_to(NO_MEMBER)
+            self._switch_to(NO_MEMBER)
             self.release()  # a live member may already know the next leader
 
     def redirect(self, sender: PeerId, hint: PeerId, now: float) -> None:
@@ -189,33 +189,33 @@ class Router:
             return  # an old attempt; the client has newer information
         self._redirects += 1
         followed = hint != sender and self._redirects <= self._settings.free_redirects
-        self._turn_to(hint if followed else NO_MEMBER)
+        self._switch_to(hint if followed else NO_MEMBER)
         if self.reachable_leader == NO_MEMBER:
-            self.hold(now)
+            self.back_off(now)
         else:
             self.held_until = 0.0  # the back-off only limited the search for the leader
 
-    def doubt(self, member: PeerId) -> None:
+    def suspect(self, member: PeerId) -> None:
         """`member` does not work: ask the others first, then `member` again."""
         self._silent_until.pop(member, None)
         if self.leader == member:
-            self._turn_to(NO_MEMBER)
+            self._switch_to(NO_MEMBER)
             self._asked_last = member
             if self._redirects:  # a hint named this member, and the next hint may name it again
                 self._redirects = self._settings.free_redirects
 
-    def leave(self) -> PeerId:
+    def switch_member(self) -> PeerId:
         """Stop using the current member, which does not answer; returns its id."""
         member = self.leader
         self._silence_s = min(2 * self._silence_s, self._settings.attempt_timeout_s)
-        self.doubt(member)
+        self.suspect(member)
         return member
 
     def served(self, member: PeerId) -> None:
         """`member` gave an answer that requires a leader."""
         self.unserved_since = math.inf
         if self.reachable_leader == NO_MEMBER:
-            self._turn_to(member)
+            self._switch_to(member)
             self.held_until = 0.0  # the back-off only limited the search for the leader
         if self.leader == member:
             self._waiting_since = math.inf
@@ -230,16 +230,16 @@ class Router:
 
     def sent(self, member: PeerId, now: float) -> None:
         """The client sent `member` a request for the leader."""
-        self.unserved(now)
+        self.note_waiting(now)
         if self._waiting_since > now and self.leader == member:
             self._waiting_since = now
 
-    def unserved(self, now: float) -> None:
+    def note_waiting(self, now: float) -> None:
         """A request waits for a member that serves."""
         if self.unserved_since > now:
             self.unserved_since = now
 
-    def heard(self, member: PeerId, now: float) -> None:
+    def note_message(self, member: PeerId, now: float) -> None:
         """A message from `member` arrived, so it may be probed again."""
         self.heard_at[member] = now
         self._silent_until.pop(member, None)
@@ -248,29 +248,29 @@ class Router:
         """`member` need not answer its last probe soon, so the next one does not wait for that."""
         self._silent_until.pop(member, None)
 
-    def missed(self, member: PeerId, now: float) -> None:
+    def note_failure(self, member: PeerId, now: float) -> None:
         """`member` refused an operation, or did not answer before its deadline.
 
         Callers' timeouts may be short, so one miss proves little. The client leaves a leader that
         has answered nothing for the timeout of an attempt.
         """
-        if self.leader == member and self._serves_nothing(now):
-            self.doubt(member)
+        if self.leader == member and self._is_leader_stalled(now):
+            self.suspect(member)
 
-    def outwaited(self, member: PeerId, now: float) -> None:
+    def timed_out(self, member: PeerId, now: float) -> None:
         """An attempt at `member` timed out.
 
         If a leader answers other requests, it is only slow, and the client keeps it. In a group
         without a leader the client asks another member, which may be able to answer.
         """
-        if self.leader != member or not self.term or self._serves_nothing(now):
-            self.doubt(member)
+        if self.leader != member or not self.term or self._is_leader_stalled(now):
+            self.suspect(member)
 
-    def _serves_nothing(self, now: float) -> bool:
+    def _is_leader_stalled(self, now: float) -> bool:
         """Whether the leader has answered nothing for the timeout of an attempt."""
         return now - self._waiting_since >= self._settings.attempt_timeout_s
 
-    def _turn_to(self, leader: PeerId) -> None:
+    def _switch_to(self, leader: PeerId) -> None:
         if leader != self.leader:
             self.leader = leader
             self._waiting_since = math.inf
@@ -280,8 +280,8 @@ class Router:
     def pushed_back(self, member: PeerId, now: float) -> None:
         """`member` could not accept a call now; back off, unless it is no longer the leader."""
         if self.reachable_leader in (NO_MEMBER, member):
-            self.missed(member, now)
-            self.hold(now)
+            self.note_failure(member, now)
+            self.back_off(now)
 
     def pause_s(self, attempts: int) -> float:
         """How long a call that is not for the leader waits after `attempts` attempts."""
@@ -289,7 +289,7 @@ class Router:
         pause = min(self._settings.first_backoff_s * 2.0 ** min(attempts, 16), longest)
         return pause * self._random.uniform(0.75, 1.25)
 
-    def hold(self, now: float) -> None:
+    def back_off(self, now: float) -> None:
         """Back off, each time longer up to a limit; refusals that arrive together count once."""
         if now < self.held_until:
             return

@@ -36,10 +36,10 @@ class DiscoverySchedule:
         pause_s = min(self._last - unserved_since, self._longest_pause_s)
         return max(unserved_since + self.patience_s, self._last + pause_s)
 
-    def ended_in_vain(self, now: float) -> None:
+    def note_failure(self, now: float) -> None:
         """The last search showed that waiting does not help, so callers wait for the next one."""
         self._last = now + SOON_S - self._interval_s
 
-    def begun(self, now: float) -> None:
+    def note_started(self, now: float) -> None:
         """A search begins."""
         self._last = now

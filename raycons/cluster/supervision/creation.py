@@ -57,8 +57,8 @@ async def create_cluster(
         )
     try:
         await _gather_members(fleet.spawn(id, nodes[homes[id]], founders[id]) for id in ids)
-        made = await _gather_members(fleet.make(id) for id in ids)
-        untold = await fleet.remember(homes.values())
+        made = await _gather_members(fleet.create_store(id) for id in ids)
+        untold = await fleet.write_markers(homes.values())
         _check_markers_written(untold, [host for host in usable if host.host in homes.values()])
         base: tuple[LogBase, ...] = ()
         if seed is not None:
@@ -69,7 +69,7 @@ async def create_cluster(
         if charter.settings.roles is not None:
             enough = bool  # a few may be enough to acknowledge a write; missing ones are replaced
         began = await _gather_members(
-            (fleet.begin(id, configuration, {}, *base) for id in ids), enough=enough
+            (fleet.bootstrap(id, configuration, {}, *base) for id in ids), enough=enough
         )
     except _Doubtful as error:
         # The cluster may serve, and may have acknowledged writes: the next start examines it.
@@ -80,7 +80,7 @@ async def create_cluster(
         await discard_cluster(fleet)
         raise
     log.info("event=cluster-founded name=%s uuid=%s homes=%s", charter.name, charter.uuid, homes)
-    await fleet.locate(_addresses(began))
+    await fleet.send_addresses(_addresses(began))
     return fleet
 
 
@@ -102,7 +102,7 @@ async def discard_cluster(fleet: MemberActors) -> None:
     """End a cluster that never acknowledged anything, and delete its data."""
     charter = fleet.charter
     await fleet.close(fleet.ids)
-    await fleet.gone()
+    await fleet.wait_for_names_released()
     await destroy_everywhere(charter.name, charter.settings.path, charter.uuid)
 
 
@@ -177,8 +177,8 @@ async def resume_members(fleet: MemberActors, hosts: Sequence[HostReport]) -> No
     up = [outcome for outcome in outcomes if isinstance(outcome, MemberInfo)]
     if any(each.state not in NOT_BEGUN for each in up):
         # This includes hosts that were away, or had an older release, when the cluster was created.
-        await fleet.remember({host.host for _, host in ours})
+        await fleet.write_markers({host.host for _, host in ours})
     for outcome in outcomes:
         if isinstance(outcome, BaseException):
             log.warning("event=resume-failed cluster=%s error=%s", fleet.charter.name, outcome)
-    await fleet.locate(_addresses(up))
+    await fleet.send_addresses(_addresses(up))

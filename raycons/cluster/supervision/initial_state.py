@@ -35,7 +35,7 @@ async def load_backup(fleet: MemberActors, ids: Iterable[PeerId], seed: InitialS
         piece, more = next_piece.remote()  # goes to the members, not through this process
         for number in count():
             following = next_piece.remote() if await more else None  # read while this one is loaded
-            await asyncio.gather(*(fleet.load(id, number, piece) for id in ids))
+            await asyncio.gather(*(fleet.load_chunk(id, number, piece) for id in ids))
             if following is None:
                 return
             piece, more = following

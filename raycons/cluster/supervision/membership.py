@@ -64,14 +64,14 @@ class MemberManager:
 
     # --- the fleet --------------------------------------------------------------------------------
 
-    async def _opened(
+    async def _open_cluster(
         self, settings: ClusterSettings, deadline: float, asked: Collection[str] = COMPARED
     ) -> MemberActors:
         """Find or start the fleet; retries, because hosts with its stores may still join Ray."""
         while True:
             try:
                 async with self._changing:
-                    return await self._found_or_made(settings, asked)
+                    return await self._find_or_create(settings, asked)
             except ClusterHeld:
                 raise
             except MembersMissing:
@@ -79,11 +79,11 @@ class MemberManager:
                     raise
             await asyncio.sleep(POLL_S)
 
-    async def _found_or_made(
+    async def _find_or_create(
         self, settings: ClusterSettings, asked: Collection[str]
     ) -> MemberActors:
         self._stopping = False
-        fleet = await self._adopted()
+        fleet = await self._find_running()
         if fleet is not None and not (
             await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
         ):
@@ -92,26 +92,26 @@ class MemberManager:
                 self._name, fleet.charter.settings, settings, compared, "is running"
             )
             return fleet
-        return await self._created_or_resumed(settings, asked)
+        return await self._create_or_resume(settings, asked)
 
-    async def _restored(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
+    async def _restore(self, settings: ClusterSettings, seed: InitialState) -> MemberActors:
         """A new cluster with the state of a backup; raises ClusterExists if there is one."""
         async with self._changing:
             self._stopping = False
-            fleet = await self._adopted()
+            fleet = await self._find_running()
             if fleet is not None and not (
                 await self._clear_if_lost(fleet) or await self._clear_if_unfinished(fleet)
             ):
                 raise_name_in_use(self._name, "is running")
-            return await self._created_or_resumed(settings, COMPARED, seed)
+            return await self._create_or_resume(settings, COMPARED, seed)
 
-    async def _created_or_resumed(
+    async def _create_or_resume(
         self, settings: ClusterSettings, asked: Collection[str], seed: InitialState | None = None
     ) -> MemberActors:
         """Create or resume the cluster; if that fails, another Ray on this host can do so."""
-        await self._hold(settings)
+        await self._lock_cluster(settings)
         try:
-            hosts = await self._survey(settings)
+            hosts = await self._inspect_hosts(settings)
             self._fleet = await create_or_resume(self._name, settings, hosts, asked, seed)
         except BaseException:
             if self._lock is not None:
@@ -120,7 +120,7 @@ class MemberManager:
             raise
         return self._fleet
 
-    async def _hold(self, settings: ClusterSettings) -> None:
+    async def _lock_cluster(self, settings: ClusterSettings) -> None:
         """Keep other Rays on this host from running the cluster.
 
         Clusters in memory share nothing, so each Ray can have its own, as parallel tests expect.
@@ -128,9 +128,9 @@ class MemberManager:
         if settings.storage == "disk" and self._lock is None:
             self._lock = await asyncio.to_thread(lock_cluster, self._name)
 
-    async def _adopted(self) -> MemberActors | None:
-        if self._fleet is not None and not await self._any_left(self._fleet):
-            await self._forget_fleet()  # every actor has ended, so the stores decide what to do
+    async def _find_running(self) -> MemberActors | None:
+        if self._fleet is not None and not await self._any_actor_left(self._fleet):
+            await self._forget_actors()  # every actor has ended, so the stores decide what to do
         if self._fleet is None:
             self._fleet = await find_member_actors(self._name)
         return self._fleet
@@ -143,24 +143,24 @@ class MemberManager:
             return False
         log.warning("event=cluster-lost name=%s uuid=%s", self._name, fleet.charter.uuid)
         await fleet.close(fleet.ids)
-        await fleet.gone()
-        await self._forget_fleet()
+        await fleet.wait_for_names_released()
+        await self._forget_actors()
         return True
 
     async def _clear_if_unfinished(self, fleet: MemberActors) -> bool:
         """Whether the first start was interrupted; if so, remove its remains."""
         if not await clear_interrupted_start(fleet):
             return False
-        await self._forget_fleet()
+        await self._forget_actors()
         return True
 
-    async def _forget_fleet(self) -> None:
+    async def _forget_actors(self) -> None:
         self._fleet = None
         self._losses = DowntimeTracker()
         self._moves = Rebalancer()
         await self._drop_client()
 
-    async def _any_left(self, fleet: MemberActors) -> bool:
+    async def _any_actor_left(self, fleet: MemberActors) -> bool:
         await fleet.refresh()
         statuses = await fleet.statuses()
         return any(status["state"] != "gone" for status in statuses.values())
@@ -178,7 +178,7 @@ class MemberManager:
         node = self._node_of(host)
         if node is None:
             raise ClusterError(f"host {host} is not alive any more")
-        reserved = await self._manage(ReserveId(), based_on)
+        reserved = await self._change_members(ReserveId(), based_on)
         id = reserved.value
         before = present.peer(replaces)
         duty = before.duty if before is not None else Duty.ALL
@@ -186,14 +186,14 @@ class MemberManager:
         try:
             # Both at once, because a host that was cut off delays the second by some seconds.
             made, _ = await asyncio.gather(
-                _create_member(fleet, id, node, duty), fleet.remember(hosts)
+                _create_member(fleet, id, node, duty), fleet.write_markers(hosts)
             )
-            client = await self._connected()
-            await fleet.begin(id, Configuration(peers=(), next_id=0), client.members)
+            client = await self._ensure_client()
+            await fleet.bootstrap(id, Configuration(peers=(), next_id=0), client.members)
             add = AddLearner(id=id, nonce=made.nonce, host=made.host, voter=True, replaces=replaces)
             # If the outcome of an addition is unknown, the next configuration shows it.
             with contextlib.suppress(OutcomeUnknown):
-                await self._manage(add, reserved.configuration_index)
+                await self._change_members(add, reserved.configuration_index)
         except (ClusterError, NotApplied, Refused):
             # It certainly did not join. Its id is used up; the next attempt takes another one.
             await fleet.close([id])
@@ -202,15 +202,15 @@ class MemberManager:
 
     # --- hosts and configuration ------------------------------------------------------------------
 
-    async def _survey_if_due(self, settings: ClusterSettings) -> None:
+    async def _inspect_hosts_if_due(self, settings: ClusterSettings) -> None:
         """Check the hosts again: at once if Ray has gained or lost one, else after some seconds."""
         nodes = await asyncio.to_thread(ray_nodes)
         alive = frozenset(node["NodeID"] for node in nodes if node["Alive"])
         if alive != self._nodes or boottime() - self._surveyed_at >= SURVEY_S:
             self._nodes = alive
-            await self._survey(settings)
+            await self._inspect_hosts(settings)
 
-    async def _survey(self, settings: ClusterSettings) -> list[HostReport]:
+    async def _inspect_hosts(self, settings: ClusterSettings) -> list[HostReport]:
         self._hosts = await inspect_hosts(self._name, settings)
         self._surveyed_at = boottime()
         return self._hosts
@@ -218,11 +218,11 @@ class MemberManager:
     def _node_of(self, host: str) -> str | None:
         return next((each.node for each in self._hosts if each.host == host), None)
 
-    async def _manage(self, action: Any, based_on: int) -> MembershipChanged:
-        client = await self._connected()
-        return await client.manage(action, based_on=based_on, timeout_s=CHANGE_S)
+    async def _change_members(self, action: Any, based_on: int) -> MembershipChanged:
+        client = await self._ensure_client()
+        return await client.change_members(action, based_on=based_on, timeout_s=CHANGE_S)
 
-    async def _connected(self) -> AsyncClient:
+    async def _ensure_client(self) -> AsyncClient:
         fleet = self._fleet
         if fleet is None:
             raise Unavailable(f"cluster {self._name!r} has no members at present")
@@ -239,4 +239,4 @@ class MemberManager:
 async def _create_member(fleet: MemberActors, id: PeerId, node: str, duty: Duty) -> MemberInfo:
     """Create a member's actor, and its store."""
     await fleet.spawn(id, node, duty)
-    return await fleet.make(id)
+    return await fleet.create_store(id)

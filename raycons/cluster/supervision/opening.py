@@ -126,7 +126,7 @@ async def create_or_resume(
         return await create_or_resume(name, settings, found, asked, seed)
     if seed is not None:  # only the members could tell that this is no interrupted restore
         await fleet.close(fleet.ids)
-        await fleet.gone()
+        await fleet.wait_for_names_released()
         raise_name_in_use(name, "was stopped")
     return fleet
 

@@ -81,7 +81,7 @@ class DowntimeTracker:
         self._failed_at: dict[PeerId, float] = {}
         self._serving: frozenset[PeerId] = frozenset()
 
-    def note(self, listed: Set[PeerId], states: Mapping[PeerId, str], now: float) -> None:
+    def record(self, listed: Set[PeerId], states: Mapping[PeerId, str], now: float) -> None:
         """Record the state of each listed replica."""
         self._serving = frozenset(id for id in listed if states.get(id) == "serving")
         self._failed_at |= {id: now for id in listed if states.get(id) == "failed"}
@@ -90,7 +90,7 @@ class DowntimeTracker:
         self._since = dict.fromkeys(listed - self._serving, now) | kept
 
     @property
-    def since(self) -> Mapping[PeerId, float]:
+    def down_since(self) -> Mapping[PeerId, float]:
         """The replicas that do not serve, with the time at which each stopped."""
         return {id: since for id, since in self._since.items() if id not in self._serving}
 

@@ -90,7 +90,7 @@ class SupervisorLoop(MemberManager):
         ClusterError if the cluster cannot be created.
         """
         deadline = boottime() + timeout_s
-        fleet = await self._opened(settings, deadline, asked)
+        fleet = await self._open_cluster(settings, deadline, asked)
         statuses = await wait_for_leader(fleet, deadline)
         for service in self._services.values():
             service.learn(fleet, statuses)
@@ -105,7 +105,7 @@ class SupervisorLoop(MemberManager):
 
         The timeout begins when the state is loaded. Raises ClusterExists, ClusterError.
         """
-        fleet = await self._restored(settings, seed)
+        fleet = await self._restore(settings, seed)
         await wait_for_leader(fleet, boottime() + timeout_s)
         return fleet.charter
 
@@ -117,38 +117,38 @@ class SupervisorLoop(MemberManager):
             try:
                 async with self._changing:
                     if not self._stopping:
-                        await self._look()
+                        await self._check_members()
             except RayconsError as error:
                 log.warning("event=supervision-postponed cluster=%s error=%s", self._name, error)
                 self._notes = (str(error),)
             except Exception:
                 log.exception("event=supervision-failed cluster=%s", self._name)
 
-    async def _look(self) -> None:
+    async def _check_members(self) -> None:
         if self._fleet is None:
             self._fleet = await find_member_actors(self._name)
             if self._fleet is None:
                 return
         with contextlib.suppress(ClusterHeld):  # another Ray that tries to start it gives up soon
             # An earlier supervisor's lock ends with it.
-            await self._hold(self._fleet.charter.settings)
+            await self._lock_cluster(self._fleet.charter.settings)
         if self._calm and boottime() - self._looked_at < FULL_CHECK_S:
-            self._calm = await self._leader_is_content()
+            self._calm = await self._leader_sees_all()
             if self._calm:
                 return
         self._looked_at = boottime()
-        self._calm = await self._look_at_everyone(self._fleet)
+        self._calm = await self._check_all_members(self._fleet)
         if self._leader and self._fleet.charter.settings.protocol != "caspaxos":
             for service in self._services.values():
-                service.follow(await self._connected())
+                service.follow(await self._ensure_client())
 
-    async def _leader_is_content(self) -> bool:
+    async def _leader_sees_all(self) -> bool:
         """Whether the leader is connected to all members. This needs one call instead of many."""
         try:
             if self._fleet is not None and self._fleet.charter.settings.roles is not None:
                 said = await self._fleet.status(self._leader)  # it accepts no clients
             else:
-                said = await (await self._connected()).inspect(timeout_s=POLL_S)
+                said = await (await self._ensure_client()).inspect(timeout_s=POLL_S)
         except RayconsError:
             return False
         if "configuration" not in said:
@@ -162,17 +162,19 @@ class SupervisorLoop(MemberManager):
             and all(follower["silent_s"] < POLL_S for follower in followers.values())
         )
 
-    async def _look_at_everyone(self, fleet: MemberActors) -> bool:
+    async def _check_all_members(self, fleet: MemberActors) -> bool:
         """Check every member, and repair the cluster; returns whether nothing was necessary."""
         await fleet.refresh()
         # Both at once: silent members take some seconds, and so do silent hosts.
-        surveys = [self._survey_if_due(fleet.charter.settings)] if self._losses.since else []
+        surveys = (
+            [self._inspect_hosts_if_due(fleet.charter.settings)] if self._losses.down_since else []
+        )
         statuses, *_ = await asyncio.gather(fleet.statuses(), *surveys)
         view = leader_status(statuses)
         if view is None:
             # There is no leader to ask. If actors are missing, the group may need them to elect
             # one.
-            await self._revive_unasked(fleet, statuses)
+            await self._restart_missing(fleet, statuses)
             self._notes = ("no leader at present",)
             return False
         self._leader = int(view["id"])
@@ -182,19 +184,21 @@ class SupervisorLoop(MemberManager):
             return False
         now = boottime()
         states = {id: str(status["state"]) for id, status in statuses.items()}
-        self._losses.note(configuration.ids, states, now)
-        lost_since = self._losses.since
+        self._losses.record(configuration.ids, states, now)
+        lost_since = self._losses.down_since
         healthy = not lost_since and all(id in configuration.ids for id in statuses)
         if healthy and not _is_reconfiguring(configuration):
             slow = slow_disk_warning(self._name, fleet.charter.settings, statuses)
-            spread = await self._spread(fleet, configuration)
-            strays = self._strays(fleet, configuration)
+            spread = await self._rebalance(fleet, configuration)
+            strays = self._stray_stores(fleet, configuration)
             self._notes = spread.notes + strays + slow + await head_warnings()
             for step in spread.steps:
-                await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
+                await self._execute_step(
+                    step, fleet, configuration, int(view["configuration_index"])
+                )
             return not spread.notes
         if lost_since:
-            await self._survey_if_due(fleet.charter.settings)
+            await self._inspect_hosts_if_due(fleet.charter.settings)
         decided = plan_repair(
             configuration=configuration,
             states=states,
@@ -203,12 +207,12 @@ class SupervisorLoop(MemberManager):
             now=now,
             grace_s=fleet.charter.settings.repair_grace_s,
         )
-        self._notes = decided.notes + self._strays(fleet, configuration)
+        self._notes = decided.notes + self._stray_stores(fleet, configuration)
         for step in decided.steps:
-            await self._carry_out(step, fleet, configuration, int(view["configuration_index"]))
+            await self._execute_step(step, fleet, configuration, int(view["configuration_index"]))
         return False
 
-    async def _spread(self, fleet: MemberActors, configuration: Configuration) -> RepairPlan:
+    async def _rebalance(self, fleet: MemberActors, configuration: Configuration) -> RepairPlan:
         """Whether a member that shares its host moves to a free one, now or soon."""
         settings = fleet.charter.settings
         used = machine_count(configuration)
@@ -216,12 +220,12 @@ class SupervisorLoop(MemberManager):
         if used < len(configuration.ids):
             nodes = {node["NodeID"] for node in await asyncio.to_thread(ray_nodes) if node["Alive"]}
             if len(nodes) > used and boottime() - self._surveyed_at >= SURVEY_S:
-                await self._survey(settings)
+                await self._inspect_hosts(settings)
             alive = [host.host for host in self._hosts if host.host and host.node in nodes]
         move = next_rebalancing_step(configuration, alive, self._leader)
         return self._moves.due(move, boottime(), settings.repair_grace_s)
 
-    def _strays(self, fleet: MemberActors, configuration: Configuration) -> tuple[str, ...]:
+    def _stray_stores(self, fleet: MemberActors, configuration: Configuration) -> tuple[str, ...]:
         """Stores of this cluster that belong to no listed replica: kept, and reported."""
         return tuple(
             f"{store.path} on {host.hostname} belongs to replica {store.id}, which is not a "
@@ -231,7 +235,7 @@ class SupervisorLoop(MemberManager):
             if store.uuid == fleet.charter.uuid and store.id not in configuration.ids
         )
 
-    async def _revive_unasked(
+    async def _restart_missing(
         self, fleet: MemberActors, statuses: dict[PeerId, dict[str, Any]]
     ) -> None:
         gone = any(status["state"] == "gone" for status in statuses.values())
@@ -241,9 +245,9 @@ class SupervisorLoop(MemberManager):
         missing = any(id not in statuses for each in known for id in each.ids)
         if gone or missing or not statuses:
             await fleet.refresh()
-            await resume_members(fleet, await self._survey(fleet.charter.settings))
+            await resume_members(fleet, await self._inspect_hosts(fleet.charter.settings))
 
-    async def _carry_out(
+    async def _execute_step(
         self, step: RepairStep, fleet: MemberActors, configuration: Configuration, based_on: int
     ) -> None:
         log.info("event=supervision cluster=%s step=%r", self._name, step)
@@ -255,7 +259,7 @@ class SupervisorLoop(MemberManager):
             case KillStrayActor():
                 await fleet.close([step.id])
             case DiscardLearner():
-                await self._manage(RemoveReplica(step.id), based_on)
+                await self._change_members(RemoveReplica(step.id), based_on)
             case ReplaceReplica():
                 await self._add(fleet, step.host, configuration, based_on, replaces=step.lost)
 
@@ -268,7 +272,7 @@ class SupervisorLoop(MemberManager):
             fleet, configuration, based_on = await self._stable_configuration(deadline)
             _check_resizable(self._name, configuration)
             _check_growth(configuration)
-            await self._survey(fleet.charter.settings)
+            await self._inspect_hosts(fleet.charter.settings)
             voters = [peer.host for peer in configuration.peers if peer.role == Role.VOTER]
             alive = sorted(host.host for host in self._hosts if host.host)
             host = host_for_addition(alive, voters)
@@ -303,12 +307,12 @@ class SupervisorLoop(MemberManager):
             _check_resizable(self._name, configuration)
             # A leader that removes itself may be gone before it can answer.
             with contextlib.suppress(OutcomeUnknown):
-                await self._manage(RemoveReplica(id), based_on)
-            await self._removed(fleet, id, deadline)
+                await self._change_members(RemoveReplica(id), based_on)
+            await self._wait_until_removed(fleet, id, deadline)
             await fleet.close([id])
             self._notes = ()
 
-    async def _removed(self, fleet: MemberActors, id: PeerId, deadline: float) -> None:
+    async def _wait_until_removed(self, fleet: MemberActors, id: PeerId, deadline: float) -> None:
         while True:
             view = leader_status(await fleet.statuses())
             if view is not None:
@@ -328,7 +332,7 @@ class SupervisorLoop(MemberManager):
         """The fleet, and a configuration without a change in progress."""
         while True:
             try:
-                fleet = await self._adopted()
+                fleet = await self._find_running()
             except MembersMissing as error:
                 if boottime() >= deadline:
                     raise Unavailable.timed_out(str(error)) from None
@@ -355,7 +359,7 @@ class SupervisorLoop(MemberManager):
             self._stopping = True
             for service in self._services.values():
                 await service.halt()
-            await self._forget_fleet()
+            await self._forget_actors()
 
     def notes(self) -> tuple[str, ...]:
         """The repairs that are in progress or wait, for the status."""

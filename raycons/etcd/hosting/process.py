@@ -174,7 +174,7 @@ class ClusterMonitor:
         self._client = client
         self._was_marked = self._is_marked()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Join the next Ray, if the last one has ended. Raises ClusterLost."""
         name = self._charter.name
         if self._client.closed:

@@ -60,12 +60,12 @@ class GatewayService(Service):
 
     def __init__(self, name: str, fleet: Callable[[], MemberActors | None]) -> None:
         self._name = name
-        self._present_fleet = fleet
+        self._current_actors = fleet
         self._turn = asyncio.Lock()
-        self._begin_with(None)
-        self._task = asyncio.get_running_loop().create_task(self._tend_for_ever())
+        self._load_config(None)
+        self._task = asyncio.get_running_loop().create_task(self._reconcile_forever())
 
-    def _begin_with(self, fleet: MemberActors | None) -> None:
+    def _load_config(self, fleet: MemberActors | None) -> None:
         self.notes = ()  # about gateways that do not answer
         self._fleet = fleet
         self._order = GatewayConfig()
@@ -77,7 +77,7 @@ class GatewayService(Service):
     def learn(self, fleet: MemberActors, statuses: Statuses) -> None:
         """Take note of what members have said."""
         if fleet is not self._fleet:
-            self._begin_with(fleet)
+            self._load_config(fleet)
         self._order = max(
             self._order, newest_gateway_config(statuses), key=lambda order: order.number
         )
@@ -96,7 +96,7 @@ class GatewayService(Service):
             return
         deadline = boottime() + timeout_s
         async with self._turn:
-            while (group := await self._group()) is None:
+            while (group := await self._quorum_view()) is None:
                 if boottime() >= deadline:
                     raise Unavailable.timed_out(
                         f"cluster {self._name!r} has no leader at present: try again"
@@ -118,7 +118,7 @@ class GatewayService(Service):
     async def halt(self) -> None:
         """End the gateways, because the members are about to be stopped; the order stays."""
         async with self._turn:
-            self._begin_with(None)
+            self._load_config(None)
             await stop_gateways(self._name)
 
     async def _change(
@@ -137,7 +137,7 @@ class GatewayService(Service):
             )
         log.info("event=gateways-ordered cluster=%s order=%s", self._name, order.encoded())
         self._order, self._idle_with = order, None
-        if not has_quorum(group.configuration, await self._spread_order(group)):
+        if not has_quorum(group.configuration, await self._distribute_config(group)):
             raise OutcomeUnknown(
                 f"too few members of cluster {self._name!r} have stored the settings for etcd's "
                 "protocol; the others get them when they answer, unless it is stopped before"
@@ -153,31 +153,31 @@ class GatewayService(Service):
 
     # --- without being asked ----------------------------------------------------------------------
 
-    async def _tend_for_ever(self) -> None:
+    async def _reconcile_forever(self) -> None:
         while True:
             await asyncio.sleep(RECONCILE_S)
             try:
                 async with self._turn:
-                    await self._tend()
+                    await self._reconcile_once()
             except RayconsError as error:
                 log.warning("event=gateways-postponed cluster=%s error=%s", self._name, error)
             except Exception:
                 log.exception("event=gateways-failed cluster=%s", self._name)
 
-    async def _tend(self) -> None:
-        fleet = self._present_fleet()
+    async def _reconcile_once(self) -> None:
+        fleet = self._current_actors()
         if fleet is None or (fleet is self._fleet and fleet.ids == self._idle_with):
             return
-        group = await self._group()
+        group = await self._quorum_view()
         if group is None:
             return
-        keeping = await self._spread_order(group)
+        keeping = await self._distribute_config(group)
         await self._reconcile(group, self._order, boottime() + STATUS_S)
         if self._order.settings is None and keeping == group.statuses.keys():
             self._idle_with = sorted(keeping)
 
-    async def _group(self) -> _QuorumView | None:
-        fleet = self._present_fleet()
+    async def _quorum_view(self) -> _QuorumView | None:
+        fleet = self._current_actors()
         if fleet is None:
             return None
         statuses = await fleet.statuses()
@@ -188,13 +188,13 @@ class GatewayService(Service):
             return None
         return _QuorumView(fleet, configuration_of(view), statuses)
 
-    async def _spread_order(self, group: _QuorumView) -> set[PeerId]:
+    async def _distribute_config(self, group: _QuorumView) -> set[PeerId]:
         """Give the order to the members that lack it; returns those that have it."""
         order, statuses = self._order, group.statuses
         keeping = {id for id, said in statuses.items() if gateway_config_of(said) == order}
         lacking = [id for id, said in statuses.items() if id not in keeping and FIELD in said]
         kept = await asyncio.gather(
-            *(group.fleet.keep_gateways(id, order.encoded()) for id in lacking)
+            *(group.fleet.store_gateway_config(id, order.encoded()) for id in lacking)
         )
         return keeping | {id for id, has in zip(lacking, kept, strict=True) if has}
 
@@ -223,7 +223,7 @@ class GatewayService(Service):
                 if id in listed
             }
             said = await asyncio.gather(
-                *(self._problem(group.fleet, order, home, deadline) for home in at.values())
+                *(self._ensure_gateway(group.fleet, order, home, deadline) for home in at.values())
             )
             problems = [
                 f"{address} does not answer etcd's protocol: {problem}"
@@ -238,7 +238,7 @@ class GatewayService(Service):
         """A gateway's name; without a `home`, what those of all hosts begin with."""
         return gateway_name(self._name, order.number, home.address if home else "")
 
-    async def _problem(
+    async def _ensure_gateway(
         self, fleet: MemberActors, order: GatewayConfig, home: GatewayHost, deadline: float
     ) -> str:
         """Start the gateway of a host unless it exists; returns why it does not listen, or ""."""

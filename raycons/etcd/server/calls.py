@@ -191,7 +191,7 @@ class BaseCall(abc.ABC):
         self._input_ended = last
         self._deliver()
 
-    def relieved(self) -> None:
+    def on_writable(self) -> None:
         """See `BodyReader`."""
         if self._drained is not None:
             self._drained.set()
@@ -204,7 +204,7 @@ class BaseCall(abc.ABC):
             self._release()
             _notify(on_cancel)
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """See `BodyReader`."""
         limit_s = self._calls.limits.request_s
         if self._paused or self._input_ended or (self.serving and not self._buffer):
@@ -244,7 +244,7 @@ class BaseCall(abc.ABC):
             self._raised(error)
         if not self.ended:
             held_bytes = len(self._buffer) + len(self._request or b"")
-            self._exchange.hold(held_bytes, self._paused or self._deferred)
+            self._exchange.set_buffered(held_bytes, self._paused or self._deferred)
 
     def _accept(self, message: bytes) -> None:
         if self._listener is not None:

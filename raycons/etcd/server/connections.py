@@ -51,7 +51,7 @@ class Connections:
         if not self.accepting:
             return False
         if len(self.open) >= self.limits.connections:
-            idle = self._least_needed()
+            idle = self._eviction_candidate()
             if idle is None:
                 return False
             idle.drop()
@@ -66,7 +66,7 @@ class Connections:
         if not self.open:
             self.none_left.set()
 
-    def count(self, size_bytes: int) -> None:
+    def add_memory(self, size_bytes: int) -> None:
         """Add to the memory that clients occupy, and enforce its limit."""
         self.held_bytes += size_bytes
         if self.held_bytes > self.limits.buffered_bytes + self._spared_bytes and not self._shedding:
@@ -76,14 +76,14 @@ class Connections:
             finally:
                 self._shedding = False
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """Enforce the limits on time."""
         for connection in list(self.open):
-            connection.sweep(now)
+            connection.check_timeouts(now)
         self._spared_bytes = 0
-        self.count(0)
+        self.add_memory(0)
 
-    def _least_needed(self) -> Connection | None:
+    def _eviction_candidate(self) -> Connection | None:
         # A few strangers are clients that have just arrived; many are a flood.
         if len(self.strangers) > self.limits.connections // 8:
             return next(iter(self.strangers))
@@ -162,7 +162,7 @@ class Connection(asyncio.Protocol):
         if self._session is not None:
             if self._session.greeted and connections.strangers:
                 connections.strangers.pop(self, None)
-            self._account(self._session)
+            self._update_memory(self._session)
 
     def eof_received(self) -> None:
         """A client that ends its half has left, even if the socket still has bytes to send."""
@@ -217,11 +217,11 @@ class Connection(asyncio.Protocol):
         if session is None:
             self._abort()
         elif session.shed(size_bytes, spared_bytes) >= size_bytes // 2 or spared_bytes:
-            self._account(session)
+            self._update_memory(session)
         else:
             self._abort()
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """Enforce the limits on time."""
         if self._half_closed:
             sending = self._transport.get_write_buffer_size()
@@ -231,15 +231,15 @@ class Connection(asyncio.Protocol):
             if now - self._since > self._connections.limits.handshake_s:
                 self.drop()
         elif self._session is not None:
-            self._session.sweep(now)
-            self._account(self._session)
+            self._session.check_timeouts(now)
+            self._update_memory(self._session)
 
     def _choose_session(self, data: bytes) -> None:
         connections = self._connections
         if len(data) < len(PREFACE) and PREFACE.startswith(data):
             self._first_bytes = data
             return
-        peer = Peer(self._channel.certified_as if self._channel else None)
+        peer = Peer(self._channel.client_common_name if self._channel else None)
         protocol = Http2 if data.startswith(PREFACE) else Http1
         self._session = protocol(connections.opener, connections.limits, peer, self._wake)
         self._session.receive(data.removeprefix(PREFACE))
@@ -258,7 +258,7 @@ class Connection(asyncio.Protocol):
             self._end()
         data = b""
         if session is not None:
-            data = session.take()
+            data = session.data_to_send()
             self._ending |= session.closed
         if channel is not None:
             data = channel.encrypt(data, self._ending)
@@ -267,7 +267,7 @@ class Connection(asyncio.Protocol):
         if self._ending:
             self._half_close()
         elif session is not None:
-            self._account(session)
+            self._update_memory(session)
 
     def _end(self) -> None:
         self._ending = True
@@ -279,13 +279,13 @@ class Connection(asyncio.Protocol):
         with contextlib.suppress(OSError):
             if not self._transport.is_closing():
                 self._transport.write_eof()
-        self._account(None)
+        self._update_memory(None)
 
     def _abort(self) -> None:
         self._transport.abort()
         self.connection_lost(None)  # now, because a limit waits for it; a second call does nothing
 
-    def _account(self, session: HttpSession | None) -> None:
+    def _update_memory(self, session: HttpSession | None) -> None:
         """Count this connection's memory, and read only if the session wants more."""
         if self._gone or self._transport.is_closing():
             return
@@ -298,4 +298,4 @@ class Connection(asyncio.Protocol):
             (self._transport.resume_reading if reading else self._transport.pause_reading)()
         if held_bytes != self.held_bytes:
             change, self.held_bytes = held_bytes - self.held_bytes, held_bytes
-            self._connections.count(change)
+            self._connections.add_memory(change)

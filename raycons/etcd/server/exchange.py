@@ -43,27 +43,27 @@ class BodyReader(Protocol):
     def feed(self, data: bytes, last: bool) -> None:
         """The next part of the body."""
 
-    def relieved(self) -> None:
+    def on_writable(self) -> None:
         """The exchange is no longer congested."""
 
     def abandon(self) -> None:
         """The exchange has ended before its response."""
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """End the exchange if its request takes too long to arrive."""
 
 
 class HttpExchange(Protocol):
-    """Sends a response: by `answer`, or by `begin`, `write` and `finish`.
+    """Sends a response: by `respond`, or by `begin`, `write` and `finish`.
 
-    The reader is not called after `answer` or `finish`, and calls nothing after `abandon`.
+    The reader is not called after `respond` or `finish`, and calls nothing after `abandon`.
     Trailers are a block of HPACK; only gRPC has them.
     """
 
     peer: Peer
     reader: BodyReader | None
 
-    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
+    def respond(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
         """Send a whole response."""
 
     def begin(self, response: ResponseHead) -> None:
@@ -79,7 +79,7 @@ class HttpExchange(Protocol):
     def congested(self) -> bool:
         """Whether much of the response waits for the client."""
 
-    def hold(self, size_bytes: int, paused: bool) -> None:
+    def set_buffered(self, size_bytes: int, paused: bool) -> None:
         """The reader now keeps so much of the request; while paused, it wants no more."""
 
 
@@ -88,15 +88,15 @@ ExchangeOpener = Callable[[HttpExchange, RequestHead, bytes], None]
 
 
 class HttpSession(Protocol):
-    """One connection's protocol. It calls `wake` when `take` has something to do."""
+    """One connection's protocol. It calls `wake` when `data_to_send` has something to do."""
 
     greeted: bool  # the client has shown that it speaks the protocol
-    closed: bool  # the connection ends after the next `take`
+    closed: bool  # the connection ends after the next `data_to_send`
 
     def receive(self, data: bytes) -> None:
         """The next bytes from the client."""
 
-    def take(self) -> bytes:
+    def data_to_send(self) -> bytes:
         """The next bytes for the client."""
 
     def set_blocked(self, blocked: bool) -> None:
@@ -105,7 +105,7 @@ class HttpSession(Protocol):
     def close(self) -> None:
         """Abandon all exchanges, and take leave if the protocol has a way to."""
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """Enforce the limits on time; called about once a second."""
 
     def shed(self, size_bytes: int, spared_bytes: int) -> int:

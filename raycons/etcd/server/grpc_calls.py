@@ -57,7 +57,7 @@ class GrpcCall(BaseCall):
             super().reply(message)
         elif not self.ended:
             self._release()
-            self._exchange.answer(_RESPONSE, len(message).to_bytes(5) + message, _OK_TRAILERS)
+            self._exchange.respond(_RESPONSE, len(message).to_bytes(5) + message, _OK_TRAILERS)
 
     def send(self, message: bytes) -> None:
         """See `Call`."""
@@ -74,7 +74,7 @@ class GrpcCall(BaseCall):
         if self._responded:
             self._exchange.finish(trailers)
         else:  # "Trailers-Only"
-            self._exchange.answer(_RESPONSE._replace(block=_RESPONSE.block + trailers), b"")
+            self._exchange.respond(_RESPONSE._replace(block=_RESPONSE.block + trailers), b"")
 
     def _next_message(self) -> bytes | None:
         buffer, limit_bytes = self._buffer, self._calls.limits.message_bytes

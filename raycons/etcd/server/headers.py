@@ -114,12 +114,12 @@ class HpackDecoder:
         if head is not None and not changed:
             self.held_bytes += head.held_bytes + len(block)
             if timeouts and [name for name, _ in fields].count(b"grpc-timeout") == 1:
-                self._remember_around(block, head, *timeouts[0])
+                self._cache_around_timeout(block, head, *timeouts[0])
             else:
                 self._whole[block] = head, timeout
         return head, timeout
 
-    def _remember_around(
+    def _cache_around_timeout(
         self, block: bytes, head: RequestHead, start: int, value: int, end: int
     ) -> None:
         if block[start:value] != self._timeout_name:

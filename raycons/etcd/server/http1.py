@@ -47,7 +47,7 @@ class Http1:
             self._unparsed_bytes += len(data)
             self._parse()
 
-    def take(self) -> bytes:
+    def data_to_send(self) -> bytes:
         """See `HttpSession`."""
         self._parse()
         parts, size = list[bytes | memoryview](), 0
@@ -62,7 +62,7 @@ class Http1:
         if size and (self._output or self._unparsed_bytes):
             self._wake()
         if self.reader is not None and not self.congested:
-            self.reader.relieved()
+            self.reader.on_writable()
         if self._parser.our_state is h11.MUST_CLOSE and not self._output:
             self.closed = True
         return b"".join(parts)
@@ -78,10 +78,10 @@ class Http1:
         self._abandon()
         self._wake()
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """See `HttpSession`."""
         if self.reader is not None:
-            self.reader.sweep(now)
+            self.reader.check_timeouts(now)
         elif self._in_head and self._incomplete_since is None:
             self._incomplete_since = now
         elif self._incomplete_since is not None:
@@ -113,7 +113,7 @@ class Http1:
         """See `HttpSession`."""
         return self._unparsed_bytes <= _UNPARSED_BYTES
 
-    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
+    def respond(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
         """See `HttpExchange`."""
         length = "content-length", str(len(body))
         self.begin(response._replace(fields=(*response.fields, length)))
@@ -146,7 +146,7 @@ class Http1:
         """See `HttpExchange`."""
         return self._output_bytes >= CONGESTED_BYTES
 
-    def hold(self, size_bytes: int, paused: bool) -> None:
+    def set_buffered(self, size_bytes: int, paused: bool) -> None:
         """See `HttpExchange`."""
         if self._paused and not paused:
             self._wake()
@@ -201,7 +201,7 @@ class Http1:
         self._abandon()
         if self._parser.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             head = response_head(status, ("content-type", "text/plain; charset=utf-8"))
-            self.answer(head, f"{status} {_PHRASES[status]}\n".encode())
+            self.respond(head, f"{status} {_PHRASES[status]}\n".encode())
         self.close()
 
     def _abandon(self) -> None:

@@ -125,7 +125,7 @@ class Http2:
         if position and self._expected is None:
             self._incomplete_since = None
 
-    def take(self) -> bytes:
+    def data_to_send(self) -> bytes:
         """See `HttpSession`."""
         streams = self._streams
         streams.send_waiting()
@@ -152,13 +152,13 @@ class Http2:
         self._streams.send_waiting()
         self._go_away(ErrorCode.NO_ERROR, "")
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         """See `HttpSession`."""
         self._idle_frames = 0
         self._cancellations = max(0, self._cancellations - self._limits.streams)
         for stream in list(self._streams.open.values()):
             if stream.reader is not None:
-                stream.reader.sweep(now)
+                stream.reader.check_timeouts(now)
         if self._rest or self._fragments:
             if self._incomplete_since is None:
                 self._incomplete_since = now
@@ -320,7 +320,7 @@ class Http2:
         elif (stream := streams.open.get(stream_id)) is not None:
             stream.credit += increment
             _check_window(streams.initial_window + stream.credit)
-            stream.wait_in_line()
+            stream.schedule()
         else:
             self._require_used(stream_id)
         if streams.waiting:
@@ -332,7 +332,7 @@ class Http2:
         streams.initial_window = initial_window(payload, streams.initial_window)
         for stream in streams.open.values():
             _check_window(streams.initial_window + stream.credit)
-            stream.wait_in_line()
+            stream.schedule()
         streams.emit(encode_frame(SETTINGS, ACK, 0))
 
     def _cancel(self, stream_id: int) -> None:

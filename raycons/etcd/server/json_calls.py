@@ -89,7 +89,7 @@ class JsonCall(BaseCall):
     def feed(self, data: bytes, last: bool) -> None:
         """See `BodyReader`."""
         if self._unreadable:
-            self._exchange.hold(0, False)
+            self._exchange.set_buffered(0, False)
         else:
             super().feed(data, last)
 
@@ -118,10 +118,10 @@ class JsonCall(BaseCall):
                 self._exchange.write(dumps({"error": error}))
             self._exchange.finish()
         elif code == Code.OK:
-            self._exchange.answer(_response(number), self._answer)
+            self._exchange.respond(_response(number), self._answer)
         else:
             body = dumps({"error": text, "message": text, "code": code})
-            self._exchange.answer(_response(number), body)
+            self._exchange.respond(_response(number), body)
 
     def _next_message(self) -> bytes | None:
         try:

@@ -63,7 +63,7 @@ class Server:
         self._calls.expire(now)
         if now - self._swept_at >= self._sweep_s:
             self._swept_at = now
-            self._connections.sweep(now)
+            self._connections.check_timeouts(now)
 
 
 async def listen(

@@ -74,13 +74,13 @@ class _BodyIgnored:
             respond, self._respond, self.serving = self._respond, None, True
             respond()
 
-    def relieved(self) -> None:
+    def on_writable(self) -> None:
         """The response is sent in one piece."""
 
     def abandon(self) -> None:
         self._respond = None
 
-    def sweep(self, now: float) -> None:
+    def check_timeouts(self, now: float) -> None:
         if self._since is None:
             self._since = now
         elif now - self._since > self._limit_s:
@@ -99,7 +99,7 @@ class _ErrorResponse(_BodyIgnored):
     ) -> None:
         head = response_head(status, ("content-type", _TEXT), *fields)
         body = b"" if request.method == "HEAD" else f"{text}\n".encode()
-        super().__init__(calls, exchange, lambda: exchange.answer(head, body))
+        super().__init__(calls, exchange, lambda: exchange.respond(head, body))
 
 
 class _PageRequest(_BodyIgnored):
@@ -127,4 +127,4 @@ class _PageRequest(_BodyIgnored):
             page = HttpPage(500, _TEXT, b"Internal Server Error\n")
         if self._exchange.reader is self:
             head = response_head(page.status, ("content-type", page.content_type))
-            self._exchange.answer(head, page.body)
+            self._exchange.respond(head, page.body)

@@ -97,13 +97,13 @@ class Stream:
         streams.open[stream_id] = self
         streams.held_bytes += held_bytes
 
-    def answer(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
+    def respond(self, response: ResponseHead, body: bytes, trailers: bytes = b"") -> None:
         """See `HttpExchange`."""
         streams, size, stream_id, block = self._streams, len(body), self._id, response.block
         if not body and not trailers:
             streams.emit(encode_frame(HEADERS, END_HEADERS | END_STREAM, stream_id, block))
             self._complete()
-        elif trailers and self._spend(size):
+        elif trailers and self._consume_window(size):
             frames = streams.frames
             if not frames:
                 streams.wake()
@@ -130,12 +130,12 @@ class Stream:
         """See `HttpExchange`."""
         if self._queue:
             self._queue += data
-        elif self._spend(len(data)):
+        elif self._consume_window(len(data)):
             self._streams.emit(_pack(len(data) << 8 | DATA, 0, self._id) + data)
             return
         else:
             self._queue = bytearray(data)
-            self.wait_in_line()
+            self.schedule()
         self._count(len(data))
         self._streams.wake()
 
@@ -144,7 +144,7 @@ class Stream:
         self.reader = None
         if self._queue:
             self._trailers = trailers
-            self.hold(0, True)
+            self.set_buffered(0, True)
             return
         if trailers:
             self._streams.emit(encode_frame(HEADERS, END_HEADERS | END_STREAM, self._id, trailers))
@@ -157,7 +157,7 @@ class Stream:
         """See `HttpExchange`."""
         return self._queue is not None and len(self._queue) >= CONGESTED_BYTES
 
-    def hold(self, size_bytes: int, paused: bool) -> None:
+    def set_buffered(self, size_bytes: int, paused: bool) -> None:
         """See `HttpExchange`."""
         self._count(size_bytes - self._kept_bytes)
         self._kept_bytes, self._paused = size_bytes, paused
@@ -172,7 +172,7 @@ class Stream:
         """Whether the whole response is in the queue."""
         return self._trailers is not None
 
-    def wait_in_line(self) -> None:
+    def schedule(self) -> None:
         """Join the waiting streams, if there is data and a window for it."""
         if self._queue and self._streams.initial_window + self.credit > 0:
             self._streams.waiting[self] = None
@@ -190,11 +190,11 @@ class Stream:
         streams.room -= size
         self.credit -= size
         self._count(-size)
-        self.wait_in_line()
+        self.schedule()
         if not queue and self._trailers is not None:
             self.finish(self._trailers)
         elif self.reader is not None and len(queue) < CONGESTED_BYTES:
-            self.reader.relieved()
+            self.reader.on_writable()
 
     def abandon(self, error: ErrorCode | None = None) -> None:
         """End the stream before its response, with RST_STREAM if there is an error to report."""
@@ -208,7 +208,7 @@ class Stream:
         if reader is not None:
             reader.abandon()
 
-    def _spend(self, size: int) -> bool:
+    def _consume_window(self, size: int) -> bool:
         """Take one frame's worth from the windows, if it may be sent now."""
         streams = self._streams
         if (

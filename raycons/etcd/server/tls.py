@@ -89,7 +89,7 @@ class TlsChannel:
         return b"".join([*parts, self._outgoing.read()])
 
     @property
-    def certified_as(self) -> str | None:
+    def client_common_name(self) -> str | None:
         """The common name in the client's verified certificate; the last of several, as in Go."""
         certificate: Any = self._tls.getpeercert() or {}
         parts = [part for parts in certificate.get("subject", ()) for part in parts]

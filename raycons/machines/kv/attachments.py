@@ -31,7 +31,7 @@ NEVER_US = 2**63
 
 
 class Attachment(NamedTuple):
-    """The arguments of `Attachments.tie`."""
+    """The arguments of `Attachments.attach`."""
 
     key: bytes
     lease: int
@@ -54,7 +54,7 @@ class Attachments:
         first = next(iter(self._state.scan(_CURRENT, _ATTACHMENT, _INDEX)), None)
         self.any = first is not None
 
-    def tie(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
+    def attach(self, key: bytes, lease: int = 0, ends_us: int = 0, name: int = 0) -> None:
         """Delete `key`, which has no bond, when the lease ends or at a replicated time."""
         bond = _pack(lease, ends_us)
         named = name.to_bytes(8, signed=True) if name else b""
@@ -62,7 +62,7 @@ class Attachments:
         self._state.put(_CURRENT, _INDEX + bond + key, b"")
         self.any = True
 
-    def kept(self, key: bytes) -> Attachment | None:
+    def preserved(self, key: bytes) -> Attachment | None:
         """The bond of `key`, if it remains when the value of the key changes."""
         bond = (
             self._state.get(_CURRENT, _ATTACHMENT + key)
@@ -74,7 +74,7 @@ class Attachments:
         lease, ends_us = _unpack(bond)
         return Attachment(key, lease, ends_us, _given_name(bond))
 
-    def cut(self, key: bytes) -> int:
+    def detach(self, key: bytes) -> int:
         """Remove the bond of `key`, which is set or deleted; returns what `name` did."""
         bond = self._state.get(_CURRENT, _ATTACHMENT + key)
         if bond is None:
@@ -83,7 +83,7 @@ class Attachments:
         self._state.delete(_CURRENT, _INDEX + bond[: _ATTACHMENT_RECORD.size] + key)
         return _name(bond)
 
-    def name(self, key: bytes) -> int:
+    def lease_name(self, key: bytes) -> int:
         """The name of the lease of `key`, or else its id; 0: the key has no lease."""
         bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
         return 0 if bond is None else _name(bond)
@@ -93,12 +93,12 @@ class Attachments:
         bond = self._state.get(_CURRENT, _ATTACHMENT + key)
         return 0 if bond is None else int(_unpack(bond)[0])
 
-    def end(self, key: bytes) -> tuple[int, int]:
+    def lease_and_expiry(self, key: bytes) -> tuple[int, int]:
         """The lease of `key`, and the replicated time at which it expires; 0: it has none."""
         bond = self._state.get(_CURRENT, _ATTACHMENT + key) if self.any else None
         return (0, 0) if bond is None else _unpack(bond)
 
-    def of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
+    def keys_of_lease(self, lease: int, key: bytes = b"", end: bytes = b"") -> Iterator[bytes]:
         """The keys of the lease from `key` to before `end`, in order."""
         prefix = _pack(lease, 0)
         return self._keys(prefix + key, prefix + end if end else _pack(lease, 1))
@@ -108,17 +108,17 @@ class Attachments:
         rows = self._state.scan(
             _CURRENT, _INDEX + _pack(lease, 0), _INDEX + _pack(lease, 1), reverse=True
         )
-        return next(self.of_lease(lease)), next(rows)[0][_PREFIX_BYTES:] + b"\0"
+        return next(self.keys_of_lease(lease)), next(rows)[0][_PREFIX_BYTES:] + b"\0"
 
-    def ended(self, time_us: int, at_most: int) -> list[bytes]:
+    def expired_keys(self, time_us: int, at_most: int) -> list[bytes]:
         """The keys that have expired at `time_us`, the earliest first."""
         return [*islice(self._keys(_pack(0, 1), _pack(0, time_us)), at_most)]
 
-    def some(self, at_most: int) -> list[bytes]:
+    def first_keys(self, at_most: int) -> list[bytes]:
         """Up to this many keys with a bond."""
         return [*islice(self._keys(b"", _pack(2**64 - 1, 2**64 - 1)), at_most)]
 
-    def next_end_us(self) -> int:
+    def next_expiry_us(self) -> int:
         """The earliest replicated time after which a key has expired."""
         if not self.any:
             return NEVER_US

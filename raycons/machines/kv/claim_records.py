@@ -37,7 +37,7 @@ class StoredClaim(msgspec.Struct, array_like=True, gc=False):
     most_deliveries: int = 0  # the limit for that item
     delays_us: tuple[int, ...] = ()  # after which that item is free again; see `TakeMany`
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """Its record, which ends before `delays_us` if there are none, as in formats 2 and 3."""
         return _encode(self if self.delays_us else astuple(self)[:-1])
 
@@ -63,7 +63,7 @@ class ExpiredClaims:
     def add(self, held: StoredClaim) -> None:
         """A granted claim ended with its lease."""
         self._index(held)
-        self._state.put(_CURRENT, _key(held.token), held.stored())
+        self._state.put(_CURRENT, _key(held.token), held.encode())
         if len(self._claims) > _MAX_EXPIRED:
             self.take(self._claims.peekitem(0)[0])
 
@@ -78,7 +78,7 @@ class ExpiredClaims:
             self._state.delete(_CURRENT, _key(token))
         return held
 
-    def claimed(self, held: StoredClaim) -> None:
+    def invalidate(self, held: StoredClaim) -> None:
         """Somebody was granted a new claim, so earlier ones on the same cannot be resumed."""
         for token in sorted(self._tokens.get((held.name, held.item), ())):
             self.take(token)

@@ -69,10 +69,10 @@ class ClaimOperations:
 
     def claim(self, asked: Claim | Take, place: int, time_us: int) -> ClaimState | Failed:
         """Make a claim; returns its state, also if it exists already."""
-        present = self._present(asked)
+        present = self._existing_reply(asked)
         if present is not None:
             return present
-        refused = self._refused(asked)
+        refused = self._validate(asked)
         if refused is not None:
             return refused
         if self._is_released(asked):
@@ -87,29 +87,35 @@ class ClaimOperations:
             held.delays_us = asked.delays_us if isinstance(asked, TakeMany) else ()
         else:
             held = StoredClaim(asked.name, asked.units, asked.capacity, asked.at_most_us, place)
-        return self._make(asked, held, time_us)
+        return self._create(asked, held, time_us)
 
     def _is_free(self, asked: Claim | Take, time_us: int) -> bool:
         if isinstance(asked, Take):
-            self._claims.supplied(asked.name, time_us)  # expired items may have held up others
+            self._claims.grant_new_items(
+                asked.name, time_us
+            )  # expired items may have held up others
             if self._claims.is_fourth and self._claims.is_awaited(asked.name):
                 return False
             return self._queues.first_free(asked.name, time_us) is not None
-        return self._claims.free(asked.name, asked.units)
+        return self._claims.is_available(asked.name, asked.units)
 
-    def take_beside(self, asked: TakeAnother, place: int, time_us: int) -> ClaimState | Failed:
+    def take_another(self, asked: TakeAnother, place: int, time_us: int) -> ClaimState | Failed:
         """Claim another item beside the one that the same program has taken just before."""
-        present = self._present(asked)
+        present = self._existing_reply(asked)
         if present is not None:
             return present
         first, name = self._claims.get((asked.lease, asked.beside)), asked.name
         if first is None or not first.item or first.name != name or self._is_released(asked):
             return ClaimState(0, False)
         free = self._queues.first_free(name, time_us)
-        if free is None or free[1].deliveries or self._queues.held(name, first.item).deliveries:
+        if (
+            free is None
+            or free[1].deliveries
+            or self._queues.claimed_item(name, first.item).deliveries
+        ):
             return ClaimState(0, False)
-        self._claims.set_most_deliveries((asked.lease, asked.beside), 0)
-        return self._make(asked, StoredClaim(name, 1, 0, asked.at_most_us, place), time_us)
+        self._claims.set_max_deliveries((asked.lease, asked.beside), 0)
+        return self._create(asked, StoredClaim(name, 1, 0, asked.at_most_us, place), time_us)
 
     def take_many(self, asked: TakeMany, place: int, time_us: int) -> ClaimState | Failed:
         """Claim several items; a repeated request gets those that it has taken before."""
@@ -122,7 +128,7 @@ class ClaimOperations:
         if asked.most == 1 or isinstance(first, Failed) or first.item is None:
             return first
         if not is_new:
-            beside = self._taken_beside(asked, first.token)
+            beside = self._additional_items(asked, first.token)
         elif first.item.deliveries:
             return first
         else:
@@ -133,22 +139,22 @@ class ClaimOperations:
 
     def _take_fresh(self, asked: TakeMany, first: Item, time_us: int) -> list[Item]:
         lease, start = asked.lease, asked.number + 1
-        most = self._leases.unused(lease, start, asked.most - 1)
+        most = self._leases.unused_numbers(lease, start, asked.most - 1)
         room_bytes = self._settings.max_range_bytes - len(first.value)
         taken = self._queues.take_fresh(asked.name, most, room_bytes, time_us)
         if taken:
             # Items that fail together come again one by one, unless they have only one attempt.
             if asked.most_deliveries != 1 or self._versions.command_format < 5:
-                self._claims.set_most_deliveries((lease, asked.number), 0)
+                self._claims.set_max_deliveries((lease, asked.number), 0)
             self._leases.note_claims(lease, range(start, start + len(taken)))
             tokens = range(self._versions.revision + 1, self._versions.revision + 1 + len(taken))
             self._versions.revision = tokens[-1]
-            self._claims.make_beside(
+            self._claims.grant_additional(
                 (lease, asked.number), [at for at, _ in taken], tokens, time_us
             )
         return [Item(at, 0, item.value, item.tick_us, item.keep_us > 0) for at, item in taken]
 
-    def _taken_beside(self, asked: TakeMany, token: int) -> list[Item]:
+    def _additional_items(self, asked: TakeMany, token: int) -> list[Item]:
         items = []
         for step in range(1, asked.most):
             held = self._claims.get((asked.lease, asked.number + step))
@@ -159,7 +165,7 @@ class ClaimOperations:
 
     def resume(self, asked: ResumeClaim, place: int, time_us: int) -> ClaimState | Failed:
         """Grant again what ended with another lease; the answer is that to `claim`."""
-        present = self._present(asked)
+        present = self._existing_reply(asked)
         if present is not None:
             return present
         if self._is_released(asked):
@@ -171,26 +177,26 @@ class ClaimOperations:
         if held is None:
             return ClaimState(0, False)
         self._leases.note_claims(asked.lease, (asked.number,))
-        return self._answer(held)
+        return self._state_reply(held)
 
-    def _present(self, asked: AnyClaim) -> ClaimState | Failed | None:
+    def _existing_reply(self, asked: AnyClaim) -> ClaimState | Failed | None:
         """The answer if the lease has ended, or if the claim exists; None: it has to be made."""
         if asked.lease not in self._leases:
             return lease_ended_failure(asked.lease)
         held = self._claims.get((asked.lease, asked.number))
-        return None if held is None else self._answer(held)
+        return None if held is None else self._state_reply(held)
 
     def _is_released(self, asked: AnyClaim) -> bool:
         return asked.number in self._leases[asked.lease].released
 
-    def _make(
+    def _create(
         self, asked: Claim | Take | TakeAnother, held: StoredClaim, time_us: int
     ) -> ClaimState:
         self._leases.note_claims(asked.lease, (asked.number,))
-        self._claims.make((asked.lease, asked.number), held, time_us)
-        return self._answer(held)
+        self._claims.enqueue((asked.lease, asked.number), held, time_us)
+        return self._state_reply(held)
 
-    def _refused(self, asked: Claim | Take) -> Failed | None:
+    def _validate(self, asked: Claim | Take) -> Failed | None:
         refused = validate_name(self._settings, asked.name)
         if refused is not None:
             return refused
@@ -225,7 +231,7 @@ class ClaimOperations:
         return Revoked(self._versions.revision, found)
 
     def finish(self, asked: FinishItems, time_us: int) -> ItemsFinished:
-        """As `release`, for several claims, if `refused_finish` has no objection."""
+        """As `release`, for several claims, if `validate_finish` has no objection."""
         lease, get = asked.lease, self._claims.get
         ids = [(lease, number) for number in asked.numbers]
         found = [id for id in ids if get(id) is not None] if lease in self._leases else []
@@ -234,7 +240,7 @@ class ClaimOperations:
                 self._claims.decline(id)
         if isinstance(asked, RejectItems):
             for id in found:
-                self._claims.set_most_deliveries(id, 1)
+                self._claims.set_max_deliveries(id, 1)
         results = dict(zip(ids, asked.results, strict=False))
         done = asked.ending is Disposition.DONE
         self._end(found, time_us, results if done else None, asked.error[:MAX_ERROR_LENGTH])
@@ -242,7 +248,7 @@ class ClaimOperations:
         missing = {*ids}.difference(found) if len(found) < len(ids) else ()
         return ItemsFinished(tuple(sorted(number for _, number in missing)))
 
-    def refused_finish(self, asked: FinishItems) -> Failed | None:
+    def validate_finish(self, asked: FinishItems) -> Failed | None:
         """The reason why the operation is invalid, or None."""
         if max(len(asked.numbers), len(asked.late)) > MAX_ITEMS:
             return too_many_failure()
@@ -267,18 +273,18 @@ class ClaimOperations:
 
     # --- the state of claims ----------------------------------------------------------------------
 
-    def standing(self, asked: GetClaimState) -> ClaimState | Failed:
+    def claim_state(self, asked: GetClaimState) -> ClaimState | Failed:
         """The current state of a claim."""
         if asked.lease not in self._leases:
             return lease_ended_failure(asked.lease)
         held = self._claims.get((asked.lease, asked.number))
-        return ClaimState(0, False) if held is None else self._claimed_as(held)
+        return ClaimState(0, False) if held is None else self._state_of(held)
 
-    def who(self, asked: ListClaims) -> ClaimsListed:
+    def list_claims(self, asked: ListClaims) -> ClaimsListed:
         """The claims on names with a prefix."""
         of_living = (
             (lease, held)
-            for (lease, _), held in self._claims.beginning_with(asked.prefix)
+            for (lease, _), held in self._claims.with_prefix(asked.prefix)
             if lease in self._leases
         )
         claims = (
@@ -294,7 +300,7 @@ class ClaimOperations:
         )
         return ClaimsListed(self._leases.time_us, tuple(claims))
 
-    def refuse_unheld(self, ids: tuple[ClaimId, ...]) -> Failed | None:
+    def validate_held(self, ids: tuple[ClaimId, ...]) -> Failed | None:
         """The reason to refuse a write that depends on these claims, or None."""
         for id in ids:
             held = self._claims.get(id)
@@ -303,9 +309,9 @@ class ClaimOperations:
                 return Failed(FailureCode.NOT_HELD, id[1], message)
         return None
 
-    def _answer(self, held: StoredClaim) -> ClaimState:
+    def _state_reply(self, held: StoredClaim) -> ClaimState:
         """The state of a claim, in the format of the command. Sessions store these bytes."""
-        claimed = self._claimed_as(held)
+        claimed = self._state_of(held)
         if claimed.item is None or self._versions.command_format >= 5:
             return claimed
         return replace(claimed, item=self._in_format(claimed.item))
@@ -317,11 +323,11 @@ class ClaimOperations:
             return cast(Item, ItemV4(*plain, item.tick_us))
         return cast(Item, ItemV2(*plain))
 
-    def _claimed_as(self, held: StoredClaim) -> ClaimState:
+    def _state_of(self, held: StoredClaim) -> ClaimState:
         return ClaimState(held.token, not held.token, self._item(held) if held.item else None)
 
     def _item(self, held: StoredClaim) -> Item:
-        item = self._queues.held(held.name, held.item)
+        item = self._queues.claimed_item(held.name, held.item)
         return Item(held.item, item.deliveries, item.value, item.tick_us, item.keep_us > 0)
 
 

@@ -80,7 +80,7 @@ class ClaimTable:
             if held.token:
                 self._take(id, held, name)
                 if held.item:
-                    self._queues.taken(held.name, held.item)
+                    self._queues.mark_taken(held.name, held.item)
             else:
                 name.waiting[id] = held
 
@@ -97,12 +97,12 @@ class ClaimTable:
         claimed = self._names.get(name)
         return None if claimed is None else claimed.capacity
 
-    def beginning_with(self, prefix: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
+    def with_prefix(self, prefix: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
         """All claims on names with this prefix, by name and then in the order of the queue."""
         for label in sorted(name for name in self._names if name.startswith(prefix)):
-            yield from self.on(label)
+            yield from self.claims_on(label)
 
-    def on(self, name: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
+    def claims_on(self, name: bytes) -> Iterator[tuple[ClaimId, StoredClaim]]:
         """The claims on a name, in the order of the queue."""
         if claimed := self._names.get(name):
             yield from claimed.granted.items()
@@ -114,7 +114,7 @@ class ClaimTable:
         ids = () if claimed is None else (*claimed.granted, *claimed.waiting)
         return nsmallest(at_most, (id for id in ids if id[0] in self.abandoned))
 
-    def free(self, name: bytes, units: int) -> bool:
+    def is_available(self, name: bytes, units: int) -> bool:
         """Whether a claim on `units` units would be granted at once."""
         claimed = self._names.get(name)
         return claimed is None or (
@@ -125,13 +125,13 @@ class ClaimTable:
         """Whether a claim on the name waits."""
         return name in self._names and bool(self._names[name].waiting)
 
-    def supplied(self, name: bytes, time_us: int) -> None:
+    def grant_new_items(self, name: bytes, time_us: int) -> None:
         """Grant new free items of a queue to the claims that wait."""
         claimed = self._names.get(name)
         if claimed is not None:
             self._grant(claimed, time_us)
 
-    def make(self, id: ClaimId, held: StoredClaim, time_us: int) -> None:
+    def enqueue(self, id: ClaimId, held: StoredClaim, time_us: int) -> None:
         """Append a new claim to the queue of its name."""
         held.since_us = time_us
         self._claims[id] = held
@@ -141,7 +141,7 @@ class ClaimTable:
         if not held.token:
             self._save(id, held)
 
-    def make_beside(
+    def grant_additional(
         self, first: ClaimId, items: Iterable[int], tokens: range, time_us: int
     ) -> None:
         """Grant items that were just taken to claims like `first`, with the next numbers."""
@@ -164,15 +164,15 @@ class ClaimTable:
             self._limited |= dict.fromkeys(made, time_us + at_most_us)
         if self._lapsed:
             for held in made.values():
-                self._lapsed.claimed(held)
-        records = {_KEY.pack(_CLAIM, *id): held.stored() for id, held in made.items()}
+                self._lapsed.invalidate(held)
+        records = {_KEY.pack(_CLAIM, *id): held.encode() for id, held in made.items()}
         self._state.put_all(_CURRENT, records)
 
-    def granted(self, ids: Iterable[ClaimId], token: int) -> list[ClaimId]:
+    def find_granted(self, ids: Iterable[ClaimId], token: int) -> list[ClaimId]:
         """The one of these claims that was granted under `token`, if any."""
         return [id for id in ids if self._claims[id].token == token]
 
-    def set_most_deliveries(self, id: ClaimId, most_deliveries: int) -> None:
+    def set_max_deliveries(self, id: ClaimId, most_deliveries: int) -> None:
         """Change after how many returns the item of a claim is set aside; 0: never."""
         held = self._claims[id]
         if held.most_deliveries != most_deliveries:
@@ -183,7 +183,7 @@ class ClaimTable:
         """Free the item of a claim as if it had not been taken; the caller then ends the claim."""
         held = self._claims[id]
         if held.item:
-            self._queues.put_back(held.name, held.item)
+            self._queues.undo_take(held.name, held.item)
             held.item = 0
 
     def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> StoredClaim | None:
@@ -194,7 +194,7 @@ class ClaimTable:
         name = self._names.get(former.name, _ClaimQueue(former.capacity))
         if name.capacity and name.taken + former.units > name.capacity:
             return None
-        if former.item and not self._queues.take_back(former.name, former.item):
+        if former.item and not self._queues.undo_requeue(former.name, former.item):
             return None
         self._names[former.name] = name
         held = self._claims[id] = msgspec.structs.replace(former, place=place)
@@ -229,9 +229,9 @@ class ClaimTable:
                 if lapse and self.remembers:
                     self._lapsed.add(held)
                 if held.item and results is not None:
-                    self._queues.done(held.name, held.item, results.get(id), time_us)
+                    self._queues.complete(held.name, held.item, results.get(id), time_us)
                 elif held.item:
-                    self._queues.give_back(held, error, time_us)
+                    self._queues.requeue(held, error, time_us)
             else:
                 del name.waiting[id]
         for label, name in touched.items():
@@ -246,7 +246,7 @@ class ClaimTable:
         """
         return sorted(id for id, ends_us in self._limited.items() if ends_us < time_us)
 
-    def next_end_us(self) -> int:
+    def next_expiry_us(self) -> int:
         """The earliest replicated time after which a claim exceeds its time limit."""
         return min(self._limited.values(), default=NEVER_US)
 
@@ -263,7 +263,7 @@ class ClaimTable:
             elif name.taken + held.units > name.capacity:
                 return
             del name.waiting[id]
-            self._lapsed.claimed(held)
+            self._lapsed.invalidate(held)
             self._granted(id, held, name, time_us)
 
     def _granted(self, id: ClaimId, held: StoredClaim, name: _ClaimQueue, time_us: int) -> None:
@@ -280,4 +280,4 @@ class ClaimTable:
             self._limited[id] = held.since_us + held.at_most_us
 
     def _save(self, id: ClaimId, held: StoredClaim) -> None:
-        self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), held.stored())
+        self._state.put(_CURRENT, _KEY.pack(_CLAIM, *id), held.encode())

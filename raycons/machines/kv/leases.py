@@ -8,7 +8,8 @@ Rules of this file
 - The same entry deletes the lease's keys, ends its claims, and grants the next ones. If there are
   very many, nobody sees or uses them any more, and later commands do the work (`orphans`).
 - An ended lease never revives: its id is never used again, and operations with it are refused.
-- A silent owner is not dead while it is connected: the leader renews its lease (`sustain`).
+- A silent owner is not dead while it is connected: the leader renews its lease
+(`keep_alive_command`).
 """
 
 from __future__ import annotations
@@ -135,9 +136,9 @@ class LeaseTable:
     def __contains__(self, id: int) -> bool:
         return id in self._leases
 
-    def named(self, name: int) -> int:
+    def id_by_name(self, name: int) -> int:
         """The id of the lease that clients of etcd know by this name; 0: there is none."""
-        id = self.names.lease(name)
+        id = self.names.id_of(name)
         return id if id in self._leases else 0
 
     def __iter__(self) -> Iterator[int]:
@@ -173,7 +174,7 @@ class LeaseTable:
             self._save(id)
         return LeasesRenewed(tuple(ended))
 
-    def end(self, asked: RevokeLease, time_us: int) -> Revoked:
+    def revoke(self, asked: RevokeLease, time_us: int) -> Revoked:
         """End a lease, unless it has more renewals than `asked` has seen."""
         lease = self._leases.get(asked.lease)
         if lease is None or (asked.renewals is not None and asked.renewals != lease.renewals):
@@ -181,7 +182,7 @@ class LeaseTable:
         self._end(asked.lease, time_us)
         return Revoked(self._versions.revision, True)
 
-    def refuse_bond(self, asked: PutAttached) -> Failed | None:
+    def validate_attachment(self, asked: PutAttached) -> Failed | None:
         """The reason to refuse the attachment of a key, or None."""
         if asked.ttl_us < 0 or bool(asked.ttl_us) == bool(asked.lease):
             return invalid_failure("a key is attached to a lease, or has a time to live above 0")
@@ -191,16 +192,16 @@ class LeaseTable:
             else None
         )
 
-    def alive(self, asked: WaitForLeaseEnd) -> LeasesRenewed:
+    def check_alive(self, asked: WaitForLeaseEnd) -> LeasesRenewed:
         """Whether the lease has ended; this does not renew it."""
         return LeasesRenewed(() if asked.lease in self._leases else (asked.lease,))
 
-    def death(self, lease: int) -> RevokeLease | None:
+    def revocation_command(self, lease: int) -> RevokeLease | None:
         """A command that ends the lease unless its owner renews it first."""
         known = self._leases.get(lease)
         return None if known is None else RevokeLease(lease, known.renewals)
 
-    def lapse(self, time_us: int) -> Revoked:
+    def expire_due(self, time_us: int) -> Revoked:
         """End expired leases and claims, and delete expired keys: a limited number at a time."""
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
         for id in over[:MAX_EXPIRED]:
@@ -208,11 +209,13 @@ class LeaseTable:
         overdue = self.claims.overdue(time_us)[:MAX_EXPIRED]
         self.forget_claims(overdue)
         self.claims.end(overdue, time_us, error=OVERDUE)
-        keys = self._bonds.ended(time_us, _MAX_KEYS_EXPIRED)
+        keys = self._bonds.expired_keys(time_us, _MAX_KEYS_EXPIRED)
         self._delete(keys)
         return Revoked(self._versions.revision, bool(over or overdue or keys))
 
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> RenewLeases | None:
+    def keep_alive_command(
+        self, time_us: int, reaches: Callable[[Client], bool]
+    ) -> RenewLeases | None:
         """A renewal for owners that are connected but have been silent for long, if any.
 
         Their interpreter may be busy: a process that has ended, or whose host is out of reach, is
@@ -239,14 +242,14 @@ class LeaseTable:
         for all keys of a `ExpireDue`, the leader ends leases and deletes some keys one by one. Each
         of these operations has no effect if the lease was renewed, or the key set again.
         """
-        if time_us <= self.next_end_us(time_us):
+        if time_us <= self.next_expiry_us(time_us):
             return ()
         if may_delete(_MAX_KEYS_EXPIRED * self._settings.max_value_bytes):
             return (ExpireDue(),)
         over = [id for id, lease in self._leases.items() if lease.ends_us < time_us]
         ends = [RevokeLease(id, self._leases[id].renewals) for id in over[:MAX_EXPIRED]]
         deletions: list[Txn] = []
-        for key in self._bonds.ended(time_us, _MAX_KEYS_EXPIRED):
+        for key in self._bonds.expired_keys(time_us, _MAX_KEYS_EXPIRED):
             pair = self._versions.get(key)
             if pair is None:
                 continue
@@ -256,18 +259,18 @@ class LeaseTable:
             deletions.append(Txn((unchanged,), (Delete(key),), ()))
         return (ExpireDue(),)
 
-    def next_end_us(self, time_us: int) -> int:
+    def next_expiry_us(self, time_us: int) -> int:
         """A replicated time after `time_us` before which nothing expires."""
         if time_us > self._first_end_us:
             # The stored bound may be too early, because renewals do not update it.
             ends = (lease.ends_us for lease in self._leases.values())
             self._first_end_us = min(ends, default=NEVER_US)
-        return min(self._first_end_us, self.claims.next_end_us(), self._bonds.next_end_us())
+        return min(self._first_end_us, self.claims.next_expiry_us(), self._bonds.next_expiry_us())
 
     @property
     def any_expires(self) -> bool:
         """Whether there is a lease, or a key with a time to live."""
-        return bool(self._leases) or self._bonds.next_end_us() < NEVER_US
+        return bool(self._leases) or self._bonds.next_expiry_us() < NEVER_US
 
     def _end(self, id: int, time_us: int) -> None:
         del self._leases[id]
@@ -286,7 +289,7 @@ class LeaseTable:
     def _delete_keys(self, lease: int) -> None:
         """Delete the keys of a lease at one revision; if they are many, their records later."""
         versions = self._versions
-        bound = self._bonds.of_lease(lease)
+        bound = self._bonds.keys_of_lease(lease)
         if not self._defers or versions.drafts.any:
             self._delete([*bound])
             return
@@ -315,7 +318,7 @@ class LeaseTable:
 
     # --- claims -----------------------------------------------------------------------------------
 
-    def unused(self, lease: int, start: int, most: int) -> int:
+    def unused_numbers(self, lease: int, start: int, most: int) -> int:
         """How many numbers in a row from `start` on have no claim and no release; up to `most`."""
         used = {*range(start, start + most)} & self._claimed.get(lease, set())
         used.update(each for each in self._leases[lease].released if each >= start)
@@ -338,7 +341,7 @@ class LeaseTable:
         if former in self._leases:
             self._end(former, time_us)
         if former in self.claims.abandoned:
-            self.end_with_lease(self.claims.granted(self._claims_of(former), token), time_us)
+            self.end_with_lease(self.claims.find_granted(self._claims_of(former), token), time_us)
 
     def end_with_lease(self, ids: list[ClaimId], time_us: int) -> None:
         """End claims whose lease has ended."""

@@ -83,7 +83,7 @@ _MAX_APPLIED = 4096
 _MAX_APPLIED_BYTES = 1024 * 1024
 
 _QUEUE_OPERATIONS = frozenset(get_args(QueueOperation))
-_SOON_US = 1_100_000  # more than the time between two calls of `due`
+_SOON_US = 1_100_000  # more than the time between two calls of `due_command`
 
 
 class KeyValueMachine:
@@ -111,7 +111,7 @@ class KeyValueMachine:
         self._writes = WriteOperations(self._versions, self._leases, self._claiming, self._settings)
         self._timetable = ScheduleTable(state, self._supply)
         self._queue_operations = QueueOperations(
-            self._versions, self._supply, self._claiming, self._timetable, self._carry_out
+            self._versions, self._supply, self._claiming, self._timetable, self._apply_operation
         )
         self._quotas = RateLimitTable(state, self._settings)
         self._views = EtcdReads(self._versions, state, self._settings)
@@ -181,7 +181,7 @@ class KeyValueMachine:
         versions.command_term = command.term
         before = versions.revision
         # A fast path for the most frequent command, which has up to hundreds of puts.
-        if self._are_good_puts(operations):
+        if self._are_valid_puts(operations):
             first = versions.revision + 1
             done = [PutDone(revision) for revision in range(first, first + len(operations))]
             answer = self._encoder.encode(done)
@@ -192,13 +192,13 @@ class KeyValueMachine:
             self._leases.begin_command(command.version)
             self._queues.begin_command(command.version, command.time_us)
             self._quotas.begin_command(command)
-            answer = self._encoder.encode(self._carry_out_all(operations, command))
+            answer = self._encoder.encode(self._apply_all(operations, command))
             self._queues.save()
         versions.save()
         self._questions.command_applied(before, command.time_us)
         return answer
 
-    def _are_good_puts(self, operations: AnyOperations) -> TypeGuard[tuple[Put, ...]]:
+    def _are_valid_puts(self, operations: AnyOperations) -> TypeGuard[tuple[Put, ...]]:
         """Whether all operations are valid puts."""
         max_key_bytes, max_value_bytes = (
             self._settings.max_key_bytes,
@@ -227,7 +227,7 @@ class KeyValueMachine:
         undo = self._versions.undo
         get = self._state.get
         current = Table.CURRENT
-        unfinished = self._versions.unfinished  # present records may be out of date
+        unfinished = self._versions.has_deferred_work  # present records may be out of date
         room_bytes = self._settings.max_queries_bytes
         results: list[AnyResult] = []
         append = results.append
@@ -249,25 +249,29 @@ class KeyValueMachine:
                     append(RangeDone(revision, (pair,), 1, False))
                     continue
             read_before = undo.read_bytes
-            result = self._views.show(asked) if isinstance(asked, EtcdRange) else self._range(asked)
+            result = (
+                self._views.read_range(asked)
+                if isinstance(asked, EtcdRange)
+                else self._range(asked)
+            )
             append(result)
             room_bytes -= undo.read_bytes - read_before
             room_bytes -= pairs_bytes(result)
         return self._encoder.encode(results)
 
-    def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """See Machine: questions about changes, claims and leases (`formats.Question`)."""
-        return self._questions.ask(ticket, data)
+        return self._questions.long_poll(ticket, data)
 
-    def withdraw(self, ticket: Ticket) -> None:
+    def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
-        self._questions.withdraw(ticket)
+        self._questions.cancel_poll(ticket)
 
-    def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """See Machine: the command ends the lease of the client."""
-        return self._questions.asker_lost(ticket)
+        return self._questions.poller_disconnected(ticket)
 
-    def holds(self, client: Client, data: bytes) -> None:
+    def note_held_leases(self, client: Client, data: bytes) -> None:
         """See Machine: `data` are the encoded `LeaseIds` of the client."""
         try:
             leases = self._held.decode(data) if data else ()
@@ -280,22 +284,22 @@ class KeyValueMachine:
         self._checkpoints.leader_changed()
         self._etcd.leader_changed()
 
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
+    def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine: a renewal of leases."""
-        renewal = self._leases.sustain(time_us, reaches) or self._etcd.renewal()
+        renewal = self._leases.keep_alive_command(time_us, reaches) or self._etcd.renewal()
         return None if renewal is None else self._encoder.encode((renewal,))
 
-    def woken(self) -> Sequence[Ticket]:
+    def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine."""
-        return self._questions.woken()
+        return self._questions.woken_tickets()
 
-    def due(self, time_us: int) -> bytes | None:
+    def due_command(self, time_us: int) -> bytes | None:
         """See Machine: ends of leases, claims and keys, timers of items, compaction, sweeps."""
         self._statistics.looked_us = time_us
         operations: tuple[AnyOperation, ...] = self._leases.due(time_us, self._may_delete)
         if not operations:
             other = (
-                self._unfinished_due() or self._quotas.due(time_us) or self._compaction.due(time_us)
+                self._deferred_due() or self._quotas.due(time_us) or self._compaction.due(time_us)
             )
             operations = () if other is None else (other,)
         timer_us = self._queues.timers.next_us(time_us)
@@ -307,10 +311,10 @@ class KeyValueMachine:
         return self._encoder.encode(operations) if operations else None
 
     @property
-    def hurries(self) -> bool:
+    def has_urgent_work(self) -> bool:
         """See Machine: work that was left for later, sweeps, or a timer before the next look."""
         return (
-            self._versions.unfinished
+            self._versions.has_deferred_work
             or self._compaction.is_sweeping
             or bool(self._leases.claims.abandoned)
             or self._queues.timers.earliest_us < self._leases.time_us + _SOON_US
@@ -319,14 +323,14 @@ class KeyValueMachine:
     def next_due_us(self, time_us: int) -> int | None:
         """See Machine: when a lease, a claim or a key ends, a lease is overdue, or a timer due."""
         leases, timer_us = self._leases, self._queues.timers.next_us(time_us)
-        end_us = min(leases.next_end_us(time_us), leases.first_overdue_us, timer_us)
+        end_us = min(leases.next_expiry_us(time_us), leases.first_overdue_us, timer_us)
         return None if end_us >= NEVER_US else end_us
 
     def liveness(self) -> Live:
         """See Machine: False for records that no readable revision needs."""
         return self._compaction.liveness()
 
-    def _carry_out_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
+    def _apply_all(self, operations: AnyOperations, command: Command) -> list[AnyResult]:
         results: list[AnyResult] = []
         room_bytes = self._settings.max_queries_bytes
         id = command.index * MAX_PER_BATCH  # so that ids are never used twice
@@ -336,15 +340,15 @@ class KeyValueMachine:
             next_id = id + (ids_needed(operation) if of_queues else 1)
             if room_bytes < 0 or next_id > last_id:
                 break
-            result = self._carry_out(operation, id, command.time_us)
+            result = self._apply_operation(operation, id, command.time_us)
             results.append(result)
             room_bytes -= items_bytes(result) if of_queues else pairs_bytes(result)
             id = next_id
         return results
 
-    def _carry_out(self, operation: AnyOperation, id: int, time_us: int) -> AnyResult:
+    def _apply_operation(self, operation: AnyOperation, id: int, time_us: int) -> AnyResult:
         if type(operation) in _QUEUE_OPERATIONS:
-            return self._queue_operations.carry_out(cast(QueueOperation, operation), id, time_us)
+            return self._queue_operations.apply(cast(QueueOperation, operation), id, time_us)
         match operation:
             case Put(key, value):
                 return self._writes.put(key, value)
@@ -355,7 +359,7 @@ class KeyValueMachine:
             case Range():
                 return self._range(operation)
             case Txn():
-                refused = self._reader.refused(operation)
+                refused = self._reader.validate(operation)
                 return refused or apply_txn(self._versions, self._settings, operation)
             case Compact():
                 return self._compaction.compact(operation)
@@ -366,13 +370,13 @@ class KeyValueMachine:
             case RenewLeases():
                 return self._leases.renew(operation, time_us)
             case RevokeLease():
-                return self._leases.end(operation, time_us)
+                return self._leases.revoke(operation, time_us)
             case ExpireDue():
-                return self._leases.lapse(time_us)
+                return self._leases.expire_due(time_us)
             case Claim() | Take():
                 return self._claiming.claim(operation, id, time_us)
             case TakeAnother():
-                return self._claiming.take_beside(operation, id, time_us)
+                return self._claiming.take_another(operation, id, time_us)
             case ResumeClaim():
                 return self._claiming.resume(operation, id, time_us)
             case Release():
@@ -380,7 +384,7 @@ class KeyValueMachine:
             case Push() | PushDeduplicated():
                 return self._supply.push(operation, id, time_us)
             case RetryOrDiscardAll():
-                return self._supply.settle(operation, time_us)
+                return self._supply.retry_or_discard_all(operation, time_us)
             case PutAttached():
                 return self._writes.attach(operation, time_us)
             case DeferredWrite(inner):
@@ -389,36 +393,38 @@ class KeyValueMachine:
                     limits.short_range,
                     limits.short_txn,
                 )
-                result = self._carry_out(inner, id, time_us)
+                result = self._apply_operation(inner, id, time_us)
                 versions.deletes_at_once = versions.puts_at_once = 0
                 return result
             case ApplyDeferred(records):
-                return self._carry_on(records, time_us)
+                return self._apply_deferred(records, time_us)
             case WriteWithTtl():
-                return self._writes.change_for(operation, time_us)
+                return self._writes.change_with_ttl(operation, time_us)
             case FencedWrite(claims, inner):
-                return self._claiming.refuse_unheld(claims) or self._carry_out(inner, id, time_us)
+                return self._claiming.validate_held(claims) or self._apply_operation(
+                    inner, id, time_us
+                )
             case _ if isinstance(operation, RateLimitOperation):
-                return self._quotas.carry_out(operation, time_us)
+                return self._quotas.apply(operation, time_us)
             case _:
-                return self._etcd.carry_out(cast(EtcdOperation, operation), id, time_us)
+                return self._etcd.apply(cast(EtcdOperation, operation), id, time_us)
 
-    def _carry_on(self, records: int, time_us: int) -> SweepDone | Failed:
+    def _apply_deferred(self, records: int, time_us: int) -> SweepDone | Failed:
         if records < 1:
             return invalid_failure("this changes 1 record or more")
         versions = self._versions
         if self._leases.claims.abandoned:  # first, because others may wait for the same
             return SweepDone(self._leases.end_abandoned(min(records, _MAX_APPLIED), time_us), False)
-        if not versions.unfinished:
+        if not versions.has_deferred_work:
             return SweepDone(0, True)
-        changed = versions.carry_on(min(records, _MAX_APPLIED), _MAX_APPLIED_BYTES)
-        return SweepDone(changed, not versions.unfinished)
+        changed = versions.apply_deferred(min(records, _MAX_APPLIED), _MAX_APPLIED_BYTES)
+        return SweepDone(changed, not versions.has_deferred_work)
 
-    def _unfinished_due(self) -> ApplyDeferred | None:
+    def _deferred_due(self) -> ApplyDeferred | None:
         """A command for the next changes that were left for later, if the disks have room."""
         if self._leases.claims.abandoned:
             return ApplyDeferred(self._settings.carried_records)
-        if not self._versions.unfinished:
+        if not self._versions.has_deferred_work:
             return None
         size_bytes = self._versions.next_erased_bytes()
         if not size_bytes or self._may_delete(size_bytes + _MAX_APPLIED_BYTES):

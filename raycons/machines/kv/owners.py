@@ -1,7 +1,7 @@
 """The connected clients of one replica, and the leases that they hold; not replicated.
 
 A client whose interpreter is busy, as in a long call into C code, sends no renewals. Its open
-connection shows that it lives, so the leader renews for it (`LeaseTable.sustain`).
+connection shows that it lives, so the leader renews for it (`LeaseTable.keep_alive_command`).
 """
 
 from __future__ import annotations

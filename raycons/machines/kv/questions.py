@@ -1,7 +1,7 @@
 """Answers questions about changes, claims and leases.
 
-`reply_all` answers from the current state. `ask` lets a question wait under a ticket until there is
-news. Ranges are answered elsewhere (`ranges`).
+`reply_all` answers from the current state. `long_poll` lets a question wait under a ticket until
+there is news. Ranges are answered elsewhere (`ranges`).
 """
 
 from __future__ import annotations
@@ -91,21 +91,21 @@ class LongPolls:
         """Wake the questions that a command may have answered; it followed revision `before`."""
         recent, leases, waiting = self._versions.recent, self._leases, self._waiting
         erasures = self._versions.erasures
-        settled, rescheduled = self._supply.take_settled(), self._timetable.take_changed()
+        settled, rescheduled = self._supply.take_finished(), self._timetable.take_changed()
         self._quiet = None
         if waiting:
             waiting.begin_command(before)
-            waiting.changed(key for _, key, _ in recent.after(before))
-            for key, end in recent.erased_after(before):
-                waiting.erased(key, end)
-            waiting.counted(erasures.finished)
-            waiting.moved(leases.claims.moved)
-            waiting.ended(leases.ended)
-            waiting.settled(settled)
+            waiting.wake_keys(key for _, key, _ in recent.after(before))
+            for key, end in recent.deferred_ranges_after(before):
+                waiting.wake_range(key, end)
+            waiting.wake_deletions(erasures.finished)
+            waiting.wake_claims(leases.claims.moved)
+            waiting.wake_leases(leases.ended)
+            waiting.wake_items(settled)
             if rescheduled:
-                waiting.rescheduled()
+                waiting.wake_schedules()
             if self._versions.compacted != self._compacted:
-                waiting.hurry_followers()  # they can no longer ask for what followed their revision
+                waiting.wake_followers()  # they can no longer ask for what followed their revision
         self._compacted = self._versions.compacted
         recent.trim()
         if erasures.finished:
@@ -143,25 +143,25 @@ class LongPolls:
             case GetChanges():
                 return self._changes(asked, room_bytes)
             case GetClaimState():
-                return self._claiming.standing(asked)
+                return self._claiming.claim_state(asked)
             case ListClaims():
-                return self._claiming.who(asked)
+                return self._claiming.list_claims(asked)
             case WaitForLeaseEnd():
-                return self._leases.alive(asked)
+                return self._leases.check_alive(asked)
             case GetQueueLengths():
                 return self._supply.lengths(asked)
             case ListDeadLetters():
-                return self._supply.aside(asked)
+                return self._supply.dead_letters(asked)
             case ListItems():
-                return self._supply.contents(asked)
+                return self._supply.list_items(asked)
             case GetItemState():
-                return self._supply.track(asked)
+                return self._supply.item_status(asked)
             case ListSchedules():
-                return self._timetable.listing()
+                return self._timetable.list_all()
             case ListQueues() | ListHolders() | ListLimits() | GetTtls():
                 return self._statistics.reply(asked)
             case GetDeletedCount():
-                return self._erased(asked)
+                return self._deleted_count(asked)
 
     def _changes(self, asked: GetChanges, room_bytes: int) -> ChangesDone | ChangesPart | Failed:
         versions = self._versions
@@ -172,15 +172,15 @@ class LongPolls:
         refused = validate_changes(asked, versions.revision, oldest)
         return refused or read_changes(versions, asked, room_bytes, self._settings.part_work)
 
-    def _erased(self, asked: GetDeletedCount) -> DeletedCount | Failed:
-        deleted = self._versions.erasures.deleted(asked.erasure)
+    def _deleted_count(self, asked: GetDeletedCount) -> DeletedCount | Failed:
+        deleted = self._versions.erasures.deleted_count(asked.erasure)
         if deleted is None:
             return invalid_failure(f"there is no erasure {asked.erasure}, or it was long ago")
         return DeletedCount(*deleted)
 
     # --- later answers ----------------------------------------------------------------------------
 
-    def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """See Machine."""
         waited, quiet_until = self._waiting.get(ticket), self._waiting.quiet_until
         is_hurried = ticket in self._waiting.hurried
@@ -190,7 +190,7 @@ class LongPolls:
         except (*_MALFORMED, ValueError):
             return self._encode((invalid_failure("these bytes are no question"),))
         if isinstance(asked, RequestProgress):
-            self._waiting.hurry(asked.asker)
+            self._waiting.wake_poller(asked.asker)
         since = asked
         if isinstance(asked, GetChanges) and asked == waited and asked.after < quiet_until:
             # Earlier changes are not about it. By now they may be compacted.
@@ -201,22 +201,22 @@ class LongPolls:
         self._waiting.add(ticket, asked)
         return None
 
-    def withdraw(self, ticket: Ticket) -> None:
+    def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
         if ticket not in self._waiting.woken:
             self._quiet = self._waiting.get(ticket)
         self._waiting.remove(ticket)
 
-    def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """See Machine: if the client asked `WaitForLeaseEnd`, the command ends its lease."""
         asked = self._waiting.get(ticket)
         self._waiting.remove(ticket)
         if not isinstance(asked, WaitForLeaseEnd):
             return None
-        end = self._leases.death(asked.lease)
+        end = self._leases.revocation_command(asked.lease)
         return None if end is None else (asked.grace_us, self._encode((end,)))
 
-    def woken(self) -> Sequence[Ticket]:
+    def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine."""
         return [*self._waiting.woken]
 

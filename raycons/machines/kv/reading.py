@@ -57,7 +57,7 @@ class CommandDecoder:
             self._checked = None
         return self._decode(command)
 
-    def refused(self, txn: Txn) -> Failed | None:
+    def validate(self, txn: Txn) -> Failed | None:
         """As `validate_txn`, for a transaction of the command that was read last."""
         checked, self._checked = self._checked, None
         if checked is not None and checked[0] is txn:

@@ -74,7 +74,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
     steps = txn.then if succeeded else txn.otherwise
     if _only_puts(steps) and _RESULT_BYTES * len(steps) <= settings.max_txn_read_bytes:
         versions.revision += 1
-        versions.put_together(steps, versions.revision)
+        versions.put_at_one_revision(steps, versions.revision)
         done = PutDone(versions.revision)
         return TxnDone(versions.revision, succeeded, (done,) * len(steps))
     branch: list[Put | Delete | Range] = []
@@ -87,7 +87,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
                 return longer
             branch.append(Put(operation.key, longer))
             if pair is not None:
-                bonds.append(versions.bonds.kept(operation.key))
+                bonds.append(versions.bonds.preserved(operation.key))
             continue
         if isinstance(operation, Range):
             refused = validate_range(versions, operation)
@@ -104,7 +104,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
     for kind, alike in groupby(branch, type):
         if kind is Put:  # perhaps many thousands
             puts = [step for step in alike if isinstance(step, Put)]
-            versions.put_together(puts, revision)
+            versions.put_at_one_revision(puts, revision)
             now = revision
             results += repeat(PutDone(revision), len(puts))
             continue
@@ -122,7 +122,7 @@ def apply_txn(versions: MvccStore, settings: KeyValueSettings, txn: Txn) -> TxnD
                     room_bytes -= pairs_bytes(found)
                     results.append(found)
     for bond in filter(None, bonds):
-        versions.bonds.tie(*bond)
+        versions.bonds.attach(*bond)
     versions.revision = now
     return TxnDone(now, succeeded, tuple(results))
 

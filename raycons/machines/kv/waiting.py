@@ -129,25 +129,25 @@ class Waiters:
         self.woken = dict.fromkeys(self._questions)
         self.quiet_until = 0
 
-    def hurry(self, asker: int) -> None:
+    def wake_poller(self, asker: int) -> None:
         """Wake the questions of this asker, for an answer in any case."""
         tickets = self._askers.get(asker, {})
         self.woken.update(tickets)
         self.hurried.update(tickets)
 
-    def hurry_followers(self) -> None:
+    def wake_followers(self) -> None:
         """The same for all that follow every change."""
         for asker, tickets in self._askers.items():
             question = self._questions[next(iter(tickets))]
             if isinstance(question, GetEvents) and question.follows:
-                self.hurry(asker)
+                self.wake_poller(asker)
 
     def begin_command(self, revision: int) -> None:
         """A command was applied after `revision`; the calls that follow say what it changed."""
         if not self.woken:
             self.quiet_until = revision
 
-    def changed(self, keys: Iterable[bytes]) -> None:
+    def wake_keys(self, keys: Iterable[bytes]) -> None:
         """Wake the questions about these keys, which a command changed."""
         woken = self.woken
         for key in keys:
@@ -158,34 +158,34 @@ class Waiters:
                 if start <= key and (not end or key < end):
                     woken.update(tickets)
 
-    def erased(self, key: bytes, end: bytes) -> None:
+    def wake_range(self, key: bytes, end: bytes) -> None:
         """Wake the questions about any key from `key` to before `end`, which were all deleted."""
         for ticket, question in self._questions.items():
             if isinstance(question, GetChanges) and overlaps_watch(question, key, end):
                 self.woken[ticket] = None
 
-    def counted(self, erasures: Iterable[int]) -> None:
+    def wake_deletions(self, erasures: Iterable[int]) -> None:
         """Wake the questions about these erasures, whose keys are all counted."""
         for erasure in erasures:
             self.woken.update(self._erasures.get(erasure, ()))
 
-    def moved(self, claims: Iterable[ClaimId]) -> None:
+    def wake_claims(self, claims: Iterable[ClaimId]) -> None:
         """Wake the questions about these claims, which were granted or ended."""
         if self._claims:
             for claim in claims:
                 self.woken.update(self._claims.get(claim, ()))
 
-    def settled(self, places: Iterable[int]) -> None:
+    def wake_items(self, places: Iterable[int]) -> None:
         """Wake the questions about these items, which have left their queues or were set aside."""
         if self._items:
             for place in places:
                 self.woken.update(self._items.get(place, ()))
 
-    def rescheduled(self) -> None:
+    def wake_schedules(self) -> None:
         """Wake the questions about schedules, of which one was set or deleted."""
         self.woken.update(self._schedules)
 
-    def ended(self, leases: Iterable[int]) -> None:
+    def wake_leases(self, leases: Iterable[int]) -> None:
         """Wake the questions about these leases, which ended."""
         for lease in leases:
             self.woken.update(self._leases.get(lease, ()))

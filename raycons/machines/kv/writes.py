@@ -55,23 +55,23 @@ class WriteOperations:
     def _replace(self, key: bytes, old: KeyValue | None, value: bytes) -> PutDone | Failed:
         """Set a key to its changed value; it keeps its lease or time to live."""
         # A deleted key may still have a bond, which is removed later (`erasures`).
-        bond = None if old is None else self._versions.bonds.kept(key)
+        bond = None if old is None else self._versions.bonds.preserved(key)
         done = self.put(key, value)
         if bond is not None and isinstance(done, PutDone):
-            self._versions.bonds.tie(*bond)
+            self._versions.bonds.attach(*bond)
         return done
 
-    def change_for(
+    def change_with_ttl(
         self, asked: WriteWithTtl, time_us: int
     ) -> Incremented | PutDone | SwapDone | Failed:
         """Change a key that is deleted after a time, if the claims are granted."""
         if asked.ttl_us < 1:
             return invalid_failure("a time to live is above 0")
-        done = self._claiming.refuse_unheld(asked.claims) or self.change(asked.operation)
+        done = self._claiming.validate_held(asked.claims) or self.change(asked.operation)
         bonds, key = self._versions.bonds, asked.operation.key
         failed = isinstance(done, Failed) or (isinstance(done, SwapDone) and not done.succeeded)
-        if not failed and bonds.kept(key) is None:
-            bonds.tie(key, ends_us=time_us + asked.ttl_us)
+        if not failed and bonds.preserved(key) is None:
+            bonds.attach(key, ends_us=time_us + asked.ttl_us)
         return done
 
     def change(
@@ -93,14 +93,14 @@ class WriteOperations:
 
     def attach(self, asked: PutAttached, time_us: int) -> PutDone | Failed:
         """Set a key that is deleted with a lease, or after a time."""
-        refused = self._leases.refuse_bond(asked)
+        refused = self._leases.validate_attachment(asked)
         if refused is not None:
             return refused
         key = asked.put.key
         done = self.put(key, asked.put.value)
         if isinstance(done, PutDone):
             ends_us = time_us + asked.ttl_us if asked.ttl_us else 0
-            self._versions.bonds.tie(key, lease=asked.lease, ends_us=ends_us)
+            self._versions.bonds.attach(key, lease=asked.lease, ends_us=ends_us)
         return done
 
     def _add(self, asked: Increment) -> Incremented | Failed:

@@ -71,7 +71,7 @@ class Session:
     def refresh(self, acknowledged: int, time_us: int) -> None:
         """Update `mark` and `active_us` in memory, and delete the answers below the new mark.
 
-        `save` or `remember` stores the two values.
+        `save` or `cache_answer` stores the two values.
         """
         self.active_us = time_us
         if acknowledged > self.mark:
@@ -89,7 +89,7 @@ class Session:
             _SESSION_RECORD.pack(self.mark, self.active_us, self.ttl_us, self.nonce),
         )
 
-    def remember(self, number: int, answer: bytes) -> None:
+    def cache_answer(self, number: int, answer: bytes) -> None:
         """Store the answer to `number`, with the session's mark and activity."""
         self._state.put(
             _CURRENT,
@@ -98,7 +98,7 @@ class Session:
         )
         self._hold(number, len(answer))
 
-    def recall(self, number: int) -> bytes | None:
+    def cached_answer(self, number: int) -> bytes | None:
         """The stored answer to `number`, if there is one."""
         if number not in self._held:
             return None
@@ -106,7 +106,7 @@ class Session:
         assert stored is not None, f"session {self.id} lost its answer to {number}"
         return stored[_ANSWER_HEADER.size :]
 
-    def erase(self) -> None:
+    def delete(self) -> None:
         """Delete the session and its answers."""
         for number in self._held:
             self._state.delete(_CURRENT, _ANSWER_KEY.pack(_ANSWER, self.id, number))

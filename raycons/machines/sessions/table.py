@@ -102,70 +102,70 @@ class SessionTable:
                 InvalidCommand(f"these bytes are no session command: {error}")
             )
         if type(asked) is Execute:
-            return self._do(asked, command, tell)
-        return self._encoder.encode(self._carry_out(asked, command))
+            return self._execute(asked, command, tell)
+        return self._encoder.encode(self._apply_command(asked, command))
 
     def query(self, data: bytes) -> bytes:
         """Pass the question to the inner machine."""
         return self._inner.query(data)
 
-    def ask(self, ticket: Ticket, data: bytes) -> bytes | None:
+    def long_poll(self, ticket: Ticket, data: bytes) -> bytes | None:
         """Pass the question to the inner machine."""
-        return self._inner.ask(ticket, data)
+        return self._inner.long_poll(ticket, data)
 
-    def withdraw(self, ticket: Ticket) -> None:
+    def cancel_poll(self, ticket: Ticket) -> None:
         """See Machine."""
-        self._inner.withdraw(ticket)
+        self._inner.cancel_poll(ticket)
 
-    def asker_lost(self, ticket: Ticket) -> tuple[int, bytes] | None:
+    def poller_disconnected(self, ticket: Ticket) -> tuple[int, bytes] | None:
         """See Machine."""
-        due = self._inner.asker_lost(ticket)
-        return None if due is None else (due[0], self._own(due[1]))
+        due = self._inner.poller_disconnected(ticket)
+        return None if due is None else (due[0], self._internal_command(due[1]))
 
-    def holds(self, client: Client, data: bytes) -> None:
+    def note_held_leases(self, client: Client, data: bytes) -> None:
         """See Machine."""
-        self._inner.holds(client, data)
+        self._inner.note_held_leases(client, data)
 
     def leader_changed(self) -> None:
         """See Machine."""
         self._inner.leader_changed()
 
-    def sustain(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
+    def keep_alive_command(self, time_us: int, reaches: Callable[[Client], bool]) -> bytes | None:
         """See Machine."""
-        body = self._inner.sustain(time_us, reaches)
-        return None if body is None else self._own(body)
+        body = self._inner.keep_alive_command(time_us, reaches)
+        return None if body is None else self._internal_command(body)
 
-    def woken(self) -> Sequence[Ticket]:
+    def woken_tickets(self) -> Sequence[Ticket]:
         """See Machine."""
-        return self._inner.woken()
+        return self._inner.woken_tickets()
 
-    def due(self, time_us: int) -> bytes | None:
+    def due_command(self, time_us: int) -> bytes | None:
         """An `ExpireSessions` if a session has expired, else the inner machine's command."""
         if time_us > self._first_end_us:
             # This time may be too early, because activity does not update it: compute it again.
             self._first_end_us = self._earliest_end_us()
             if time_us > self._first_end_us:
                 return self._encoder.encode(ExpireSessions(self._settings.expired_at_once))
-        body = self._inner.due(time_us)
-        return None if body is None else self._own(body)
+        body = self._inner.due_command(time_us)
+        return None if body is None else self._internal_command(body)
 
     @property
-    def hurries(self) -> bool:
+    def has_urgent_work(self) -> bool:
         """See Machine."""
-        return self._inner.hurries
+        return self._inner.has_urgent_work
 
     def next_due_us(self, time_us: int) -> int | None:
         """See Machine: only the inner machine's, because no client waits for a session to end."""
         return self._inner.next_due_us(time_us)
 
-    def _own(self, body: bytes) -> bytes:
+    def _internal_command(self, body: bytes) -> bytes:
         return self._encoder.encode(InternalCommand(msgspec.Raw(body)))
 
     def liveness(self) -> Live:
         """See Machine: all records of the table belong to the logical state."""
         return self._inner.liveness()
 
-    def _do(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
+    def _execute(self, do: Execute, command: Command, tell: Notify | None) -> bytes:
         session = self._sessions.get(do.session)
         if session is None:
             return self._encoder.encode(UnknownSession(do.session))
@@ -177,7 +177,7 @@ class SessionTable:
         if do.number < session.mark:
             session.save()
             return self._encoder.encode(AlreadyAcknowledged(do.number))
-        answer = session.recall(do.number)
+        answer = session.cached_answer(do.number)
         if answer is not None:
             session.save()
             return answer
@@ -193,13 +193,13 @@ class SessionTable:
         inner = Command(index, term, time_us, version, bytes(do.body), retimed)
         early = None if tell is None else lambda body: tell(self._done(body))
         answer = self._done(self._inner.apply(inner, early))
-        session.remember(do.number, answer)
+        session.cache_answer(do.number, answer)
         return answer
 
     def _done(self, body: bytes) -> bytes:
         return self._encoder.encode(Executed(msgspec.Raw(body)))
 
-    def _carry_out(
+    def _apply_command(
         self,
         asked: OpenSession | KeepAlive | CloseSession | ExpireSessions | InternalCommand,
         command: Command,
@@ -258,7 +258,7 @@ class SessionTable:
             self._end(session)
 
     def _end(self, session: Session) -> None:
-        session.erase()
+        session.delete()
         del self._sessions[session.id]
         del self._by_nonce[session.nonce]
 

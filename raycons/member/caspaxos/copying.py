@@ -80,7 +80,7 @@ class RegisterCopier:
         effects, self._effects = self._effects, []
         return effects
 
-    def listed(self, sender: ReplicaId, message: Listed, now: float) -> bool:
+    def handle_page(self, sender: ReplicaId, message: Listed, now: float) -> bool:
         """Handle a page of an acceptor; returns whether this made progress."""
         if message.number != self._number or self._left or self._inheriting:
             return False
@@ -96,7 +96,7 @@ class RegisterCopier:
         """Copy the known registers up to the end of the shortest page."""
         full = [keys[-1] for keys in self._pages.values() if keys]
         if self._configuration_copied and not full:
-            self._hand_down()
+            self._send_erased_stamp()
             return
         self._left = set()
         if not self._configuration_copied:
@@ -120,13 +120,13 @@ class RegisterCopier:
                 self._pages = {}
                 self.begin()
 
-    def _hand_down(self) -> None:
+    def _send_erased_stamp(self) -> None:
         self._inheriting = True
         for acceptor in sorted(self._next.voters):
             inherit = Inherit(self._number, self._erased, self._epoch)
             self._effects.append(Send(acceptor, inherit))
 
-    def inherited(self, sender: ReplicaId, message: Inherited) -> bool:
+    def handle_stamp_ack(self, sender: ReplicaId, message: Inherited) -> bool:
         """A new voter stored the stamp of erased registers; returns whether a quorum did."""
         if not self._inheriting or message.number != self._number:
             return False

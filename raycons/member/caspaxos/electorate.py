@@ -109,11 +109,11 @@ class ConfigurationManager:
 
     def opened(self, now: float) -> None:
         """The member has started, and a change may be in progress."""
-        self._watch(now, at_once=False)
+        self._schedule_continuation(now, at_once=False)
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
+    def change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         """Handle a client's request for a change."""
         configuration = self.configuration
         action = message.action
@@ -129,12 +129,12 @@ class ConfigurationManager:
         elif configuration.joint or self._under_way:
             refusal = RefusalCode.CHANGE_IN_PROGRESS, "another change has not finished"
         else:
-            refusal = self._order(client, message.request, action, now)
+            refusal = self._start_change(client, message.request, action, now)
         if refusal is not None:
             code, text = refusal
             self._ports.respond(client, Refused(message.request, code, 0, text))
 
-    def _order(
+    def _start_change(
         self,
         client: ClientId,
         request: int,
@@ -167,7 +167,7 @@ class ConfigurationManager:
             concerned = self.configuration.ids | known.configuration.ids
             self.adopt(known, now)
             for member in sorted(concerned):
-                self.inform(member)
+                self.send_configuration(member)
         if effect.request.successor is None:
             self._copied(effect.key)
             return
@@ -179,7 +179,7 @@ class ConfigurationManager:
         if known == done:
             self._in_joint_epoch.append(order)
             self._answer_finished()
-            self._watch(now, at_once=True)
+            self._schedule_continuation(now, at_once=True)
         else:
             text = "the configuration was changed meanwhile"
             refused = Refused(order.request, RefusalCode.CONFIGURATION_CHANGED, 0, text)
@@ -206,11 +206,11 @@ class ConfigurationManager:
         """Adopt a chosen configuration, if it is newer."""
         if known.epoch <= self.epoch:
             return
-        self._ledger.keep_configuration(known)
+        self._ledger.save_configuration(known)
         self._copier = None
         self._adopted(known)
         self._answer_finished()
-        self._watch(now, at_once=False)
+        self._schedule_continuation(now, at_once=False)
         configuration = known.configuration
         fields = {"epoch": known.epoch, "joint": configuration.joint}
         self._ports.event("configuration", {**fields, "voters": sorted(configuration.voters)})
@@ -227,7 +227,7 @@ class ConfigurationManager:
 
     # --- distribution -----------------------------------------------------------------------------
 
-    def inform(self, to: ReplicaId) -> None:
+    def send_configuration(self, to: ReplicaId) -> None:
         """Send the configuration to a member."""
         if self.epoch and to != self._id:
             round = self._ledger.proposer.round
@@ -235,7 +235,7 @@ class ConfigurationManager:
 
     # --- after a joint configuration --------------------------------------------------------------
 
-    def _watch(self, now: float, *, at_once: bool) -> None:
+    def _schedule_continuation(self, now: float, *, at_once: bool) -> None:
         """Schedule the continuation of an unfinished change."""
         self._due = NEVER
         if self.configuration.joint and self._id in self.configuration.electors:
@@ -246,13 +246,13 @@ class ConfigurationManager:
         """Start or restart copying the registers, when it is due."""
         if now < self._due:
             return
-        self._be_patient(now)
+        self._extend_deadline(now)
         for member in sorted(self.configuration.ids):
-            self.inform(member)
+            self.send_configuration(member)
         self._copier = RegisterCopier(self._proposer, self.configuration, self.epoch, self._random)
         self._copier.begin()
 
-    def _be_patient(self, now: float) -> None:
+    def _extend_deadline(self, now: float) -> None:
         self._due = now + self._settings.step_patience_s * self._random.uniform(1.0, 2.0)
 
     def next_deadline(self) -> float:
@@ -266,21 +266,21 @@ class ConfigurationManager:
             effects += self._copier.drain()
         return effects
 
-    def informed(self, sender: ReplicaId, message: Informed) -> None:
+    def handle_epoch_ack(self, sender: ReplicaId, message: Informed) -> None:
         """A member has entered this epoch, so it can answer."""
         if self._copier is not None and message.epoch == self.epoch:
             self._copier.ask(sender)
 
-    def listed(self, sender: ReplicaId, message: Listed, now: float) -> None:
+    def handle_page(self, sender: ReplicaId, message: Listed, now: float) -> None:
         """Handle a page of an acceptor's registers."""
-        if self._copier is not None and self._copier.listed(sender, message, now):
-            self._be_patient(now)
+        if self._copier is not None and self._copier.handle_page(sender, message, now):
+            self._extend_deadline(now)
 
-    def inherited(self, sender: ReplicaId, message: Inherited, now: float) -> None:
+    def handle_stamp_ack(self, sender: ReplicaId, message: Inherited, now: float) -> None:
         """A new voter stored the stamp of erased registers; after a quorum, the old voters can
         leave.
         """
-        if self._copier is not None and self._copier.inherited(sender, message):
+        if self._copier is not None and self._copier.handle_stamp_ack(sender, message):
             self._copier = None
             settled = membership.leave_joint(self.configuration)
             self._proposer.submit(CONFIGURATION_KEY, Reconfigure(self.epoch, settled), now)

@@ -194,11 +194,11 @@ class RegisterEngine:
         """See GroupEngine."""
         self._service.connected(client)
 
-    def client_gone(self, client: ClientId, died: bool = False) -> None:
+    def client_disconnected(self, client: ClientId, died: bool = False) -> None:
         """See GroupEngine."""
-        self._service.gone(client)
+        self._service.disconnected(client)
 
-    def client(self, client: ClientId, message: Any, now: float) -> None:
+    def handle_client(self, client: ClientId, message: Any, now: float) -> None:
         """See GroupEngine."""
         match message:
             case Submit():
@@ -206,7 +206,7 @@ class RegisterEngine:
             case Read():
                 self._service.read(client, message, now)
             case ChangeMembership():
-                self.electorate.manage(client, message, now)
+                self.electorate.change_members(client, message, now)
             case GetStatus():
                 self._inspect(client, message, now)
             case _:
@@ -258,7 +258,7 @@ class RegisterEngine:
         )
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """See GroupEngine: there are no heartbeats."""
         return True
 
@@ -305,7 +305,7 @@ class RegisterEngine:
             if not self.proposer.pending:
                 return
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """See GroupEngine: it has no log."""
 
     def shutdown(self) -> None:
@@ -344,10 +344,12 @@ class RegisterEngine:
             case Promise() | Accepted() | Refusal() | Outdated() | Told():
                 self.proposer.receive(sender, message, now)
             case Outgrow(_, _, _, epoch) if epoch != self.electorate.epoch:
-                self._part(sender, epoch)  # a member that is no acceptor learns of epochs only here
+                self._handle_other_epoch(
+                    sender, epoch
+                )  # a member that is no acceptor learns of epochs only here
             case Outgrow(_, _, round):
                 older = self._ledger.proposer.older(round)
-                self._ledger.keep_proposer(older)
+                self._ledger.save_proposer(older)
                 self._answers.append((self.id, AgeRaised(sender, message, older)))
             case AgeRaised(collector, order, state):
                 if order.epoch == self.electorate.epoch:
@@ -359,18 +361,18 @@ class RegisterEngine:
                 self.collector.forbidden(sender, message)
             case Elsewhere(epoch):
                 if epoch < self.electorate.epoch:
-                    self.electorate.inform(sender)
+                    self.electorate.send_configuration(sender)
             case Inform(epoch, configuration, round):
                 if epoch >= self.electorate.epoch:
-                    self._rise_above(round)
+                    self._advance_round(round)
                     self.electorate.adopt(KnownConfiguration(epoch, configuration), now)
                     self._answer(sender, Informed(epoch))
             case Informed():
-                self.electorate.informed(sender, message)
+                self.electorate.handle_epoch_ack(sender, message)
             case Listed():
-                self.electorate.listed(sender, message, now)
+                self.electorate.handle_page(sender, message, now)
             case Inherited():
-                self.electorate.inherited(sender, message, now)
+                self.electorate.handle_stamp_ack(sender, message, now)
             case _:
                 self._accept(sender, message)
 
@@ -383,18 +385,18 @@ class RegisterEngine:
             self.proposer.notice(message)
         answer = self.acceptor.receive(message)
         if self.acceptor.state is not self._ledger.acceptor:
-            self._ledger.keep_acceptor(self.acceptor.state)
+            self._ledger.save_acceptor(self.acceptor.state)
         if type(answer) is Elsewhere:
-            self._part(sender, message.epoch)
+            self._handle_other_epoch(sender, message.epoch)
         else:
             self._answer(sender, answer)
 
-    def _part(self, sender: ReplicaId, epoch: Epoch) -> None:
+    def _handle_other_epoch(self, sender: ReplicaId, epoch: Epoch) -> None:
         """Handle a message of another epoch: of the two members, the one in the older epoch gets
         the configuration of the newer one.
         """
         if epoch < self.electorate.epoch:
-            self.electorate.inform(sender)
+            self.electorate.send_configuration(sender)
         self._send(sender, Elsewhere(self.electorate.epoch))
 
     # --- chosen values ----------------------------------------------------------------------------
@@ -423,11 +425,11 @@ class RegisterEngine:
         """See GroupEngine: the newest one known to be chosen."""
         return self.electorate.configuration
 
-    def _rise_above(self, round: int) -> None:
+    def _advance_round(self, round: int) -> None:
         self.proposer.rise_above(round)
         known = self._ledger.proposer
         if known.above(round) is not known:
-            self._ledger.keep_proposer(known.above(round))
+            self._ledger.save_proposer(known.above(round))
 
     def _adopted(self, known: KnownConfiguration) -> None:
         self.acceptor.epoch = known.epoch
@@ -435,7 +437,7 @@ class RegisterEngine:
         serves = self.id in known.configuration.ids
         if serves != self._service.serves:
             self._service.serves = serves
-            self._service.introduce()
+            self._service.announce()
 
     # --- status -----------------------------------------------------------------------------------
 

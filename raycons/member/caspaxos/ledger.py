@@ -141,17 +141,17 @@ class RegisterStorage:
 
     # --- other records ----------------------------------------------------------------------------
 
-    def keep_proposer(self, state: ProposerState) -> None:
+    def save_proposer(self, state: ProposerState) -> None:
         """Store the proposer's state."""
         self.proposer = state
         self._batch.put(Space.META, self._proposer_key, _encode(state))
 
-    def keep_acceptor(self, state: AcceptorState) -> None:
+    def save_acceptor(self, state: AcceptorState) -> None:
         """Store the acceptor's state."""
         self.acceptor = state
         self._batch.put(Space.META, self._acceptor_key, _encode(state))
 
-    def keep_configuration(self, known: KnownConfiguration) -> None:
+    def save_configuration(self, known: KnownConfiguration) -> None:
         """Store the configuration."""
         self.known = known
         self._batch.put(Space.META, self._configuration_key, _encode(known))

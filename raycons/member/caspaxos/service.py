@@ -88,9 +88,9 @@ class RegisterService:
     def connected(self, client: ClientId) -> None:
         """A client connected; tell it that there is no leader, so it can use this member."""
         self._clients[client] = {}
-        self._ports.respond(client, self._introduction())
+        self._ports.respond(client, self._announcement())
 
-    def gone(self, client: ClientId) -> None:
+    def disconnected(self, client: ClientId) -> None:
         """A client's connection ended; cancel its operations that have not begun."""
         for requests in self._clients.pop(client, {}).values():
             self._proposer.withdraw(requests)
@@ -98,21 +98,21 @@ class RegisterService:
     def update_addresses(self, addresses: Addresses) -> None:
         """Send the members' current addresses to all clients."""
         self._addresses = addresses
-        self.introduce()
+        self.announce()
 
-    def introduce(self) -> None:
+    def announce(self) -> None:
         """Tell all clients that they can use this member."""
         for client in self._clients:
-            self._ports.respond(client, self._introduction())
+            self._ports.respond(client, self._announcement())
 
-    def _introduction(self) -> LeaderHint:
+    def _announcement(self) -> LeaderHint:
         return LeaderHint(0, self._id if self.serves else 0, self._addresses, NO_LOG)
 
     # --- requests ---------------------------------------------------------------------------------
 
     def submit(self, client: ClientId, message: Submit, now: float) -> None:
         """Handle a command of a session."""
-        if not self._welcome(client, message):
+        if not self._admit(client, message):
             return
         try:
             command = _decode_command(message.payload)
@@ -139,7 +139,7 @@ class RegisterService:
 
     def read(self, client: ClientId, message: Read, now: float) -> None:
         """Handle reads. Stale reads are no different, because a member has no cheaper copy."""
-        if not self._welcome(client, message):
+        if not self._admit(client, message):
             return
         try:
             queries: Sequence[Range | Failed] = _decode_queries(message.payload)
@@ -153,7 +153,7 @@ class RegisterService:
         except _MALFORMED:
             return (invalid_failure("these bytes are no operations"),)
 
-    def _welcome(self, client: ClientId, message: Submit | Read) -> bool:
+    def _admit(self, client: ClientId, message: Submit | Read) -> bool:
         if message.machine != MACHINE:
             text = f"there is no state machine {message.machine} in this group, only {MACHINE}"
             self._refuse(client, message.request, RefusalCode.INVALID, text)
@@ -185,7 +185,7 @@ class RegisterService:
         begun: list[tuple[bytes, Request]] = []
         for place, operation in enumerate(operations):
             refusal = (
-                operation if isinstance(operation, Failed) else self._registry.refusal(operation)
+                operation if isinstance(operation, Failed) else self._registry.validate(operation)
             )
             if refusal is not None:
                 frame.results[place] = refusal

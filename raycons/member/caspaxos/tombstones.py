@@ -65,7 +65,7 @@ class Tombstones:
             self.due = now + self._after_s
             return
         if now >= self._look_at:
-            self._look(now)
+            self._scan_disk(now)
         holds = self._id in configuration.electors
         for _ in range(COLLECTED_AT_ONCE):
             if not self._queue or self._queue[0][0] > now:
@@ -83,7 +83,7 @@ class Tombstones:
         else:
             self.due = self._next()
 
-    def _look(self, now: float) -> None:
+    def _scan_disk(self, now: float) -> None:
         """Add tombstones from this member's disk, because perhaps no other member collects them."""
         found = list(islice(self._ledger.tombstones(self._looked_behind), COLLECTED_AT_ONCE))
         for key in found:

@@ -43,7 +43,7 @@ class RoleHistory:
         self._cause = ""  # the reason of the first change since it had a leader
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether the last change made it the leader."""
         return bool(self._changes) and self._changes[-1].role == "leader"
 

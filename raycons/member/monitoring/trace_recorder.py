@@ -56,9 +56,9 @@ class TraceRecorder:
     def event(self, name: str, fields: Mapping[str, Any]) -> None:
         """Record an event of the engine, if it is a change of role."""
         if name == "role-changed":
-            self.became(fields["role"], fields["term"], fields["reason"])
+            self.role_changed(fields["role"], fields["term"], fields["reason"])
 
-    def became(self, role: str, term: int, reason: str) -> None:
+    def role_changed(self, role: str, term: int, reason: str) -> None:
         """Record a new role, or a new term.
 
         The engine reports a role after it has sent the first messages of that role, so the event is

@@ -34,29 +34,29 @@ class Member:
 
     async def introduce(self) -> MemberInfo:
         """The member's identity, state and address."""
-        return await self._hosting.introduce()
+        return await self._hosting.info()
 
     async def make(self) -> MemberInfo:
         """Create the store; possible once."""
-        return await self._hosting.make()
+        return await self._hosting.create_store()
 
     async def load(self, number: int, piece: bytes) -> None:
         """Write a piece of a backup into a new store."""
-        await self._hosting.load(number, piece)
+        await self._hosting.load_chunk(number, piece)
 
     async def begin(
         self, configuration: Configuration, addresses: dict[PeerId, Address], *base: LogBase
     ) -> MemberInfo:
         """Write the first configuration into a new store, and serve."""
-        return await self._hosting.begin(configuration, addresses, *base)
+        return await self._hosting.bootstrap(configuration, addresses, *base)
 
     async def locate(self, addresses: dict[PeerId, Address]) -> None:
         """Learn the addresses of the peers."""
-        self._hosting.locate(addresses)
+        self._hosting.update_addresses(addresses)
 
     async def keep_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways, and report them in the status."""
-        await self._hosting.local.keep_gateways(order)
+        await self._hosting.local.save_gateways(order)
 
     async def keep_link(self, link: Link) -> None:
         """Record the cluster's archive, and the run that the store belongs to."""
@@ -64,19 +64,19 @@ class Member:
 
     async def deliver(self, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a peer, in clusters with transport="actor"."""
-        return await self._hosting.wiring.peers.deliver(greeting, frames)
+        return await self._hosting.transports.peers.deliver(greeting, frames)
 
     async def attend(self, greeting: bytes) -> bytes:
         """Keep a call of a peer open, so that the peer notices when this member dies."""
-        return await self._hosting.wiring.peers.attend(greeting)
+        return await self._hosting.transports.peers.attend(greeting)
 
     async def exchange(self, token: bytes, greeting: bytes, frames: bytes) -> bytes:
         """Receive messages of a client that does not use the member's port."""
-        return await self._hosting.wiring.clients.exchange(token, greeting, frames)
+        return await self._hosting.transports.clients.exchange(token, greeting, frames)
 
     async def collect(self, token: bytes, greeting: bytes) -> bytes:
         """Return messages for such a client, once there are any."""
-        return await self._hosting.wiring.clients.collect(token, greeting)
+        return await self._hosting.transports.clients.collect(token, greeting)
 
     async def status(self) -> dict[str, Any]:
         """The member's status; see `raycons.cluster.status`."""
@@ -84,7 +84,7 @@ class Member:
 
     async def witness(self, most_messages: int, anew: bool) -> TraceEvents:
         """The events for a trace since the last call; `most_messages` limits the next answer."""
-        return self._hosting.witness(most_messages, anew=anew)
+        return self._hosting.trace_events(most_messages, anew=anew)
 
     async def fault(self, isolate: bool, clients: bool = True) -> None:
         """Disconnect this member from peers and clients, or reconnect it, for tests."""
@@ -93,7 +93,7 @@ class Member:
 
     async def lose(self, outward: float, inward: float) -> None:
         """Drop these shares of the messages sent and received, for tests; 0 and 0 end it."""
-        self._hosting.faults.lose(outward=outward, inward=inward)
+        self._hosting.faults.drop_messages(outward=outward, inward=inward)
 
     async def slow_disk(self, delay_s: float) -> None:
         """Delay each sync by `delay_s`, for tests; 0 ends it."""

@@ -30,7 +30,7 @@ async def monitor_disk_space(shell: EngineRunner, root: Path, store: RocksStore)
     def look() -> tuple[FreeSpace, Callable[[], None] | None]:
         """What is left, and the work that would free more."""
         try:
-            room = reserve.look()
+            room = reserve.check_free_space()
         except OSError as error:
             log.warning("event=no-reserve path=%s error=%s", store.path, error)
             room = SpaceLevel.SCARCE

@@ -35,14 +35,14 @@ class InjectedFaults:
         if self.wiring is not None:
             self.wiring.heal()
 
-    def lose(self, *, outward: float, inward: float) -> None:
+    def drop_messages(self, *, outward: float, inward: float) -> None:
         """Drop these shares of the messages that the member sends and receives."""
         self._check_allowed()
         for name, share in (("outward", outward), ("inward", inward)):
             if not 0 <= share <= 1:
                 raise BadArgument(f"{name}={share!r}: expected a share from 0 to 1")
         if self.wiring is not None:
-            self.wiring.lose(outward=outward, inward=inward)
+            self.wiring.drop_messages(outward=outward, inward=inward)
 
     def slow_disk(self, delay_s: float) -> None:
         """Delay each sync by `delay_s`."""
@@ -54,7 +54,7 @@ class InjectedFaults:
         """Let the next sync fail."""
         self._check_allowed()
         if self._local.faulty is not None:
-            self._local.faulty.break_down()
+            self._local.faulty.fail_syncs()
 
     def _check_allowed(self) -> None:
         if not self._spec.fault_injection:

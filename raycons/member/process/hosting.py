@@ -1,12 +1,12 @@
 """The life of a member in its actor: it opens its store, serves, and restarts after a failure.
 
     constructor -> opening -> serving            the store is there
-                           -> vacant             there is none: wait for `make`, or for the end
+                           -> vacant             there is none: wait for `create_store`, or the end
                            -> retired            the store is corrupt
                            -> failed             disk full, read-only or locked: retry
                            -> outdated           the group needs a newer release; also from serving
     serving -> failed        the replica failed: restart from the store after a pause
-    make: vacant -> made     begin: made -> serving
+    create_store: vacant -> made     bootstrap: made -> serving
                                          -> failed          no port is free: retry
 
 The parts of a member: `local_store` has its store, `member_status` reports about it, and `faults`
@@ -91,15 +91,15 @@ class MemberProcess:
             except StoreCorrupt as error:
                 self._retire_corrupt(error)
             except StoreError as error:
-                self._become(MemberState.FAILED, str(error))
+                self._set_state(MemberState.FAILED, str(error))
             except OutdatedRelease as error:
-                self._become(MemberState.OUTDATED, str(error))
+                self._set_state(MemberState.OUTDATED, str(error))
             except Exception as error:
                 log.exception("event=open-failed replica=%d", self.spec.id)
-                self._become(MemberState.FAILED, f"{type(error).__name__}: {error}")
+                self._set_state(MemberState.FAILED, f"{type(error).__name__}: {error}")
             self._opened.set()
             if self.state in (MemberState.FAILED, MemberState.RETIRED, MemberState.OUTDATED):
-                await self._let_go()
+                await self._undo_open()
             if self.state is MemberState.FAILED:
                 await asyncio.sleep(REOPEN_AFTER_S)
 
@@ -108,23 +108,23 @@ class MemberProcess:
             self.local.host = self.node  # without a disk, there is no other identity of the host
         absence = await self.local.open()
         if absence is not None:
-            self._become(*absence)
+            self._set_state(*absence)
             return
-        await self._enter()
+        await self._serve_if_bootstrapped()
         self.opened_in_s = round(boottime() - self._began, 3)
 
-    async def _enter(self) -> None:
+    async def _serve_if_bootstrapped(self) -> None:
         """Serve, unless the store is new and waits for its first configuration."""
         store = self.local.store
         assert store is not None
         if store.get(Space.META, GroupKeys(GROUP).identity) is not None:
             await self._serve(store)
         else:
-            self._become(MemberState.MADE, "waits for its first configuration")
+            self._set_state(MemberState.MADE, "waits for its first configuration")
 
     # --- starting a new replica -------------------------------------------------------------------
 
-    async def make(self) -> MemberInfo:
+    async def create_store(self) -> MemberInfo:
         """Create this replica's store; raises StoreError unless the member is vacant."""
         await self._opened.wait()
         async with self._changing:
@@ -134,10 +134,10 @@ class MemberProcess:
                     "not vacant: a store is made once"
                 )
             await self.local.create()
-            await self._enter()
-        return await self.introduce()
+            await self._serve_if_bootstrapped()
+        return await self.info()
 
-    async def load(self, number: int, piece: bytes) -> None:
+    async def load_chunk(self, number: int, piece: bytes) -> None:
         """Write a piece of a backup into a new store, beginning with number 0."""
         async with self._changing:
             store = self.local.store
@@ -150,7 +150,7 @@ class MemberProcess:
             await self._loop.run_in_executor(None, self._loading.add, piece)
             await self._loop.run_in_executor(None, store.sync)
 
-    async def begin(
+    async def bootstrap(
         self,
         configuration: Configuration,
         addresses: dict[PeerId, Address],
@@ -186,12 +186,12 @@ class MemberProcess:
             try:
                 await self._serve(store)
             except Exception as error:
-                self._become(MemberState.FAILED, f"{type(error).__name__}: {error}")
-                await self._let_go()
+                self._set_state(MemberState.FAILED, f"{type(error).__name__}: {error}")
+                await self._undo_open()
                 self._spawn(self._open())
                 raise
-        self.locate(addresses)
-        return await self.introduce()
+        self.update_addresses(addresses)
+        return await self.info()
 
     # --- serving ----------------------------------------------------------------------------------
 
@@ -223,16 +223,16 @@ class MemberProcess:
         if self.local.link is not None:
             shell.archiving.open(self.local.link, boottime())
         self._wiring = self.faults.wiring = await start_transports(spec, greeting, shell, store)
-        self.local.keep_address(self._wiring.transport.address)
+        self.local.save_address(self._wiring.transport.address)
         self._serving_since = boottime()
         shell.start(self._wiring.transport)
-        self._become(MemberState.SERVING, "")
+        self._set_state(MemberState.SERVING, "")
         # The objects that exist now live as long as the process. Exempt them from garbage
         # collection, and collect less often than every few hundred messages. A collection here
         # would block the loop for 0.07 to 0.14 s, and find few objects after a normal start.
         gc.freeze()
         gc.set_threshold(50_000, 20, 50)
-        self._spawn(self._upkeep(shell))
+        self._spawn(self._maintain(shell))
         database = self.local.database
         if database is not None:
             self._spawn(monitor_disk_space(shell, self.local.root, database))
@@ -244,7 +244,7 @@ class MemberProcess:
     def _may_delete(self, size_bytes: int) -> bool:
         return self.shell is None or self.shell.may_delete(size_bytes)
 
-    async def _upkeep(self, shell: EngineRunner) -> None:
+    async def _maintain(self, shell: EngineRunner) -> None:
         """Publish metrics and look for unreachable peers, about once a second."""
         exporter = MetricsExporter(self.spec.cluster, self.spec.id)
         pause = 0.1  # look for peers soon after a start
@@ -259,16 +259,18 @@ class MemberProcess:
                     found = await rediscovery.find_members(
                         self.spec.cluster, self.spec.uuid, missing
                     )
-                    shell.locate(rediscovery.addresses(found))
+                    shell.record_addresses(rediscovery.addresses(found))
                     if not found:
                         pause = UNREACHABLE_S
             except Exception:
                 log.exception("event=upkeep-failed replica=%d", self.spec.id)
 
-    def locate(self, addresses: dict[PeerId, Address]) -> None:
+    def update_addresses(self, addresses: dict[PeerId, Address]) -> None:
         """Learn the addresses of peers, from the caller that started them."""
         if self.shell is not None and self.state is MemberState.SERVING:
-            self.shell.locate({id: at for id, at in addresses.items() if id != self.spec.id})
+            self.shell.record_addresses(
+                {id: at for id, at in addresses.items() if id != self.spec.id}
+            )
 
     async def keep_link(self, link: Link) -> None:
         """Record the archive and the run that the store belongs to, unless it has a later one."""
@@ -289,7 +291,7 @@ class MemberProcess:
             # The state of the disk is unknown now, so a new process must read it.
             os._exit(74)
         elif isinstance(error, OutdatedRelease):
-            self._become(MemberState.OUTDATED, str(error))
+            self._set_state(MemberState.OUTDATED, str(error))
         else:
             self._spawn(self._restart(f"{type(error).__name__}: {error}"))
         if self.shell is not None:
@@ -297,7 +299,7 @@ class MemberProcess:
 
     async def _restart(self, reason: str) -> None:
         """Restart from the store after a pause, as after a crash."""
-        self._become(MemberState.FAILED, reason)
+        self._set_state(MemberState.FAILED, reason)
         steady = boottime() - self._serving_since >= STEADY_S
         await asyncio.sleep(REOPEN_AFTER_S if steady else BROKE_AGAIN_S)
         if self.spec.storage != "memory":
@@ -315,13 +317,13 @@ class MemberProcess:
         self._retire(str(error) if str(path) in str(error) else f"{path}: {error}")
 
     def _retire(self, reason: str) -> None:
-        self._become(MemberState.RETIRED, reason)
+        self._set_state(MemberState.RETIRED, reason)
         self.local.retire(reason)
 
     async def close(self) -> None:
         """Write everything to disk and close the store; the actor can be killed afterwards."""
         async with self._changing:
-            self._become(MemberState.CLOSED, "the cluster was stopped")
+            self._set_state(MemberState.CLOSED, "the cluster was stopped")
             for task in self._tasks:
                 if task is not asyncio.current_task():
                     task.cancel()
@@ -331,7 +333,7 @@ class MemberProcess:
                 await self._loop.run_in_executor(None, self.local.store.sync)
             self.local.close()
 
-    async def _let_go(self) -> None:
+    async def _undo_open(self) -> None:
         """Undo a failed opening, but keep a store in memory for the next one."""
         if self.shell is not None:
             await self.shell.abandon()
@@ -342,7 +344,7 @@ class MemberProcess:
 
     # --- what others ask --------------------------------------------------------------------------
 
-    async def introduce(self) -> MemberInfo:
+    async def info(self) -> MemberInfo:
         """The member's identity and address, after the first attempt to open its store."""
         await self._opened.wait()
         return member_status.member_info(self)
@@ -351,7 +353,7 @@ class MemberProcess:
         """The status of the process, its store and its replica, as plain values."""
         return member_status.status(self)
 
-    def witness(self, most_messages: int, *, anew: bool) -> TraceEvents:
+    def trace_events(self, most_messages: int, *, anew: bool) -> TraceEvents:
         """The events of this member since the last call; see `TraceSubscription`."""
         serving = self.shell if self.state is MemberState.SERVING else None
         return self._trace.events(serving, most_messages, anew=anew)
@@ -374,7 +376,7 @@ class MemberProcess:
         return self._wiring.transport.address if self._wiring is not None else None
 
     @property
-    def wiring(self) -> MemberTransports:
+    def transports(self) -> MemberTransports:
         """The transports; raises Unavailable while the member does not serve."""
         if self._wiring is None or self.state is not MemberState.SERVING:
             raise Unavailable(f"replica {self.spec.id} is {self.state.value}: {self.reason}")
@@ -382,7 +384,7 @@ class MemberProcess:
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _become(self, state: MemberState, reason: str) -> None:
+    def _set_state(self, state: MemberState, reason: str) -> None:
         if (state, reason) != (self.state, self.reason):
             log.info(
                 "event=member-state cluster=%s replica=%d state=%s reason=%r",

@@ -70,7 +70,9 @@ class LocalStore:
         if self._spec.storage == "memory":
             if self.store is None:
                 return NoStoreReason(MemberState.VACANT, "a store in memory ends with its process")
-            await self._count_opening(self.store)  # peers must distinguish it from the last opening
+            await self._record_opening(
+                self.store
+            )  # peers must distinguish it from the last opening
             return None
         self.host = await _on_thread(lambda: directory.host_id(self.root))
         if not self.path.is_dir():
@@ -88,8 +90,8 @@ class LocalStore:
         held = directory.open(self.root, self._spec.cluster, self._spec.id)
         self.directory = held
         self.nonce = identity.nonce
-        held.keep_settings(self._spec.settings)
-        held.keep_secret(self._spec.secret)
+        held.save_settings(self._spec.settings)
+        held.save_secret(self._spec.secret)
         self.gateways = held.gateways()
         self.link = _decode_link(held.link(), self.path)
         await self._open_database(held)
@@ -101,12 +103,12 @@ class LocalStore:
         if spec.storage == "memory":
             self.nonce = secrets.randbits(63)
             self.store = MemoryStore()
-            await self._count_opening(self.store)
+            await self._record_opening(self.store)
             return
         identity = await _on_thread(self.create_directory)
         self.nonce = identity.nonce
         self.directory = directory.open(self.root, spec.cluster, spec.id)
-        self.directory.keep_secret(spec.secret)
+        self.directory.save_secret(spec.secret)
         await self._open_database(self.directory)
 
     def create_directory(self) -> directory.StoreIdentity:
@@ -124,23 +126,23 @@ class LocalStore:
     async def _open_database(self, held: directory.MemberDirectory) -> None:
         with contextlib.suppress(OSError):  # `open_store` raises a better error
             # Release the reserved space if the disk was full when the last process ended.
-            await _on_thread(lambda: SpaceReserve(held.database_path).look())
+            await _on_thread(lambda: SpaceReserve(held.database_path).check_free_space())
         store = await _on_thread(held.open_store)
         self.store = self.database = store
         if self._spec.fault_injection:
             self.store = self.faulty = FaultyStore(store)
-        await self._count_opening(self.store)
+        await self._record_opening(self.store)
 
-    async def _count_opening(self, store: Store) -> None:
+    async def _record_opening(self, store: Store) -> None:
         self.opening = await _on_thread(lambda: record_opening(store))
 
-    async def keep_gateways(self, order: str) -> None:
+    async def save_gateways(self, order: str) -> None:
         """Keep the settings of the cluster's etcd gateways; raises StoreError."""
         held = self.directory
         if self.store is None:
             raise StoreError(f"replica {self._spec.id} has no open store")
         if held is not None:
-            await _on_thread(lambda: held.keep_gateways(order))
+            await _on_thread(lambda: held.save_gateways(order))
         self.gateways = order
 
     async def keep_link(self, link: Link) -> None:
@@ -152,18 +154,18 @@ class LocalStore:
             await _on_thread(lambda: held.keep_link(msgspec.json.encode(link)))
         self.link = link
 
-    def keep_address(self, address: Address) -> None:
+    def save_address(self, address: Address) -> None:
         """Record where the member listens, for programs on this host."""
         import ray
 
         if self.directory is not None and address.port:
-            self.directory.keep_address(msgspec.json.encode(address))
+            self.directory.save_address(msgspec.json.encode(address))
         elif address.port and ray.is_initialized():
-            self._remove_notice()  # of an earlier opening in this process
+            self._remove_endpoint()  # of an earlier opening in this process
             with contextlib.suppress(OSError):
                 self._notice = publish_endpoint(self._spec, address)
 
-    def _remove_notice(self) -> None:
+    def _remove_endpoint(self) -> None:
         if self._notice is not None:
             os.close(self._notice)
             self._notice = None
@@ -187,7 +189,7 @@ class LocalStore:
         if self.directory is not None:
             self.directory.close()
             self.directory = None
-        self._remove_notice()
+        self._remove_endpoint()
 
 
 def _decode_link(stored: bytes | None, path: Path) -> Link | None:

@@ -35,8 +35,8 @@ class TraceSubscription:
         status = shell.engine.status(self._asked_at)
         if self._recorder is None or anew:
             self._recorder = TraceRecorder(self._id, time_of_day)
-            self._recorder.became(status["role"], status["term"], "")
-            shell.watch(self._recorder)
+            self._recorder.role_changed(status["role"], status["term"], "")
+            shell.set_recorder(self._recorder)
         self._recorder.committed(status.get("commit", 0))
         return TraceEvents(self._began_s, tuple(self._recorder.take(most_messages)))
 
@@ -44,7 +44,7 @@ class TraceSubscription:
         """Stop recording if there were no requests for a while; called about once a second."""
         if self._recorder is not None and boottime() - self._asked_at > EXPIRES_AFTER_S:
             self._recorder = None
-            shell.watch(None)
+            shell.set_recorder(None)
 
     def isolated(self) -> None:
         """Record that a test disconnected the member."""

@@ -47,15 +47,15 @@ class MemberTransports:
 
     def isolate(self, *, clients: bool) -> None:
         """Drop all messages to and from peers, and clients if requested; sockets stay open."""
-        self._gate.stop_talking(clients=clients)
+        self._gate.isolate(clients=clients)
 
-    def lose(self, *, outward: float, inward: float) -> None:
+    def drop_messages(self, *, outward: float, inward: float) -> None:
         """Drop these shares of the messages to and from peers and clients."""
-        self._gate.lose(outward=outward, inward=inward)
+        self._gate.drop_messages(outward=outward, inward=inward)
 
     def heal(self) -> None:
         """Stop dropping messages."""
-        self._gate.talk()
+        self._gate.heal()
 
 
 async def start_transports(

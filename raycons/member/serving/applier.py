@@ -73,7 +73,7 @@ class Applier:
 
         `configured` is called when a configuration takes effect, with the index of its entry.
         """
-        self.write_out_at = NEVER  # when to call `write_out`
+        self.write_out_at = NEVER  # when to call `flush_chunk`
         self.apply_at = NEVER  # when to call `apply` at the latest
         self._ledger = ledger
         self._state = ledger.state
@@ -84,13 +84,13 @@ class Applier:
         self._version = version
         self._configured = configured
         self.waiting: deque[Entry] = deque()  # committed entries that are not applied yet
-        self._coming = self._find_coming()
+        self._coming = self._find_pending_configurations()
 
-    def _find_coming(self) -> deque[tuple[Index, Index, Configuration]]:
+    def _find_pending_configurations(self) -> deque[tuple[Index, Index, Configuration]]:
         """The committed configurations not in force yet, with the entry that activates each."""
         return deque(
             (index + configuration.window, index, configuration)
-            for index, configuration in self._ledger.upcoming
+            for index, configuration in self._ledger.pending_configurations
         )
 
     def add(self, entries: Iterable[Entry], now: float) -> None:
@@ -110,8 +110,8 @@ class Applier:
         if self._requests.commands:
             self._ports.flush()
         else:
-            self._ports.step_aside()  # no client waits here, and the leader may need this core
-        if self._prepares(committed[0]):
+            self._ports.flush_and_yield()  # no client waits here, and the leader may need this core
+        if self._spent_turn_preparing(committed[0]):
             self.apply_at = 0.0
             return
         entries = size_bytes = 0
@@ -124,14 +124,14 @@ class Applier:
             size_bytes += len(entry.data)
         self._ledger.entries_applied(entry.time_us)
         while self._coming and self._coming[0][0] <= entry.index:
-            self._in_force(*self._coming.popleft()[1:])
+            self._activate_configuration(*self._coming.popleft()[1:])
         self.apply_at = 0.0 if committed else NEVER
         if self._state.full_chunks:
             self.write_out_at = now
         elif self.write_out_at == NEVER:
             self.write_out_at = now + self._write_behind_s
 
-    def _prepares(self, entry: Entry) -> bool:
+    def _spent_turn_preparing(self, entry: Entry) -> bool:
         """Whether this turn was used to prepare a very long command."""
         return (
             len(entry.data) >= PREPARED_BYTES
@@ -141,10 +141,10 @@ class Applier:
             and self._machine.prepare(_command(entry))
         )
 
-    def write_out(self, now: float) -> None:
+    def flush_chunk(self, now: float) -> None:
         """Write one chunk to the store, after the answers of this turn have left."""
         self._ports.flush()
-        self._ledger.write_out()
+        self._ledger.flush_chunk()
         if self._state.full_chunks:
             self.write_out_at = now
         elif self._state.pending_chunks():
@@ -155,14 +155,14 @@ class Applier:
     def snapshot_installed(self) -> None:
         """Reset after a snapshot, which includes all entries committed before."""
         self.waiting.clear()
-        self._coming = self._find_coming()
+        self._coming = self._find_pending_configurations()
         self._requests.commands_skipped(self._state.applied[0])
         self._machine.load()
         self.write_out_at = self.apply_at = NEVER
 
     def shutdown(self) -> None:
         """Write the applied state to the store, so that a restart replays almost nothing."""
-        while self._ledger.write_out():
+        while self._ledger.flush_chunk():
             pass
 
     def _apply_entry(self, entry: Entry) -> None:
@@ -171,8 +171,8 @@ class Applier:
                 raise UnreadableEntry(entry, self._version)
             command = _command(entry)
             waited_for = entry.index in self._requests.commands
-            ahead = waited_for and self._goes_ahead(command)
-            early = partial(self._tell, entry.id) if ahead else None
+            ahead = waited_for and self._replies_early(command)
+            early = partial(self._reply_early, entry.id) if ahead else None
             body = self._machine.apply(command, early)
             if waited_for:
                 self._requests.answer_command(entry.index, entry.term, body)
@@ -183,14 +183,14 @@ class Applier:
         self._state.end_entry(entry.index, entry.term, entry.time_us)
 
     @buggify("early-answer")
-    def _goes_ahead(self, command: Command) -> bool:
+    def _replies_early(self, command: Command) -> bool:
         """Whether to send the answer before applying: for long commands, and for the last one.
 
         The last answer shares its packet with the earlier ones, so this needs no extra system call.
         """
         return len(command.data) >= LONG_BYTES or not self.waiting
 
-    def _tell(self, entry: EntryId, answer: bytes) -> None:
+    def _reply_early(self, entry: EntryId, answer: bytes) -> None:
         """Send the answer of a command before the command is applied."""
         self._requests.answer_command(entry.index, entry.term, answer)
         self._ports.flush()
@@ -202,9 +202,9 @@ class Applier:
             at = entry.index + configuration.window
             self._coming.append((at, entry.index, configuration))
         else:
-            self._in_force(entry.index, configuration)
+            self._activate_configuration(entry.index, configuration)
 
-    def _in_force(self, index: Index, configuration: Configuration) -> None:
+    def _activate_configuration(self, index: Index, configuration: Configuration) -> None:
         """The configuration of entry `index` takes effect."""
         self._configured(index, configuration)
         me = self._ledger.identity.id

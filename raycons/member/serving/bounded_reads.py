@@ -78,22 +78,22 @@ class BoundedStalenessReads:
         """Whether `serve` and `next_deadline` have anything to do."""
         return bool(self._waiting) or self._index is not None
 
-    def asked(self, client: ClientId, read: Read, now: float) -> None:
+    def handle_read(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the read, or let it wait until the state is recent enough."""
         asked = _PendingRead(now, client, read)
         if self._replica.incoming:
             self._refuse(asked, "its state is being replaced by a snapshot")
-        elif self._suffices(asked):
+        elif self._is_recent_enough(asked):
             self._answer(asked, now)
             if read.max_lag_s is not None and now - self._current_at > read.max_lag_s / 2:
-                self._ask(now)
+                self._request_read_index(now)
         elif len(self._waiting) >= self._settings.max_pending_reads:
             bound = self._settings.max_pending_reads
             text = f"its bound is {bound} reads that wait for a more recent state"
             self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
         else:
             self._waiting.append(asked)
-            self._ask(now)
+            self._request_read_index(now)
 
     def serve(self, now: float) -> None:
         """Answer the reads for which the state is recent enough by now, and refuse old ones."""
@@ -116,7 +116,7 @@ class BoundedStalenessReads:
         for asked in waiting:
             if self._replica.incoming:
                 self._refuse(asked, "its state is being replaced by a snapshot")
-            elif self._suffices(asked):
+            elif self._is_recent_enough(asked):
                 self._answer(asked, now)
             else:
                 self._waiting.append(asked)
@@ -130,7 +130,7 @@ class BoundedStalenessReads:
             self._ask_again |= self._replica.commit > self._included
         if self._ask_again:
             self._ask_again = False
-            self._ask(now)
+            self._request_read_index(now)
 
     def next_deadline(self) -> float:
         """When to call `tick` and `serve` for reads that wait, if no event comes first."""
@@ -140,7 +140,7 @@ class BoundedStalenessReads:
 
     # --- the leader's answers ---------------------------------------------------------------------
 
-    def _ask(self, now: float) -> None:
+    def _request_read_index(self, now: float) -> None:
         if self._asked_at is None:
             self._question -= 1
             self._asked_at = now
@@ -164,14 +164,14 @@ class BoundedStalenessReads:
         self._asked_at = self._index = None
         self._ask_again = bool(self._waiting)
 
-    def gone(self, client: ClientId) -> None:
+    def disconnected(self, client: ClientId) -> None:
         """The client's connection ended."""
         if self._waiting:
             self._waiting = deque(asked for asked in self._waiting if asked.client != client)
 
     # --- answers ----------------------------------------------------------------------------------
 
-    def _suffices(self, asked: _PendingRead) -> bool:
+    def _is_recent_enough(self, asked: _PendingRead) -> bool:
         """Whether the state includes everything that the read requires."""
         read = asked.read
         if self._machine.revision < read.revision:

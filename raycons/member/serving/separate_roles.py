@@ -72,7 +72,7 @@ class ReplicaService(ClientService):
         serves = self._replica.id in servers
         return LeaderHint(0, self._replica.id if serves else 0, addresses, configuration.version)
 
-    def _holds_questions(self) -> bool:
+    def _serves_long_polls(self) -> bool:
         """See Service: the leader accepts no clients."""
         return True
 
@@ -80,23 +80,23 @@ class ReplicaService(ClientService):
 
     def _submit(self, client: ClientId, message: Submit, now: float) -> None:
         if self._fits(client, message):
-            self._pass_on(client, message, now, COMMAND_S)
+            self._forward(client, message, now, COMMAND_S)
 
-    def _manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
-        self._pass_on(client, message, now, CHANGE_S)
+    def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
+        self._forward(client, message, now, CHANGE_S)
 
     def submit_due(self, data: bytes, now: float) -> None:
         """Forward the command that the state machine has due, unless one is in progress."""
-        # `_give_up_old` would keep it for as long as an older change of the members may take.
+        # `_expire_forwarded` would keep it for as long as an older change of the members may take.
         before = self._forwarded.get(self._due_request)
         if self._replica.leader and (before is None or before.until <= now):
-            self._pass_on(NO_MEMBER, Submit(0, MACHINE, data), now, COMMAND_S)
+            self._forward(NO_MEMBER, Submit(0, MACHINE, data), now, COMMAND_S)
             self._due_request = self._next_request
 
-    def _pass_on(
+    def _forward(
         self, client: ClientId, message: Submit | ChangeMembership, now: float, patience_s: float
     ) -> None:
-        self._give_up_old(now)
+        self._expire_forwarded(now)
         if not self._replica.leader:
             text = "no leader is known"
             self._requests.refuse(client, message.request, RefusalCode.UNAVAILABLE, 0, text)
@@ -107,7 +107,7 @@ class ReplicaService(ClientService):
         self._forwarded[self._next_request] = forwarded
         self._ports.send(self._replica.leader, replace(message, request=self._next_request))
 
-    def _give_up_old(self, now: float) -> None:
+    def _expire_forwarded(self, now: float) -> None:
         """Remove old requests, which were lost; their clients have retried since."""
         while self._forwarded:
             number, oldest = next(iter(self._forwarded.items()))
@@ -115,7 +115,7 @@ class ReplicaService(ClientService):
                 return
             del self._forwarded[number]
 
-    def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
+    def handle_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
         """Handle the leader's answer to a forwarded request; False if it is another message."""
         if type(message) not in (IndexAssigned, Refused, MembershipChanged):
             return False
@@ -186,16 +186,18 @@ class ProposerService(ClientService):
     def _leader(self, term: Term, leader: ReplicaId) -> LeaderHint:
         return LeaderHint(0, 0, ())
 
-    def asked(self, client: ClientId, message: Any, now: float) -> bool:
+    def handle_request(self, client: ClientId, message: Any, now: float) -> bool:
         """See Service: requests of clients are refused, because a proposer has no state."""
         if client < 0 or type(message) is GetStatus or not hasattr(message, "request"):
-            return super().asked(client, message, now)
+            return super().handle_request(client, message, now)
         self._redirector.refuse(client, message.request, self._replica.configuration)
         return True
 
-    def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
+    def handle_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
         """Handle a request that a replica forwarded."""
-        return type(message) in (Submit, ChangeMembership) and self.asked(-sender, message, now)
+        return type(message) in (Submit, ChangeMembership) and self.handle_request(
+            -sender, message, now
+        )
 
     def _await_command(self, client: ClientId, request: int, entry: EntryId) -> None:
         self._ports.respond(client, IndexAssigned(request, entry.index, entry.term))
@@ -206,8 +208,8 @@ class PeersAsClients:
 
     def __init__(self, ports: EnginePorts) -> None:
         self._ports = ports
-        self.send, self.flush, self.step_aside = ports.send, ports.flush, ports.step_aside
-        self.sync, self.event, self.reaches = ports.sync, ports.event, ports.reaches
+        self.send, self.flush, self.flush_and_yield = ports.send, ports.flush, ports.flush_and_yield
+        self.sync, self.event, self.is_connected = ports.sync, ports.event, ports.is_connected
 
     def respond(self, client: ClientId, message: Any) -> None:
         """See Ports."""

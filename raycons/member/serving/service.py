@@ -94,31 +94,31 @@ class ClientService:
         self._clients.add(client)
         self._ports.respond(client, self._leader(self._replica.term, self._replica.leader))
 
-    def gone(self, client: ClientId, died: bool) -> None:
+    def disconnected(self, client: ClientId, died: bool) -> None:
         """A client's connection ended; `died`: its process certainly ended."""
         self._clients.discard(client)
-        self.bounded.gone(client)
-        self._streams.client_gone(client)
-        self._machine.holds(client, b"")
-        self.watches.gone(client, died, self._requests.forget_client(client))
+        self.bounded.disconnected(client)
+        self._streams.client_disconnected(client)
+        self._machine.note_held_leases(client, b"")
+        self.watches.disconnected(client, died, self._requests.forget_client(client))
 
     def update_addresses(self, addresses: Addresses) -> None:
         """Send the members' current addresses to all clients."""
         self._addresses = addresses
-        self.tell_leader(self._replica.term, self._replica.leader)
+        self.announce_leader(self._replica.term, self._replica.leader)
 
-    def tell_leader(self, term: Term, leader: ReplicaId) -> None:
+    def announce_leader(self, term: Term, leader: ReplicaId) -> None:
         """Tell all clients who the leader is."""
         message = self._leader(term, leader)
         for client in self._clients:
             self._ports.respond(client, message)
 
-    def configured(self, index: Index, configuration: Configuration) -> None:
+    def configuration_changed(self, index: Index, configuration: Configuration) -> None:
         """The configuration of entry `index` takes effect."""
         self._requests.configuration_applied(index, configuration)
         if configuration.version > self._told_version:
             self._told_version = configuration.version
-            self.tell_leader(self._replica.term, self._replica.leader)
+            self.announce_leader(self._replica.term, self._replica.leader)
 
     def leader_hint(self, leader: ReplicaId) -> ReplicaId:
         """The member that a refused client should try next; 0: unknown."""
@@ -135,11 +135,11 @@ class ClientService:
 
     # --- requests ---------------------------------------------------------------------------------
 
-    def from_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
+    def handle_peer(self, sender: ReplicaId, message: Any, now: float) -> bool:
         """Handle a message of a peer outside its protocol; False if it must not send it."""
         return False
 
-    def asked(self, client: ClientId, message: Any, now: float) -> bool:
+    def handle_request(self, client: ClientId, message: Any, now: float) -> bool:
         """Handle a message of a client; False if clients must not send it."""
         kind = type(message)
         if kind is Submit:
@@ -147,12 +147,12 @@ class ClientService:
         elif kind is Read:
             self._read(client, message, now)
         elif kind is ChangeMembership:
-            self._manage(client, message, now)
+            self._change_members(client, message, now)
         elif kind is GetStatus:
             self._inspect(client, message, now)
         elif kind is HeldLeases:
             if message.machine == MACHINE:
-                self._machine.holds(client, message.payload)
+                self._machine.note_held_leases(client, message.payload)
         else:
             return False
         return True
@@ -171,7 +171,7 @@ class ClientService:
                 self.watches.add(client, read, now)
                 continue
             if read.level == COPIED:
-                self._streams.begin_copy(client, read, now)
+                self._streams.begin_backup(client, read, now)
                 continue
             if read.level == LOGGED:
                 tail = self._log_tail(msgspec.msgpack.decode(read.payload, type=ReadLog), now)
@@ -234,10 +234,10 @@ class ClientService:
             self._refuse_machine(client, message)
             return
         if message.level == AWAITED:
-            if self._holds_questions():
+            if self._serves_long_polls():
                 # Handle the question like a linearizable read: a new leader may not have applied
                 # all committed entries, and so miss recent leases and claims.
-                self.watches.returned(message)
+                self.watches.note_alive(message)
                 self._replica.read(self._requests.add_read(client, message), now)
             else:
                 leader = self.leader_hint(self._replica.leader)
@@ -256,7 +256,7 @@ class ClientService:
             self._requests.refuse(client, message.request, RefusalCode.INVALID, 0, text)
             return
         if message.level == BOUNDED:
-            self.bounded.asked(client, message, now)
+            self.bounded.handle_read(client, message, now)
             return
         bound = self._settings.max_pending_reads
         if len(self._requests.reads) >= bound:
@@ -266,13 +266,13 @@ class ClientService:
             return
         self._replica.read(self._requests.add_read(client, message), now)
 
-    def _holds_questions(self) -> bool:
+    def _serves_long_polls(self) -> bool:
         """Whether questions wait here: only at the leader, which can end the lease of a dead
         client.
         """
         return bool(self._replica.role == "leader")
 
-    def _manage(self, client: ClientId, message: ChangeMembership, now: float) -> None:
+    def _change_members(self, client: ClientId, message: ChangeMembership, now: float) -> None:
         action = message.action
         if isinstance(action, TransferLeadership):
             self._transfer(client, message.request, action, now)
@@ -305,7 +305,7 @@ class ClientService:
 
     def _inspect(self, client: ClientId, message: GetStatus, now: float) -> None:
         if message.copy:
-            if not self._streams.continue_copy(client, message, now):
+            if not self._streams.continue_backup(client, message, now):
                 tables = WITH_HISTORY if message.history else b""
                 read = Read(message.request, MACHINE, COPIED, tables, revision=message.copy)
                 self._replica.read(self._requests.add_read(client, read), now)
@@ -313,7 +313,7 @@ class ClientService:
             read = Read(message.request, MACHINE, LOGGED, _encode(message.archive))
             self._replica.read(self._requests.add_read(client, read), now)
         elif message.digest:
-            self._streams.want_digest(client, message.request)
+            self._streams.request_digest(client, message.request)
         else:
             self._ports.respond(client, StatusReply(message.request, _encode(self._status(now))))
 

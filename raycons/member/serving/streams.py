@@ -61,7 +61,7 @@ class SnapshotStream:
         """The number of the last piece sent; 0 if there is none."""
         return 0 if self._last is None else self._last.sequence
 
-    def piece(self, sequence: int) -> EncodedChunk | None:
+    def chunk(self, sequence: int) -> EncodedChunk | None:
         """Piece `sequence`, which must be the next one or the last one again; otherwise None."""
         if self._last is not None and sequence == self._last.sequence:
             return self._last
@@ -69,7 +69,7 @@ class SnapshotStream:
         if sequence != expected or (self._last is not None and self._last.final):
             return None
         data = self.pieces.take()
-        self._last = EncodedChunk(sequence, data, self.pieces.over)
+        self._last = EncodedChunk(sequence, data, self.pieces.is_exhausted)
         self.pieces.read()  # read the next one while this one is sent
         self.size_bytes += len(data)
         return self._last
@@ -131,19 +131,19 @@ class StateStreams:
         self._received_bytes = 0  # of the current incoming snapshot
 
     @property
-    def wanting(self) -> bool:
+    def needs_view(self) -> bool:
         """Whether to open a view as soon as the store has the whole state."""
-        return bool(self._followers_wanted or self._digests_wanted or self._copies_wanted())
+        return bool(self._followers_wanted or self._digests_wanted or self._backups_requested())
 
     @property
-    def working(self) -> bool:
+    def has_work(self) -> bool:
         """Whether there is work for the next turn of the loop."""
-        return self.wanting or bool(self._digests)
+        return self.needs_view or bool(self._digests)
 
     @property
     def read_at(self) -> float:
         """When to call `read_ahead` next."""
-        wanting = any(stream.pieces.wanting for stream in self._streams())
+        wanting = any(stream.pieces.needs_more for stream in self._streams())
         return self._read_at if wanting else NEVER
 
     # --- snapshots ------------------------------------------------------------------------------
@@ -182,23 +182,23 @@ class StateStreams:
             digest = StateDigest(view, self._machine.liveness())
             self._digests.append(DigestTask(client, request, meta.last[0], digest, view))
         self._digests_wanted = []
-        for client in self._copies_wanted():
+        for client in self._backups_requested():
             copy = self._copies[client]
             copy.stream = SnapshotStream(
                 copy.id, meta, self._state.view(), self._chunk_bytes, copy.tables
             )
-            self._send_copy(client, copy, 0)
+            self._send_backup_chunk(client, copy, 0)
 
     def read_ahead(self, now: float) -> None:
         """Read more records for the next pieces, at intervals; slow followers get larger pieces."""
         if now >= self._read_at:
             self._read_at = now + READ_PAUSE_S
             for stream in self._streams():
-                if stream.pieces.wanting:
+                if stream.pieces.needs_more:
                     stream.pieces.read()
             for client, copy in list(self._copies.items()):
                 if now - copy.asked_at > COPY_IDLE_S:
-                    self.client_gone(client)
+                    self.client_disconnected(client)
 
     def needed_after(self, now: float) -> Index:
         """The entry after which a connected follower needs the log; the last one if none does."""
@@ -218,14 +218,14 @@ class StateStreams:
         """Close the views of followers that no longer need a snapshot."""
         for peer in [peer for peer in self._open if not self._replica.streams_to(peer)]:
             self._drop(peer)
-        self.in_use = self.working or bool(self._open or self._copies)
+        self.in_use = self.has_work or bool(self._open or self._copies)
 
     def close(self) -> None:
         """Close all views."""
         for peer in list(self._open):
             self._drop(peer)
         for client in list(self._copies):
-            self.client_gone(client)
+            self.client_disconnected(client)
         for task in self._digests:
             task.view.close()
         self._followers_wanted, self._digests_wanted, self._digests = set(), [], []
@@ -237,7 +237,7 @@ class StateStreams:
             stream.close()
 
     def _send(self, to: ReplicaId, stream: SnapshotStream, sequence: int) -> bool:
-        piece = stream.piece(sequence)
+        piece = stream.chunk(sequence)
         if piece is None:
             return False
         chunk = SnapshotChunk(
@@ -264,16 +264,16 @@ class StateStreams:
 
     # --- copies ---------------------------------------------------------------------------------
 
-    def begin_copy(self, client: ClientId, asked: Read, now: float) -> None:
+    def begin_backup(self, client: ClientId, asked: Read, now: float) -> None:
         """Open a view for a copy; `asked.revision` is its id. A repeated request opens no other."""
-        if self.continue_copy(client, GetStatus(asked.request, copy=asked.revision), now):
+        if self.continue_backup(client, GetStatus(asked.request, copy=asked.revision), now):
             return
-        self.client_gone(client)
+        self.client_disconnected(client)
         tables = tuple(Table) if asked.payload == WITH_HISTORY else (Table.CURRENT,)
         self._copies[client] = BackupStream(asked.revision, asked.request, now, tables)
         self.in_use = True
 
-    def continue_copy(self, client: ClientId, asked: GetStatus, now: float) -> bool:
+    def continue_backup(self, client: ClientId, asked: GetStatus, now: float) -> bool:
         """Send the requested piece of a copy; returns False if the copy has to begin first.
 
         If the copy is gone, because the client was away or the member restarted, the answer has no
@@ -283,7 +283,7 @@ class StateStreams:
         if copy is not None and copy.id == asked.copy:
             copy.request, copy.asked_at = asked.request, now
             if copy.stream is not None:
-                self._send_copy(client, copy, asked.piece)
+                self._send_backup_chunk(client, copy, asked.piece)
         elif asked.piece == 0:
             return False
         else:
@@ -292,18 +292,18 @@ class StateStreams:
             )
         return True
 
-    def client_gone(self, client: ClientId) -> None:
+    def client_disconnected(self, client: ClientId) -> None:
         """Close the client's copy, if it has one."""
         copy = self._copies.pop(client, None)
         if copy is not None and copy.stream is not None:
             copy.stream.close()
 
-    def _copies_wanted(self) -> list[ClientId]:
+    def _backups_requested(self) -> list[ClientId]:
         return [client for client, copy in self._copies.items() if copy.stream is None]
 
-    def _send_copy(self, client: ClientId, copy: BackupStream, sequence: int) -> None:
+    def _send_backup_chunk(self, client: ClientId, copy: BackupStream, sequence: int) -> None:
         assert copy.stream is not None
-        meta, piece = copy.stream.meta, copy.stream.piece(sequence)
+        meta, piece = copy.stream.meta, copy.stream.chunk(sequence)
         answer = BackupChunk(copy.id)
         if piece is not None:
             answer = BackupChunk(
@@ -319,7 +319,7 @@ class StateStreams:
 
     # --- digests --------------------------------------------------------------------------------
 
-    def want_digest(self, client: ClientId, request: int) -> None:
+    def request_digest(self, client: ClientId, request: int) -> None:
         """Start a digest as soon as a view can be opened."""
         self._digests_wanted.append((client, request))
         self.in_use = True

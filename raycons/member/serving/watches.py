@@ -24,7 +24,7 @@ from raycons.member.protocol import AWAITED, LONG_POLL_S, Answer, Read, RefusalC
 from raycons.transport.contract import ClientId
 
 MAX_WAITING = 50_000  # questions at one member
-REFUSED_S = 0.1  # the pause before a refused command of `deaths` is proposed again
+REFUSED_S = 0.1  # the pause before a refused command of `due_revocations` is proposed again
 
 
 class _WaitingPoll(NamedTuple):
@@ -56,10 +56,10 @@ class PendingPolls:
 
     @property
     def in_use(self) -> bool:
-        """Whether `serve`, `deaths` and `next_deadline` have anything to do."""
+        """Whether `serve`, `due_revocations` and `next_deadline` have anything to do."""
         return bool(self._asked or self._lost or self._deaths)
 
-    def returned(self, read: Read) -> None:
+    def note_alive(self, read: Read) -> None:
         """A client asked a question, possibly again, so it is alive."""
         self._lost.pop(read.payload, None)
         self._deaths.pop(read.payload, None)
@@ -70,14 +70,14 @@ class PendingPolls:
 
     def add(self, client: ClientId, read: Read, now: float) -> None:
         """Answer the question, or let it wait if it has no answer yet."""
-        self.returned(read)
+        self.note_alive(read)
         ticket = self._new_ticket()
-        answer = self._machine.ask(ticket, read.payload)
+        answer = self._machine.long_poll(ticket, read.payload)
         if answer is not None:
             self._ports.respond(client, Answer(read.request, answer))
             self._serve_woken()  # a question may ask for the answer to another one
         elif len(self._asked) >= MAX_WAITING:
-            self._machine.withdraw(ticket)
+            self._machine.cancel_poll(ticket)
             text = f"its limit is {MAX_WAITING} waiting questions"
             self._ports.respond(client, Refused(read.request, RefusalCode.OVERLOADED, 0, text))
         else:
@@ -85,7 +85,9 @@ class PendingPolls:
             self._of_client.setdefault(client, set()).add(ticket)
             self._ends.append((now + self.hold_s, ticket))
 
-    def gone(self, client: ClientId, died: bool = False, reads: Sequence[Read] = ()) -> None:
+    def disconnected(
+        self, client: ClientId, died: bool = False, reads: Sequence[Read] = ()
+    ) -> None:
         """The client's connection ended; `died`: it will not return, so there is no grace period.
 
         `reads` are the client's questions that were not confirmed yet.
@@ -97,9 +99,9 @@ class PendingPolls:
         for read in reads:
             if read.level == AWAITED:
                 lost.append((self._new_ticket(), read))
-                self._machine.ask(lost[-1][0], read.payload)
+                self._machine.long_poll(lost[-1][0], read.payload)
         for ticket, read in lost:
-            death = self._machine.asker_lost(ticket)
+            death = self._machine.poller_disconnected(ticket)
             if death is not None:
                 grace_us, command = death
                 self._lost[read.payload] = (0 if died else grace_us, command)
@@ -107,7 +109,7 @@ class PendingPolls:
     def leadership_lost(self, leader: ReplicaId) -> None:
         """Redirect all clients to the new leader, which must know the connected clients."""
         for ticket, (client, read) in self._asked.items():
-            self._machine.withdraw(ticket)
+            self._machine.cancel_poll(ticket)
             self._ports.respond(client, Refused(read.request, RefusalCode.NOT_LEADER, leader))
         self._asked.clear()
         self._of_client.clear()
@@ -115,17 +117,19 @@ class PendingPolls:
         self._deaths.clear()
 
     def next_deadline(self) -> float:
-        """When to call `serve` and `deaths`, if no event comes first."""
+        """When to call `serve` and `due_revocations`, if no event comes first."""
         due = self._ends[0][0] if self._ends else NEVER
         return min([due, *(death.due for death in self._deaths.values())])
 
-    def deaths(self, now: float) -> list[bytes]:
+    def due_revocations(self, now: float) -> list[bytes]:
         """The commands to propose for clients whose grace period has ended, each returned once."""
         over = [question for question, death in self._deaths.items() if death.due <= now]
         return [self._deaths.pop(question).command for question in over]
 
-    def refused(self, command: bytes, now: float) -> None:
-        """The leader could not accept a command of `deaths`, which returns it again later."""
+    def revocation_refused(self, command: bytes, now: float) -> None:
+        """The leader could not accept a command of `due_revocations`, which returns it again
+        later.
+        """
         self._deaths[command] = _PendingRevocation(now + REFUSED_S, command)
 
     def serve(self, now: float) -> None:
@@ -137,12 +141,12 @@ class PendingPolls:
         while self._ends and self._ends[0][0] <= now:
             _, ticket = self._ends.popleft()
             if ticket in self._asked:
-                self._machine.withdraw(ticket)
+                self._machine.cancel_poll(ticket)
                 self._answer(ticket, self._machine.query(self._asked[ticket].read.payload))
 
     def _serve_woken(self) -> None:
-        for ticket in self._machine.woken():
-            answer = self._machine.ask(ticket, self._asked[ticket].read.payload)
+        for ticket in self._machine.woken_tickets():
+            answer = self._machine.long_poll(ticket, self._asked[ticket].read.payload)
             if answer is not None:
                 self._answer(ticket, answer)
 

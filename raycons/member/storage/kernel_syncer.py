@@ -107,7 +107,7 @@ class KernelSyncer:
         self._settling = False  # whether the current sync is for the store's own upkeep
         self._over = False  # whether it was closed or failed
         self._durations: list[float] = []
-        loop.add_reader(context.fileno, self._kernel_has_news)
+        loop.add_reader(context.fileno, self._on_completion)
 
     def request(self, number: int) -> None:
         """See `Syncer`."""
@@ -148,17 +148,17 @@ class KernelSyncer:
         try:
             files = self._files.begin_sync()
             if files is None:
-                self._wait_aside(self._store.sync, self._report)
+                self._sync_on_thread(self._store.sync, self._report)
             elif not files:
                 self._loop.call_soon(self._finish)
             elif len(files) > MAX_FILES:
-                self._wait_aside(partial(self._sync_files, files), self._finish)
+                self._sync_on_thread(partial(self._sync_files, files), self._finish)
             else:
-                self._ask_kernel(files)
+                self._submit(files)
         except BaseException as error:  # noqa: BLE001  whatever it is, the disk's state is unknown
             self._fail(error)
 
-    def _ask_kernel(self, files: list[int]) -> None:
+    def _submit(self, files: list[int]) -> None:
         operations = []
         for descriptor in files:
             operation = self._new_operation(descriptor)
@@ -171,7 +171,7 @@ class KernelSyncer:
         if self._results:  # some files are done already
             self._loop.call_soon(self._take_results)
 
-    def _wait_aside(self, sync: Callable[[], None], done: Callable[[], None]) -> None:
+    def _sync_on_thread(self, sync: Callable[[], None], done: Callable[[], None]) -> None:
         """Run a sync on a thread, because the kernel cannot do all of it."""
 
         def waited(aside: asyncio.Future[None]) -> None:
@@ -187,7 +187,7 @@ class KernelSyncer:
         self._aside = self._loop.run_in_executor(self._thread, sync)
         self._aside.add_done_callback(waited)
 
-    def _kernel_has_news(self) -> None:
+    def _on_completion(self) -> None:
         try:  # noqa: SIM105 - `suppress` is slower, and every write waits here
             self._context.poll()
         except BlockingIOError:
@@ -224,7 +224,7 @@ class KernelSyncer:
         if self._wanted:
             self._begin()
         elif not settling and self._pause is None:
-            self._pause = self._loop.call_later(SETTLE_AFTER_S, self._pause_over)
+            self._pause = self._loop.call_later(SETTLE_AFTER_S, self._on_idle)
         if not settling and not self._over:
             self._durable(number)
 
@@ -246,7 +246,7 @@ class KernelSyncer:
 
     # --- pauses -----------------------------------------------------------------------------------
 
-    def _pause_over(self) -> None:
+    def _on_idle(self) -> None:
         """Use a pause without requests for the store's upkeep."""
         self._pause = None
         if self._over:
@@ -254,7 +254,7 @@ class KernelSyncer:
         left_s = self._ended_at + SETTLE_AFTER_S - boottime()
         if self._began is not None or left_s > 0:
             again_s = max(left_s, 0.0) or SETTLE_AFTER_S
-            self._pause = self._loop.call_later(again_s, self._pause_over)
+            self._pause = self._loop.call_later(again_s, self._on_idle)
             return
         self._settling = True
         try:

@@ -100,23 +100,23 @@ class ReplicaStorage:
         self._sweep_after: WriteNumber = 0  # delete old generations when this write is durable
 
     @property
-    def upcoming(self) -> list[tuple[Index, Configuration]]:
+    def pending_configurations(self) -> list[tuple[Index, Configuration]]:
         """The configurations that were chosen, but not in force, at the last write of the state."""
         return self._configurations[1:]
 
     @property
     def log_is_long(self) -> bool:
         """Whether the log exceeds its limit."""
-        return self._size.over
+        return self._size.exceeds_limit
 
     @property
     def log_bytes(self) -> int:
         """The approximate size of the log."""
         return self._size.bytes
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """Keep a shorter log while the disk is nearly full."""
-        self._size.press(scarce=scarce)
+        self._size.set_disk_pressure(scarce=scarce)
 
     # --- the log --------------------------------------------------------------------------------
 
@@ -143,13 +143,13 @@ class ReplicaStorage:
             return None
         self._state_durable = max(self._state_durable, self._state_awaited[1])
         self._state_awaited = None
-        return self._cut_log(needed_after)
+        return self._truncate_log(needed_after)
 
-    def _cut_log(self, needed_after: Index) -> Index | None:
+    def _truncate_log(self, needed_after: Index) -> Index | None:
         """Remove the start of a log that is too long, as far as the state is durable."""
         if self.log.base.index > self._state_durable:
             return None  # this turn replaced the log, and `install` will follow
-        cut = self._size.cut(self._state_durable, needed_after)
+        cut = self._size.truncation_point(self._state_durable, needed_after)
         if cut is None:
             return None
         keys = self._keys
@@ -176,13 +176,13 @@ class ReplicaStorage:
         """A configuration was applied; headers from `index` on include it."""
         self._configurations.append((index, configuration))
 
-    def write_out(self) -> bool:
+    def flush_chunk(self) -> bool:
         """Write one chunk of applied state, without a sync; False if there was none."""
-        written = self.state.write_out(self._header)
+        written = self.state.flush_chunk(self._header)
         if written is None:
             return False
         self._state_written = written[0]
-        self._size.note(written[0])
+        self._size.note_flushed(written[0])
         return True
 
     def _header(self, index: Index, term: int, time_us: int) -> bytes:

@@ -33,22 +33,22 @@ class LogSize:
         self._limit = self._usual_limit = limit_bytes
         self._marks: deque[LogTruncation] = deque()
 
-    def press(self, *, scarce: bool) -> None:
+    def set_disk_pressure(self, *, scarce: bool) -> None:
         """Keep a shorter log while the disk is nearly full."""
         self._limit = self._usual_limit // SCARCE_SHARE if scarce else self._usual_limit
 
-    def note(self, index: Index) -> None:
+    def note_flushed(self, index: Index) -> None:
         """The state was written up to `index`, not necessarily to disk."""
         if not self._marks or self.bytes - self._marks[-1].size_bytes >= self._limit // MARKS:
             self._marks.append(LogTruncation(index, self.bytes))
 
     @property
-    def over(self) -> bool:
+    def exceeds_limit(self) -> bool:
         """Whether the log exceeds its limit."""
         return self.bytes > self._limit
 
     @buggify("early-compaction")
-    def cut(self, durable_state: Index, needed_after: Index) -> LogTruncation | None:
+    def truncation_point(self, durable_state: Index, needed_after: Index) -> LogTruncation | None:
         """Where to cut the log; None if this is unnecessary or impossible.
 
         About half of the limit remains, so that a follower that was away for a moment needs no
@@ -56,7 +56,7 @@ class LogSize:
         remain, up to four times the limit: a follower needs the entries after its snapshot, or it
         would need one snapshot after another.
         """
-        if not self.over:
+        if not self.exceeds_limit:
             return None
         through = durable_state
         if self.bytes <= FAR_TOO_LONG * self._limit:

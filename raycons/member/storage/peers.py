@@ -47,7 +47,7 @@ class PeerTable:
             id = int.from_bytes(key[len(PREFIX) :], "big")
             self._records[id] = msgspec.msgpack.decode(value, type=PeerRecord)
 
-    def refusal(self, greeting: Greeting) -> str | None:
+    def rejection_reason(self, greeting: Greeting) -> str | None:
         """The reason to refuse a peer with a copy of a known store; None if it is no copy."""
         known = self._records.get(greeting.id)
         if known is None or known.nonce != greeting.nonce:
@@ -73,7 +73,7 @@ class PeerTable:
                 )
         return None
 
-    def meet(self, greeting: Greeting) -> bool:
+    def record_peer(self, greeting: Greeting) -> bool:
         """Record an accepted peer's incarnation and address; returns whether anything is new.
 
         The caller should then request a sync, but need not wait for it.
@@ -86,17 +86,17 @@ class PeerTable:
         record = PeerRecord(greeting.nonce, greeting.incarnation, greeting.opening, address)
         if record == known:
             return False
-        self._keep(greeting.id, record)
+        self._save(greeting.id, record)
         return True
 
-    def locate(self, addresses: Mapping[PeerId, Address]) -> bool:
+    def record_addresses(self, addresses: Mapping[PeerId, Address]) -> bool:
         """Record addresses from another source; returns whether anything is new."""
         news = False
         for id, address in addresses.items():
             known = self._records.get(id) or PeerRecord(0, 0, 0, None)
             if known.address != (address.host, address.port):
                 news = True
-                self._keep(
+                self._save(
                     id,
                     PeerRecord(
                         known.nonce, known.incarnation, known.opening, (address.host, address.port)
@@ -113,7 +113,7 @@ class PeerTable:
             if record.address is not None
         }
 
-    def _keep(self, id: PeerId, record: PeerRecord) -> None:
+    def _save(self, id: PeerId, record: PeerRecord) -> None:
         self._records[id] = record
         batch = Batch()
         batch.put(Space.META, PREFIX + id.to_bytes(8, "big"), msgspec.msgpack.encode(record))

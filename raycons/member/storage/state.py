@@ -144,7 +144,7 @@ class WriteBehindState:
         if table:
             return self._superseded(key)
         value = self._current.get(key, _ABSENT)
-        return self._not_open(key) if value is _ABSENT else value
+        return self._get_sealed_or_stored(key) if value is _ABSENT else value
 
     def get_all(self, table: Table, keys: Sequence[bytes]) -> list[bytes | None]:
         """See State. The cache keeps none of them, because a command reads them to replace them."""
@@ -164,7 +164,7 @@ class WriteBehindState:
             found.append(value)
         return found
 
-    def _not_open(self, key: bytes) -> bytes | None:
+    def _get_sealed_or_stored(self, key: bytes) -> bytes | None:
         """The value in CURRENT of a key that is not in the open chunk."""
         value = self._young.get(key, _ABSENT)
         if value is not _ABSENT:
@@ -172,11 +172,11 @@ class WriteBehindState:
         value = self._old.get(key, _ABSENT)
         if value is _ABSENT:
             value = self._store.get(SPACES[Table.CURRENT], self._prefix + key)
-        self._remember(key, value)
+        self._cache_value(key, value)
         return value
 
     def _superseded(self, key: bytes) -> bytes | None:
-        for values in self._waiting(Table.HISTORY):
+        for values in self._unflushed(Table.HISTORY):
             value = values.get(key, _ABSENT)
             if value is not _ABSENT:
                 return value
@@ -245,7 +245,7 @@ class WriteBehindState:
         return self._in_store
 
     def pending_chunks(self) -> int:
-        """The number of `write_out` calls until the store has everything."""
+        """The number of `flush_chunk` calls until the store has everything."""
         return len(self._sealed) + (self._sealed_to() != self._applied or len(self._open) > 0)
 
     @property
@@ -253,7 +253,7 @@ class WriteBehindState:
         """The number of sealed chunks, which can be written without a loss of efficiency."""
         return len(self._sealed)
 
-    def write_out(self, make_header: MakeHeader) -> tuple[int, int] | None:
+    def flush_chunk(self, make_header: MakeHeader) -> tuple[int, int] | None:
         """Write the oldest chunk and its header to the store in one batch, without a sync.
 
         make_header(index, term, time_us) returns the header for a state with this last entry.
@@ -268,7 +268,7 @@ class WriteBehindState:
         batch = Batch()
         prefix = self._prefix
         operations: list[Operation] = batch.operations
-        batch.freed = self._freed(chunk)
+        batch.freed = self._deletion_hints(chunk)
         for cleared, keys, end in chunk.cleared:
             if len(keys) < WORTH_CLEARING:
                 continue
@@ -297,7 +297,7 @@ class WriteBehindState:
 
     # --- internals --------------------------------------------------------------------------------
 
-    def _freed(self, chunk: _Chunk) -> tuple[DeletionHint, ...]:
+    def _deletion_hints(self, chunk: _Chunk) -> tuple[DeletionHint, ...]:
         """What a chunk is about to delete from the store.
 
         Ranges are apart from single keys, which may lie anywhere in their table.
@@ -341,7 +341,7 @@ class WriteBehindState:
         if self._young_bytes > self._cache_bytes // 2:
             self._drop_older_half()
 
-    def _remember(self, key: bytes, value: bytes | None) -> None:
+    def _cache_value(self, key: bytes, value: bytes | None) -> None:
         self._young[key] = value
         self._young_bytes += len(key) + _RECORD_OVERHEAD_BYTES
         if value is not None:
@@ -357,7 +357,7 @@ class WriteBehindState:
         for chunk in self._sealed:
             self._young.update(chunk.tables[Table.CURRENT])
 
-    def _waiting(self, table: Table) -> list[dict[bytes, bytes | None]]:
+    def _unflushed(self, table: Table) -> list[dict[bytes, bytes | None]]:
         """The changes that are not written, the latest first."""
         chunks = (self._open, *reversed(self._sealed))
         return [chunk.tables[table] for chunk in chunks]
@@ -370,7 +370,7 @@ class WriteBehindState:
         reverse: bool,
     ) -> Iterator[tuple[bytes, bytes]]:
         """Stored and changed keys in order; a change in memory replaces the stored value."""
-        waiting = self._waiting(table)
+        waiting = self._unflushed(table)
         pair = next(stored, None)
         previous = None
         for key in touched:

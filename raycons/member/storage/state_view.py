@@ -64,12 +64,12 @@ class SnapshotEncoder:
         self._size_bytes = 0
 
     @property
-    def wanting(self) -> bool:
+    def needs_more(self) -> bool:
         """Whether the next piece has room, and there are more records."""
         return self._upcoming is not None and self._has_room(self._upcoming)
 
     @property
-    def over(self) -> bool:
+    def is_exhausted(self) -> bool:
         """Whether all records were read."""
         return self._upcoming is None
 

@@ -51,7 +51,7 @@ class RegisterReconfigurer(Reconfigurer[RegisterMember]):
             and self.random.random() < CONCURRENT_RESERVATION_SHARE
         ):
             deadline = self._double.now + self.order_timeout_s
-            self._double.core.manage(action, based_on, deadline, self._check_reserved_id)
+            self._double.core.change_members(action, based_on, deadline, self._check_reserved_id)
             self._double.end_turn()
         super()._send_request(action, based_on, then)
 

@@ -190,7 +190,7 @@ class VirtualPorts:
 
     def __init__(self, client: LockClient) -> None:
         self._client = client
-        self.after = client.after
+        self.call_later = client.after
 
     def now(self) -> float:
         """See Ports."""
@@ -229,9 +229,9 @@ class VirtualPorts:
         """See Ports."""
         self._client.begin(partial(self._client.core.ask, question), LONG_POLL_S, then)
 
-    def holds(self, leases: tuple[int, ...]) -> None:
+    def report_held_leases(self, leases: tuple[int, ...]) -> None:
         """See Ports."""
-        self._client.core.holds(msgspec.msgpack.encode(leases))
+        self._client.core.report_held_leases(msgspec.msgpack.encode(leases))
 
     def grace_s(self) -> float:
         """See Ports."""

@@ -76,7 +76,7 @@ class LockCaller:
         self._name = b"kept by %d" % self._client.id
         self._client.busy += 1
         self._began = self._client.world.now
-        self._holder = holder = ClaimRequest(self._name).holder()
+        self._holder = holder = ClaimRequest(self._name).new_handle()
         holder.granted, holder.lost = self._on_held, self._on_lost
         self._client.presence.claim(holder)
 
@@ -117,7 +117,7 @@ class LockCaller:
         else:
             name = b"lock %d" % random.randrange(self._client.sharing.locks)
             wanted = ClaimRequest(name, at_most_s=at_most_s)
-        self._request_claim(wanted.name, wanted.holder(waits=waits))
+        self._request_claim(wanted.name, wanted.new_handle(waits=waits))
 
     def _use_queue(self) -> None:
         """Supply the queue, or take items."""
@@ -285,7 +285,7 @@ class LockCaller:
 
     def _on_attached(self, lease: ClientLease, _: Any) -> None:
         self._client.after(
-            self._work_s(), lambda: self._client.leases.end(lease, lambda _: self._end(False))
+            self._work_s(), lambda: self._client.leases.revoke(lease, lambda _: self._end(False))
         )
 
     def _lease_lost(self, reason: str) -> None:

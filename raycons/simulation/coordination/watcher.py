@@ -53,26 +53,26 @@ class Watcher:
             self._client.after(RETRY_S, self.begin)
 
     def _request_changes(self) -> None:
-        if not self._feed.question.place:  # else it asks for the next part of an answer
+        if not self._feed.next_request.place:  # else it asks for the next part of an answer
             self._asked_at, self._newest = self._client.world.now, self._oracle.revision
-        self._client.ports.ask(self._feed.question, self._on_changes)
+        self._client.ports.ask(self._feed.next_request, self._on_changes)
 
     def _on_changes(self, result: Any) -> None:
         if isinstance(result, ChangesPart):
-            self._feed.told(result)
+            self._feed.add_reply(result)
             self._request_changes()
         elif isinstance(result, ChangesDone):
             self._client.world.log_event(
-                "told", f"client {self._client.id}", self._feed.question, result
+                "told", f"client {self._client.id}", self._feed.next_request, result
             )
-            self._feed.told(result)
+            self._feed.add_reply(result)
             self._consume()
             self._was_compacted = False
             if result.revision >= self._newest:
                 self.served = self._asked_at
                 self._client.on_success()
         elif isinstance(result, Failed) and result.reason is FailureCode.COMPACTED:
-            after = self._feed.question.after
+            after = self._feed.next_request.after
             if after >= self._oracle.compacted:
                 raise Violation("watches", f"revision {after} is not compacted: {result}")
             self._oracle.counts["watches compacted"] += 1

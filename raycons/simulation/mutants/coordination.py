@@ -31,7 +31,7 @@ def expiry_by_the_leaders_clock(patch: Patch) -> None:
         over = [id for id, lease in leases._leases.items() if lease.ends_us < time_us]
         if over:
             return RevokeLease(over[0])
-        return ExpireDue() if time_us > leases.next_end_us(time_us) else None
+        return ExpireDue() if time_us > leases.next_expiry_us(time_us) else None
 
     patch.attribute(LeaseTable, "due", due)
 
@@ -50,19 +50,19 @@ def presence_back_under_its_old_id(patch: Patch) -> None:
 @mutant("a keep-alive proves that the owner lives", worlds.contended_locks)
 def death_though_the_owner_spoke(patch: Patch) -> None:
     """A leader ends a lease with the connection, though the owner has renewed it since."""
-    patch.edit(LeaseTable.end, "asked.renewals != lease.renewals", "False")
+    patch.edit(LeaseTable.revoke, "asked.renewals != lease.renewals", "False")
 
 
 @mutant("a dropped connection does not prove that the owner is dead", worlds.contended_locks)
 def death_though_the_owner_came_back(patch: Patch) -> None:
     """An owner that connects again within its grace period still counts as dead."""
-    patch.attribute(PendingPolls, "returned", lambda watches, read: None)
+    patch.attribute(PendingPolls, "note_alive", lambda watches, read: None)
 
 
 @mutant("who holds the interpreter is not dead", worlds.contended_locks)
 def busy_owner_counts_as_dead(patch: Patch) -> None:
     """The lease of a client that runs nothing for long expires, though it is connected."""
-    patch.attribute(LeaseTable, "sustain", lambda leases, time_us, reaches: None)
+    patch.attribute(LeaseTable, "keep_alive_command", lambda leases, time_us, reaches: None)
 
 
 @mutant("a lease starts when its renewal is sent", worlds.locks_with_delays)
@@ -89,7 +89,7 @@ def grant_to_an_ended_lease(patch: Patch) -> None:
         "self._claimed.get(id, ())) if self.claims.get((id, number)).token]",
     )
     patch.edit(
-        ClaimOperations.who,
+        ClaimOperations.list_claims,
         "self._leases[lease].owner",
         "getattr(self._leases._leases.get(lease), 'owner', b'')",
     )
@@ -144,7 +144,7 @@ def queue_reordered_in_a_restart(patch: Patch) -> None:
 @mutant("the write itself must check that the lock is still held", worlds.contended_locks)
 def write_of_a_former_holder(patch: Patch) -> None:
     """A write that depends on a lock is executed after the lock was lost."""
-    patch.attribute(ClaimOperations, "refuse_unheld", lambda claiming, ids: None)
+    patch.attribute(ClaimOperations, "validate_held", lambda claiming, ids: None)
 
 
 # --- queues ---------------------------------------------------------------------------------------
@@ -179,13 +179,13 @@ def key_forgotten_with_its_item(patch: Patch) -> None:
 @mutant("a delay ends in replicated time", worlds.shared_queue)
 def delay_ended_early(patch: Patch) -> None:
     """The entry that ends one delay also ends those that are nearly over."""
-    patch.edit(QueueTable.advance, "due(time_us,", "due(time_us + 200_000,")
+    patch.edit(QueueTable.fire_timers, "due(time_us,", "due(time_us + 200_000,")
 
 
 @mutant("an item that returns has its old place within its priority", worlds.shared_queue)
 def priority_lost_in_a_return(patch: Patch) -> None:
     """An item that returns joins those without a priority."""
-    patch.edit(QueueTable.give_back, "item.error = error", "item.error, item.priority = error, 0")
+    patch.edit(QueueTable.requeue, "item.error = error", "item.error, item.priority = error, 0")
 
 
 @mutant("a tick is named by its time", worlds.shared_queue)
@@ -200,7 +200,7 @@ def tick_of_a_second_proposer(patch: Patch) -> None:
 @mutant("etcd 15220: a progress notice before the changes", worlds.slow_watches)
 def notice_overtakes_a_change(patch: Patch) -> None:
     """A watch skips changes because it considers their revision already reported."""
-    patch.edit(WatchFeed.told, "if not self._changes:", "if True:")
+    patch.edit(WatchFeed.add_reply, "if not self._changes:", "if True:")
 
 
 @mutant("all changes of a transaction are reported together", worlds.slow_watches)

@@ -26,7 +26,7 @@ def removed_replica_re_added_under_its_old_id(patch: Patch) -> None:
 @mutant("a member that was restored from an old disk image votes again", scenarios.with_impostors)
 def twin_not_fenced(patch: Patch) -> None:
     """Members accept connections from an old copy of a store."""
-    patch.edit(PeerTable.refusal, "known.nonce != greeting.nonce", "True")
+    patch.edit(PeerTable.rejection_reason, "known.nonce != greeting.nonce", "True")
 
 
 @mutant("Ray may restart an actor where its disk is missing", scenarios.with_impostors)

@@ -16,8 +16,8 @@ def session_lost_on_a_reconnect(patch: Patch) -> None:
     """A client that loses a connection forgets which revision it has seen."""
     patch.edit(
         ClientCore.lost,
-        "self.routing.lose(member)",
-        "self.routing.lose(member); self.seen.revision = 0",
+        "self.routing.disconnect(member)",
+        "self.routing.disconnect(member); self.seen.revision = 0",
     )
 
 
@@ -27,7 +27,7 @@ def session_lost_on_a_reconnect(patch: Patch) -> None:
 )
 def snapshot_served_half_installed(patch: Patch) -> None:
     """A member counts a snapshot as its state while the pieces still arrive."""
-    patch.edit(BoundedStalenessReads.asked, "if self._replica.incoming:", "if False:")
+    patch.edit(BoundedStalenessReads.handle_read, "if self._replica.incoming:", "if False:")
     patch.edit(BoundedStalenessReads._serve_waiting, "if self._replica.incoming:", "if False:")
     patch.edit(
         BoundedStalenessReads.serve,

@@ -134,14 +134,14 @@ def read_of_the_new_voters(patch: Patch) -> None:
 @mutant("Raft paper, section 8", worlds.contended_registers)
 def change_applied_twice_on_a_retry(patch: Patch) -> None:
     """A register executes a retry again instead of returning the earlier answer."""
-    patch.edit(RegisterMachine._once, "if known is not None:", "if False:")
+    patch.edit(RegisterMachine._apply_once, "if known is not None:", "if False:")
 
 
 @mutant("a request of a dropped session may have been executed", worlds.registers_with_one_session)
 def forgotten_requests_done_again(patch: Patch) -> None:
     """A session that a register dropped for lack of space counts as a new one."""
     patch.edit(
-        RegisterMachine._once,
+        RegisterMachine._apply_once,
         "request.number < mark or (not mark and request.session <= draft.forgotten)",
         "request.number < mark",
     )
@@ -212,7 +212,7 @@ def ballots_below_the_tombstone(patch: Patch) -> None:
 @mutant("CASPaxos, section 3.1, step 2b", worlds.deleting_registers)
 def age_and_round_not_persisted(patch: Patch) -> None:
     """A proposer forgets its age in a restart, and begins with the lowest ballots."""
-    patch.edit(RegisterStorage.keep_proposer, "self.proposer = state", "return")
+    patch.edit(RegisterStorage.save_proposer, "self.proposer = state", "return")
 
 
 @mutant("a proposer that forgets its age uses it again", worlds.crashing_registers)
@@ -234,7 +234,7 @@ def late_messages_of_a_younger_proposer(patch: Patch) -> None:
 @mutant("an order to erase may be lost", worlds.deleting_registers)
 def leftovers_of_collections_stay(patch: Patch) -> None:
     """Tombstones stay if their collector did not finish."""
-    patch.edit(Tombstones._look, "for key in found:", "for key in ():")
+    patch.edit(Tombstones._scan_disk, "for key in found:", "for key in ():")
 
 
 # --- members --------------------------------------------------------------------------------------
@@ -258,14 +258,14 @@ def registers_of_one_phase_carried_over(patch: Patch) -> None:
 
     Another one may have promised a higher ballot than the new voters use.
     """
-    patch.edit(RegisterCopier.listed, " and quorums.chooses(listed)", "")
+    patch.edit(RegisterCopier.handle_page, " and quorums.chooses(listed)", "")
 
 
 @mutant("CASPaxos, section 2.3: in two steps", worlds.churning_registers)
 def voters_changed_at_once(patch: Patch) -> None:
     """The voters change without a joint configuration."""
     patch.edit(
-        ConfigurationManager._order,
+        ConfigurationManager._start_change,
         "successor = next_configuration(configuration, action)",
         "successor = next_configuration(configuration, action)\n"
         "        if successor.joint:\n"
@@ -276,7 +276,7 @@ def voters_changed_at_once(patch: Patch) -> None:
 @mutant("ids are never used twice", worlds.churning_registers)
 def change_claimed_by_two(patch: Patch) -> None:
     """Two members that ask for the same configuration both report that they made the change."""
-    patch.edit(ConfigurationManager._order, "self._random.getrandbits(48)", "0")
+    patch.edit(ConfigurationManager._start_change, "self._random.getrandbits(48)", "0")
 
 
 @mutant("a member may forget what it has reported", worlds.crashes_during_reconfiguration)

@@ -23,7 +23,7 @@ from raycons.store import wal
 def state_written_without_its_index(patch: Patch) -> None:
     """A crash may leave the applied state with an outdated index."""
     patch.edit(
-        WriteBehindState.write_out,
+        WriteBehindState.flush_chunk,
         "batch.put(Space.META, self._header_key,",
         "self._store.write(batch)\n    batch = Batch()\n"
         "    batch.put(Space.META, self._header_key,",
@@ -65,10 +65,10 @@ def cut_entries_stay_on_disk(patch: Patch) -> None:
 def log_cut_above_the_durable_state(patch: Patch) -> None:
     """Log entries are deleted before their effects are in the durable state."""
     patch.edit(
-        ReplicaStorage._cut_log,
-        "cut = self._size.cut(self._state_durable, needed_after)",
-        "self._size.note(self.state.applied[0])\n"
-        "    cut = self._size.cut(self.state.applied[0], needed_after)",
+        ReplicaStorage._truncate_log,
+        "cut = self._size.truncation_point(self._state_durable, needed_after)",
+        "self._size.note_flushed(self.state.applied[0])\n"
+        "    cut = self._size.truncation_point(self.state.applied[0], needed_after)",
     )
 
 

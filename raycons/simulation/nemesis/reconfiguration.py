@@ -167,7 +167,7 @@ class Reconfigurer(ClientProcess, Generic[M]):
             return
         self._busy = True
         self.world.log_event("order", action, f"based on {based_on}")
-        self.core.manage(
+        self.core.change_members(
             action,
             based_on,
             self.now + self.order_timeout_s,

@@ -231,7 +231,7 @@ class RangeScan:
             self._done(told)
             return
         first = self._first
-        first.turn(part)
+        first.advance(part)
         if first.query is not None:
             try:
                 self.begin()

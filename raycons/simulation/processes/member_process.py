@@ -308,7 +308,7 @@ class MemberProcess:
     def _record_peer(self, greeting: Greeting, now: float) -> None:
         """Record the peer's incarnation; repeating the last sync request makes that durable."""
         before = self._book.addresses.get(greeting.id)
-        if self._book.meet(greeting):
+        if self._book.record_peer(greeting):
             self._met[greeting.id] = greeting.incarnation, self.disk.batches_written
             self.disk.request_sync(
                 self._asked_sync, partial(self._became_durable, self.incarnation)
@@ -341,7 +341,7 @@ class MemberProcess:
     def _on_client_gone(self, client: ClientId, now: float) -> None:
         assert self.engine is not None
         self._turn_owed = True
-        self.engine.client_gone(client)
+        self.engine.client_disconnected(client)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -396,7 +396,7 @@ class MemberProcess:
     def _serve(self, client: ClientId, message: Any, now: float) -> None:
         assert self.engine is not None
         self._turn_owed = True
-        self.engine.client(client, message, now)
+        self.engine.handle_client(client, message, now)
 
     def _became_durable(self, incarnation: int, number: int) -> None:
         """The disk has finished a sync, without a crash since it began."""
@@ -431,7 +431,7 @@ class MemberProcess:
         if endpoint is not None:
             self._network.send(self.address, endpoint, message)
 
-    def reaches(self, client: ClientId) -> bool:
+    def is_connected(self, client: ClientId) -> bool:
         """See Ports."""
         endpoint = self._endpoints.get(client)
         return endpoint is not None and not self._network.is_blocked(self.address, endpoint)
@@ -439,7 +439,7 @@ class MemberProcess:
     def flush(self) -> None:
         """See Ports."""
 
-    def step_aside(self) -> None:
+    def flush_and_yield(self) -> None:
         """See Ports."""
 
     def sync(self, number: int) -> None:

@@ -31,7 +31,7 @@ def test_a_batch_goes_on_without_the_files_of_a_job_that_has_ended() -> None:
     both = {"pip": ["torch"], "env_vars": {"A": "1", "B": "2"}}
     assert environment(options, JOB) == JOB | both
     before = options.version(described(JOB))
-    options.give_up_files(described(JOB))
+    options.drop_uploaded_files(described(JOB))
     assert environment(options, JOB) == both
     assert options.version(described(JOB)) != before
     next_job = JOB | {"working_dir": "gcs://other.zip"}

@@ -94,7 +94,7 @@ class InMemorySession(FakeHandlers):
             if not self.woken:
                 return b"".join(output)
             self.woken = False
-            output.append(self.session.take())
+            output.append(self.session.data_to_send())
         raise AssertionError("the session wakes itself without end")
 
 

@@ -136,7 +136,7 @@ def test_no_bytes_raise_or_leak(
             output += wire.exchange(part)
             wire.session.set_blocked(random.random() < 0.2)
             wire.calls.expire(30 * now)
-            wire.session.sweep(now)
+            wire.session.check_timeouts(now)
             if random.random() < 0.05:
                 wire.session.shed(1, 0)
         wire.session.close()

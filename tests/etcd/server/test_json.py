@@ -250,7 +250,7 @@ def test_a_slow_request_ends_its_connection_and_silence_does_not(start: bytes) -
     for second in range(17):
         assert not wire.session.closed
         wire.exchange(start * (second == 10))
-        wire.session.sweep(second)
+        wire.session.check_timeouts(second)
     wire.exchange()
     assert wire.session.closed
 

@@ -149,7 +149,7 @@ def test_a_client_may_cancel_all_its_calls_every_second_but_no_faster() -> None:
     wire.exchange(GREETING)
     for second in range(5):
         wire.exchange(cancelled(range(20 * second + 1, 20 * second + 21, 2)))
-        wire.session.sweep(second)
+        wire.session.check_timeouts(second)
     assert goaway_of(wire.exchange(cancelled(range(101, 2001, 2)))) == (141, "ENHANCE_YOUR_CALM")
     assert wire.held.qsize() == wire.cancelled.qsize() == 50 + 21
 
@@ -191,7 +191,7 @@ def test_a_client_that_pings_and_never_reads_is_dismissed() -> None:
     unread = b""
     for second in range(20):
         unread += wire.exchange(A_PING * IDLE_FRAMES * (second > 0))
-        wire.session.sweep(second)
+        wire.session.check_timeouts(second)
     assert goaway_of(unread) == (0, "ENHANCE_YOUR_CALM")
     assert len(unread) < 1_300_000
 
@@ -206,7 +206,7 @@ def test_a_slow_message_ends_its_call_and_a_silent_stream_stays() -> None:
     for second in range(7):
         assert not client.ended
         client.send(slow, b"x")
-        client.session.sweep(second)
+        client.session.check_timeouts(second)
     client.exchange_until_idle()
     assert client.ended == {slow, without_body}
     assert client.status(slow) == (Code.CANCELLED, b"the request did not arrive within 5 s")
@@ -218,5 +218,5 @@ def test_a_frame_or_block_without_end_ends_the_connection(start: bytes) -> None:
     wire.exchange(GREETING + start)
     for second in range(7):
         assert not wire.session.closed
-        wire.session.sweep(second)
+        wire.session.check_timeouts(second)
     assert goaway_of(wire.exchange()) == (0, "ENHANCE_YOUR_CALM")

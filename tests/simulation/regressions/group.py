@@ -87,7 +87,7 @@ class Group:
 
     def _manage(self, action: Action, based_on: int) -> MembershipChanged:
         operator, told = self._run.operator, list[Any]()
-        operator.core.manage(action, based_on, operator.now + PATIENCE_S, told.append)
+        operator.core.change_members(action, based_on, operator.now + PATIENCE_S, told.append)
         operator.end_turn()
         [managed] = self._wait_for(told, PATIENCE_S)
         assert isinstance(managed, MembershipChanged), managed

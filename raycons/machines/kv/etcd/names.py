@@ -49,10 +49,10 @@ class LeaseNames:
             del self._leases[name]
             self._state.delete(_CURRENT, _NAME + lease.to_bytes(8))
 
-    def of(self, lease: int) -> int:
+    def name_of(self, lease: int) -> int:
         """The name of a lease; its id if it has none."""
         return self._names.get(lease, lease)
 
-    def lease(self, name: int) -> int:
+    def id_of(self, name: int) -> int:
         """The id that a name stands for, whether there is such a lease or not; 0: none."""
         return self._leases.get(name, 0 if name in self._names else name)

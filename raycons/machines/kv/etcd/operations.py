@@ -71,28 +71,28 @@ class EtcdOperations:
             RenewLeases(tuple(islice(self._unrenewed, _MAX_RENEWED))) if self._unrenewed else None
         )
 
-    def carry_out(self, asked: EtcdOperation, id: int, time_us: int) -> EtcdResult | Failed:
+    def apply(self, asked: EtcdOperation, id: int, time_us: int) -> EtcdResult | Failed:
         """Carry out one operation; `id` is never used twice."""
         versions, leases = self._versions, self._leases
         match asked:
             case EtcdTxn():
-                return EtcdTransaction(versions, self._views, leases, self._settings).carry_out(
-                    asked
-                )
+                return EtcdTransaction(versions, self._views, leases, self._settings).apply(asked)
             case EtcdLeaseRenew():
                 return self._renew(asked, time_us)
             case EtcdLeaseGrant():
                 return self._grant(asked, id, time_us)
             case EtcdLeaseRevoke(name):
-                lease = leases.named(name)
-                leases.end(RevokeLease(lease), time_us)
+                lease = leases.id_by_name(name)
+                leases.revoke(RevokeLease(lease), time_us)
                 return EtcdLeaseResult(versions.revision, lease)
             case EtcdLeaseInspect():
                 return self._inspect(asked, time_us)
             case EtcdLeaseList():
-                return EtcdLeaseListResult(versions.revision, tuple(map(leases.names.of, leases)))
+                return EtcdLeaseListResult(
+                    versions.revision, tuple(map(leases.names.name_of, leases))
+                )
             case EtcdCompact(revision):
-                return self._retire(revision)
+                return self._compact(revision)
             case InitRevision():
                 versions.revision = versions.revision or 1
                 return RevisionResult(versions.revision)
@@ -104,7 +104,7 @@ class EtcdOperations:
             return invalid_failure(
                 "the name of a lease and its time to live fit 64 bits, and are not 0"
             )
-        if self._leases.named(asked.name):
+        if self._leases.id_by_name(asked.name):
             return Failed(FailureCode.LEASE_EXISTS, asked.name, "a lease has this name already")
         granted = self._leases.grant(GrantLease(asked.ttl_us, asked.owner), id, time_us)
         if isinstance(granted, Failed):
@@ -113,7 +113,7 @@ class EtcdOperations:
         return EtcdLeaseResult(self._versions.revision, id, asked.ttl_us, asked.ttl_us)
 
     def _renew(self, asked: EtcdLeaseRenew, time_us: int) -> EtcdLeaseResult:
-        id = self._leases.named(asked.name)
+        id = self._leases.id_by_name(asked.name)
         if not id or asked.lease not in (0, id):
             return EtcdLeaseResult(self._versions.revision, 0)
         self._leases.renew(RenewLeases((id,)), time_us)
@@ -122,25 +122,25 @@ class EtcdOperations:
 
     def _inspect(self, asked: EtcdLeaseInspect, time_us: int) -> EtcdLeaseResult | Failed:
         versions = self._versions
-        id = self._leases.named(asked.name)
+        id = self._leases.id_by_name(asked.name)
         if not id:
             return EtcdLeaseResult(versions.revision, 0)
         keys: list[bytes] = []
         room_bytes = self._settings.max_value_bytes
-        for key in versions.bonds.of_lease(id) if asked.keys else ():
+        for key in versions.bonds.keys_of_lease(id) if asked.keys else ():
             room_bytes -= len(key) + PAIR_OVERHEAD_BYTES
             if room_bytes < 0:
                 bound = self._settings.max_value_bytes
                 text = f"the keys of the lease have more than {bound} bytes: read them as a range"
                 return Failed(FailureCode.ANSWER_TOO_LARGE, bound, text)
-            if not versions.unfinished or versions.record(key) is not None:
+            if not versions.has_deferred_work or versions.record(key) is not None:
                 keys.append(key)
         lease = self._leases[id]
         left_us = max(0, lease.ends_us - time_us)
         return EtcdLeaseResult(versions.revision, id, lease.ttl_us, left_us, tuple(keys))
 
-    def _retire(self, revision: int) -> RevisionResult | Failed:
-        now, oldest = self._versions.revision, self._views.oldest
+    def _compact(self, revision: int) -> RevisionResult | Failed:
+        now, oldest = self._versions.revision, self._views.oldest_revision
         if revision > now:
             text = f"cannot compact revision {revision}; the newest is {now}"
             return Failed(FailureCode.FUTURE_REVISION, now, text)

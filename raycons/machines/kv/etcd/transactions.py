@@ -96,23 +96,23 @@ class EtcdTransaction:
         self._deletable = settings.short_range  # keys that it may still delete at once
         self._now = versions.revision  # as the next step sees it
 
-    def carry_out(self, asked: EtcdTxn) -> EtcdTxnResult | Failed:
+    def apply(self, asked: EtcdTxn) -> EtcdTxnResult | Failed:
         """Carry it out; increments the revision if it changes something."""
         try:
-            self._choose(asked, 1)
+            self._choose_branch(asked, 1)
             writes = [step for step in self._steps if not isinstance(step, EtcdRange)]
             for step in sorted(
                 self._steps, key=lambda step: isinstance(step, EtcdRange)
             ):  # as etcd
                 self._check(step)
             _check_overlaps(writes)
-            movable = self._movable(writes)
+            movable = self._deferrable(writes)
             self._check_reads(movable)
         except _RefusedError as refusal:
             failed: Failed = refusal.args[0]
             return failed
         versions = self._versions
-        results = tuple(map(self._step, self._steps, movable))
+        results = tuple(map(self._apply_step, self._steps, movable))
         if self._now > versions.revision and _in_key_order(writes) < len(writes):
             versions.annals.add_order(self._now, [*map(_span, writes)])
         versions.revision = self._now
@@ -120,7 +120,7 @@ class EtcdTransaction:
 
     # --- conditions -------------------------------------------------------------------------------
 
-    def _choose(self, asked: EtcdTxn, depth: int) -> None:
+    def _choose_branch(self, asked: EtcdTxn, depth: int) -> None:
         succeeded = all(map(self._holds, asked.conditions))
         self._succeeded.append(succeeded)
         branch = asked.then if succeeded else asked.otherwise
@@ -129,7 +129,7 @@ class EtcdTransaction:
             raise _RefusedError(invalid_failure(text))
         for step in branch:
             if isinstance(step, EtcdTxn):
-                self._choose(step, depth + 1)
+                self._choose_branch(step, depth + 1)
             else:
                 self._steps.append(step)
 
@@ -142,18 +142,18 @@ class EtcdTransaction:
             )
         related = _RELATIONS[condition.relation]
         found = False
-        for key, record in self._tested(condition):
+        for key, record in self._compared_records(condition):
             found = True
             if not related(self._property(subject, key, record), operand):
                 return False
         return found or (subject is not CompareTarget.VALUE and related(0, operand))
 
-    def _tested(self, condition: EtcdCompare) -> Iterator[tuple[bytes, bytes]]:
+    def _compared_records(self, condition: EtcdCompare) -> Iterator[tuple[bytes, bytes]]:
         key, end = condition.key, condition.end
         if end is None:
             rows = iter([(key, self._versions.record(key))])
         else:
-            rows = self._versions.present(key, end) if not end or key < end else iter(())
+            rows = self._versions.scan(key, end) if not end or key < end else iter(())
         for each, record in rows:
             self._untested -= 1 + len(record or b"") // 4096
             if self._untested < 0:
@@ -166,7 +166,7 @@ class EtcdTransaction:
             hides = self._versions.command_format >= HIDES_FROM_FORMAT
             return b"" if hides and key.startswith(HIDDEN) else record[HEADER_BYTES:]
         if subject is CompareTarget.LEASE:
-            return self._versions.bonds.name(key)
+            return self._versions.bonds.lease_name(key)
         mod, create, version = unpack_numbers(record)
         return int((version, create, mod)[subject])
 
@@ -179,15 +179,15 @@ class EtcdTransaction:
                 if (step.keep_value or step.keep_lease) and not self._versions.record(step.key):
                     text = f"there is no key {step.key[:64]!r}; nothing was done"
                     raise _RefusedError(Failed(FailureCode.NO_SUCH_KEY, 0, text))
-                if step.lease and not self._leases.named(step.lease):
+                if step.lease and not self._leases.id_by_name(step.lease):
                     text = f"there is no lease {step.lease}; nothing was done"
                     raise _RefusedError(Failed(FailureCode.LEASE_ENDED, step.lease, text))
             case EtcdDelete():
                 _require(validate_span(step.key, step.end))
             case EtcdRange():
-                _require(self._views.refused(step))
+                _require(self._views.validate(step))
 
-    def _movable(self, writes: Sequence[EtcdPut | EtcdDelete]) -> list[bool]:
+    def _deferrable(self, writes: Sequence[EtcdPut | EtcdDelete]) -> list[bool]:
         """For each step, whether a revision shows what it reads."""
         apart = _in_key_order(writes)  # none of these reaches the next
         movable: list[bool] = []
@@ -228,30 +228,30 @@ class EtcdTransaction:
 
     # --- steps ------------------------------------------------------------------------------------
 
-    def _step(self, step: _Plain, movable: bool) -> StepResult:
+    def _apply_step(self, step: _Plain, movable: bool) -> StepResult:
         match step:
             case EtcdPut():
-                return self._set(step)
+                return self._put(step)
             case EtcdDelete():
                 return self._remove(step, movable)
             case EtcdRange():
-                return self._show(step, movable)
+                return self._range(step, movable)
 
-    def _set(self, step: EtcdPut) -> EtcdPutResult:
+    def _put(self, step: EtcdPut) -> EtcdPutResult:
         versions, key = self._versions, step.key
         old = self._views.get(key) if step.previous or step.keep_value else None
-        bond = versions.bonds.kept(key) if step.keep_lease else None
+        bond = versions.bonds.preserved(key) if step.keep_lease else None
         self._now = versions.revision + 1
         versions.put(key, (old.value or b"") if old and step.keep_value else step.value, self._now)
         if bond is not None:
-            versions.bonds.tie(*bond)
+            versions.bonds.attach(*bond)
         elif step.lease:
-            versions.bonds.tie(key, self._leases.named(step.lease), name=step.lease)
+            versions.bonds.attach(key, self._leases.id_by_name(step.lease), name=step.lease)
         return EtcdPutResult(self._now, old if step.previous else None)
 
     def _remove(self, step: EtcdDelete, movable: bool) -> EtcdDeleteResult:
         versions = self._versions
-        previous = self._show(EtcdRange(step.key, step.end), movable) if step.previous else None
+        previous = self._range(EtcdRange(step.key, step.end), movable) if step.previous else None
         if isinstance(previous, RangeDeferred):
             previous = RangeDeferred(self._now, versions.revision)
         versions.deletes_at_once = max(1, self._deletable)
@@ -263,7 +263,7 @@ class EtcdTransaction:
         self._deletable -= done.deleted
         return EtcdDeleteResult(self._now, done.deleted, None, previous)
 
-    def _show(self, step: EtcdRange, movable: bool) -> EtcdRangeResult | RangeDeferred:
+    def _range(self, step: EtcdRange, movable: bool) -> EtcdRangeResult | RangeDeferred:
         whole = replace(step, partial=False, uncounted=False)
         if not movable:
             found = read_range(self._versions, self._settings, whole, self._now, 2**62)

@@ -45,7 +45,7 @@ class EtcdReads:
         self._floor = 0 if stored is None else unpack_revision(stored)[0]
 
     @property
-    def oldest(self) -> int:
+    def oldest_revision(self) -> int:
         """The oldest revision that a range may read."""
         return max(self._floor, self._versions.compacted)
 
@@ -54,14 +54,14 @@ class EtcdReads:
         self._floor = revision
         self._state.put(Table.CURRENT, FLOOR, pack_revision(revision))
 
-    def refused(self, asked: EtcdRange) -> Failed | None:
+    def validate(self, asked: EtcdRange) -> Failed | None:
         """The reason to refuse the range, or None."""
-        if 0 < asked.revision < self.oldest:
-            text = f"revision {asked.revision} is compacted; the oldest is {self.oldest}"
-            return Failed(FailureCode.COMPACTED, self.oldest, text)
+        if 0 < asked.revision < self.oldest_revision:
+            text = f"revision {asked.revision} is compacted; the oldest is {self.oldest_revision}"
+            return Failed(FailureCode.COMPACTED, self.oldest_revision, text)
         return validate_range(self._versions, asked)
 
-    def show(self, asked: EtcdRange) -> EtcdRangeResult | EtcdRangePart | Failed:
+    def read_range(self, asked: EtcdRange) -> EtcdRangeResult | EtcdRangePart | Failed:
         """Answer a query."""
         now = self._versions.revision
         if asked.end is None and asked.key and not (asked.revision or asked.keys_only):
@@ -70,7 +70,7 @@ class EtcdReads:
             if pair is None:
                 return EtcdRangeResult(now, (), 0, False)
             return EtcdRangeResult(now, () if asked.count_only else (pair,), 1, False)
-        refused = self.refused(asked)
+        refused = self.validate(asked)
         if refused is not None:
             return refused
         found = read_range(self._versions, self._settings, asked, now)
@@ -85,7 +85,7 @@ class EtcdReads:
         if record is None:
             return None
         mod, create, version = unpack_numbers(record)
-        lease = self._versions.bonds.name(key)
+        lease = self._versions.bonds.lease_name(key)
         return EtcdKeyValue(key, record[HEADER_BYTES:], create, mod, version, lease)
 
     def with_leases(self, found: RangeDone, revision: int) -> EtcdRangeResult:
@@ -95,12 +95,12 @@ class EtcdReads:
 
     def _with_lease(self, pair: KeyValue, revision: int) -> EtcdKeyValue:
         key, mod = pair.key, pair.mod_revision
-        lease = self._lease(key, mod) if revision else self._versions.bonds.name(key)
+        lease = self._lease(key, mod) if revision else self._versions.bonds.lease_name(key)
         return EtcdKeyValue(key, pair.value, pair.create_revision, mod, pair.version, lease)
 
     def _lease(self, key: bytes, mod: int) -> int:
         """The name of the lease of the record that set `key` at `mod`."""
-        name = self._versions.bonds.name(key)
+        name = self._versions.bonds.lease_name(key)
         record = self._state.get(Table.CURRENT, PAIR + key) if name else None
         if record is not None and unpack_revision(record)[0] == mod:
             return name
@@ -120,7 +120,7 @@ class EtcdReads:
                     each.create_revision,
                     each.version,
                     self._lease(each.key, each.revision) if leased and each.version else 0,
-                    order(each.revision).place(each.key) if annals.any else 0,
+                    order(each.revision).step_index(each.key) if annals.any else 0,
                 )
                 for each in found.changes
             ]
@@ -144,5 +144,5 @@ class _StepOrder:
             last = bisect_left(self._bounds, end) if end else len(self._bounds)
             self._places[first:last] = [place] * (last - first)
 
-    def place(self, key: bytes) -> int:
+    def step_index(self, key: bytes) -> int:
         return self._places[bisect_right(self._bounds, key) - 1]

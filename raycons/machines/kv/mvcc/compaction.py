@@ -177,7 +177,7 @@ class Compaction:
 
     def due(self, time_us: int) -> Compact | Sweep | None:
         """The command that the leader should propose now, if any."""
-        too_large = self._too_large(time_us)
+        too_large = self._size_limit_revision(time_us)
         if too_large:  # before the sweeps, so that the bound holds while they lag
             return Compact(too_large)
         if self.is_sweeping:
@@ -188,11 +188,11 @@ class Compaction:
             return Compact(self._versions.revision - keep)
         return None
 
-    def _too_large(self, time_us: int) -> int:
+    def _size_limit_revision(self, time_us: int) -> int:
         """The revision to compact now because of the history's size; 0: none."""
         size, keep_bytes = self._versions.history_size, self._settings.keep_bytes
-        excess = size.excess(keep_bytes)
-        if not excess or size.excess(FAR_TOO_LARGE * keep_bytes):
+        excess = size.compaction_target(keep_bytes)
+        if not excess or size.compaction_target(FAR_TOO_LARGE * keep_bytes):
             return excess
         if self._planned[0] <= self._versions.compacted:
             self._planned = excess, time_us + GRACE_US

@@ -87,7 +87,7 @@ def _scan_current(versions: MvccStore, asked: GetChanges, position: bytes) -> It
     if asked.end is None:
         yield first, _events_of(versions, asked.key, versions.record(asked.key))
         return
-    for key, record in versions.present(first, asked.end):
+    for key, record in versions.scan(first, asked.end):
         yield key, _events_of(versions, key, record)
 
 
@@ -102,7 +102,7 @@ def _events_of(versions: MvccStore, key: bytes, record: bytes | None) -> list[Ev
 
 def _scan_hidden(versions: MvccStore, asked: GetChanges, position: bytes) -> Iterator[_Step]:
     last = asked.key + b"\0" if asked.end is None else asked.end
-    for until, key, record in versions.erased_after(position or asked.key, last, asked.after):
+    for until, key, record in versions.deleted_after(position or asked.key, last, asked.after):
         yield key, [(until, key, None), _put_event(key, record)]
 
 

@@ -67,7 +67,7 @@ class HistorySize:
         last, before = buckets[at]
         buckets[at] = max(last, until), before + size_bytes
 
-    def excess(self, keep_bytes: int) -> int:
+    def compaction_target(self, keep_bytes: int) -> int:
         """The lowest compaction that leaves at most `keep_bytes`; 0: none is needed."""
         for last, size_bytes in reversed(self._buckets):
             keep_bytes -= size_bytes

@@ -4,7 +4,7 @@
 
 The entry that ends a lease with many keys only notes the revision. The bonds of the keys (`bonds`)
 then show that they are deleted. Logged commands delete the records, a limited number at a time
-(`MvccStore.carry_on`).
+(`MvccStore.apply_deferred`).
 
 Rule: before a write to such a key, its old record and its bond are deleted.
 """
@@ -73,14 +73,14 @@ class OrphanedKeys:
         )
 
     def _of(self, lease: int, at: int, key: bytes, end: bytes) -> Iterator[tuple[int, bytes]]:
-        return ((at, each) for each in self._bonds.of_lease(lease, key, end))
+        return ((at, each) for each in self._bonds.keys_of_lease(lease, key, end))
 
     def next(self, at_most: int) -> list[bytes]:
         """The next keys to carry out, all of one lease; none: this lease has no more."""
         lease = min(self._revisions)
-        return [*islice(self._bonds.of_lease(lease, self._reached.get(lease, b"")), at_most)]
+        return [*islice(self._bonds.keys_of_lease(lease, self._reached.get(lease, b"")), at_most)]
 
-    def pass_by(self, key: bytes) -> None:
+    def advance_past(self, key: bytes) -> None:
         """The keys of that lease are deleted up to and including `key`."""
         self._reached[min(self._revisions)] = key
 

@@ -56,7 +56,7 @@ class CurrentRecords:
         return None if record is None else decode_pair(key, record)
 
     @property
-    def unfinished(self) -> bool:
+    def has_deferred_work(self) -> bool:
         """Whether some present records are not what `record` returns."""
         return self.erasures.any or self.drafts.any or self.orphans.any
 
@@ -65,39 +65,39 @@ class CurrentRecords:
         if self.drafts.any:
             value = self.drafts.value(key, revision)
             if value is not None:
-                return self._drafted(key, value, revision)
+                return self._deferred_record(key, value, revision)
         if self.erasures.any and self.erasures.hides(key, revision):
             return None
         if self.orphans.any and self.orphans.hides(key, revision):
             return None
         return self._get(_CURRENT, PAIR + key)
 
-    def _drafted(self, key: bytes, value: bytes, revision: int) -> bytes | None:
+    def _deferred_record(self, key: bytes, value: bytes, revision: int) -> bytes | None:
         """The record that `key` will have when its draft is carried out; None: it is deleted."""
-        at, erased_at = self.drafts.revision, self.erasures.erased_at(key)
+        at, erased_at = self.drafts.revision, self.erasures.deleted_at(key)
         if erased_at > at and (not revision or revision >= erased_at):
             return None
         old = None if 0 < erased_at < at else self._get(_CURRENT, PAIR + key)
         return next_record(at, old, value)
 
-    def present(
+    def scan(
         self, key: bytes, end: bytes, revision: int = 0, *, reverse: bool = False
     ) -> Iterator[Examined]:
         """The records from `key` to before `end` that `record` returns at `revision`."""
         if self.erasures.any:
-            rows = self._not_erased(key, end, revision, reverse)
+            rows = self._not_deleted(key, end, revision, reverse)
         else:
             start, stop = current_bounds(key, end)
             stored = self.state.scan(_CURRENT, start, stop, reverse=reverse)
             rows = ((stored_key[len(PAIR) :], record) for stored_key, record in stored)
         if self.drafts.any and (not revision or revision >= self.drafts.revision):
-            return self._with_drafted(rows, key, end, revision, reverse)
+            return self._with_deferred(rows, key, end, revision, reverse)
         if self.orphans.any:
             hides = self.orphans.hides
             return ((each, None if hides(each, revision) else record) for each, record in rows)
         return rows
 
-    def _with_drafted(
+    def _with_deferred(
         self, rows: Iterator[Examined], key: bytes, end: bytes, revision: int, reverse: bool
     ) -> Iterator[Examined]:
         drafted = self.drafts.between(key, end, reverse=reverse)
@@ -115,7 +115,7 @@ class CurrentRecords:
             yield upcoming, self.record(upcoming, revision)
             upcoming = next(drafted, None)
 
-    def _not_erased(
+    def _not_deleted(
         self, key: bytes, end: bytes, revision: int, reverse: bool
     ) -> Iterator[Examined]:
         for (first, last), hidden in self.erasures.visible((key, end), revision, reverse):
@@ -130,12 +130,12 @@ class CurrentRecords:
             if hidden:
                 yield hidden, None  # so that a reader can stop after any number of intervals
 
-    def erased_after(
+    def deleted_after(
         self, key: bytes, end: bytes | None, revision: int
     ) -> Iterator[tuple[int, bytes, bytes]]:
         """The records that were deleted after `revision`, but remain; each with its revision."""
         last = key + b"\0" if end is None else end
-        erased = self._erased_after(key, last, revision)
+        erased = self._deleted_after(key, last, revision)
         if not self.orphans.any:
             return erased
         orphaned = (
@@ -148,20 +148,20 @@ class CurrentRecords:
 
     def _deleted_at(self, key: bytes) -> int:
         """The revision at which a present record of `key` is deleted; 0: it is not."""
-        both = self.erasures.erased_at(key), self.orphans.deleted_at(key)
+        both = self.erasures.deleted_at(key), self.orphans.deleted_at(key)
         return min(filter(None, both), default=0)
 
-    def _erased_after(
+    def _deleted_after(
         self, key: bytes, last: bytes, revision: int
     ) -> Iterator[tuple[int, bytes, bytes]]:
         for first, until, at in self.erasures.after((key, last), revision):
             rows = self.state.scan(_CURRENT, *current_bounds(first, until))
             stored = ((stored_key[len(PAIR) :], record) for stored_key, record in rows)
-            drafted = self._hidden_drafts(first, until, at)
+            drafted = self._hidden_deferred(first, until, at)
             for each, record in heapq.merge(stored, drafted, key=itemgetter(0)):
                 yield at, each, record
 
-    def _hidden_drafts(
+    def _hidden_deferred(
         self, key: bytes, end: bytes, erased_at: int
     ) -> Iterator[tuple[bytes, bytes]]:
         if self.drafts.any and erased_at > self.drafts.revision:

@@ -5,7 +5,7 @@
 
 An erasure is one such deletion, at one revision. Its entry only notes the interval. The records
 stay where they are, but nobody sees them at that revision or later. Logged commands then delete
-them, a limited number at a time, and shorten the interval (`MvccStore.carry_on`).
+them, a limited number at a time, and shorten the interval (`MvccStore.apply_deferred`).
 
 Rules of this file
 - Intervals never overlap, and every record in one is older than its erasure. A write to a key in an
@@ -86,12 +86,12 @@ class RangeDeletions:
 
     def hides(self, key: bytes, revision: int = 0) -> bool:
         """Whether a present record of `key` is deleted at `revision`; 0: now."""
-        found = self._around(key)
+        found = self._tombstone_at(key)
         return found is not None and self._counts(found[1], revision)
 
-    def erased_at(self, key: bytes) -> int:
+    def deleted_at(self, key: bytes) -> int:
         """The revision at which a present record of `key` is deleted; 0: it is not."""
-        found = self._around(key) if self.any else None
+        found = self._tombstone_at(key) if self.any else None
         return 0 if found is None else self._tallies[found[1].erasure].revision
 
     def visible(self, span: Span, revision: int, reverse: bool) -> Iterator[tuple[Span, bytes]]:
@@ -99,9 +99,11 @@ class RangeDeletions:
 
         With each part comes the beginning of the interval that follows it, or b"" for the last.
         """
-        return self._downwards(*span, revision) if reverse else self._upwards(*span, revision)
+        return (
+            self._scan_backward(*span, revision) if reverse else self._scan_forward(*span, revision)
+        )
 
-    def _upwards(self, at: bytes, end: bytes, revision: int) -> Iterator[tuple[Span, bytes]]:
+    def _scan_forward(self, at: bytes, end: bytes, revision: int) -> Iterator[tuple[Span, bytes]]:
         for start in self._intervals.islice(max(0, self._intervals.bisect_right(at) - 1)):
             interval = self._intervals[start]
             if end and start >= end:
@@ -116,7 +118,9 @@ class RangeDeletions:
         if not end or at < end:
             yield (at, end), b""
 
-    def _downwards(self, start: bytes, at: bytes, revision: int) -> Iterator[tuple[Span, bytes]]:
+    def _scan_backward(
+        self, start: bytes, at: bytes, revision: int
+    ) -> Iterator[tuple[Span, bytes]]:
         before = self._intervals.bisect_left(at) if at else None
         for first in self._intervals.islice(None, before, reverse=True):
             interval = self._intervals[first]
@@ -150,7 +154,7 @@ class RangeDeletions:
     def _counts(self, interval: RangeTombstone, revision: int) -> bool:
         return not revision or revision >= self._tallies[interval.erasure].revision
 
-    def _around(self, key: bytes) -> tuple[bytes, RangeTombstone] | None:
+    def _tombstone_at(self, key: bytes) -> tuple[bytes, RangeTombstone] | None:
         """The interval with `key`, and its beginning."""
         place = self._intervals.bisect_right(key) - 1
         if place < 0:
@@ -165,7 +169,7 @@ class RangeDeletions:
         id = max(self._tallies, default=0) + 1
         self._tallies[id] = DeletionCount(revision)
         self._changed.add(id)
-        for (start, end), _ in [*self._upwards(*span, 0)]:
+        for (start, end), _ in [*self._scan_forward(*span, 0)]:
             self._add(start, RangeTombstone(end, id))
         for old in sorted(self._tallies)[:-_MAX_COUNTS]:
             if old not in self._left:
@@ -176,7 +180,7 @@ class RangeDeletions:
 
     def take(self, key: bytes) -> int | None:
         """Take `key` out of its interval; returns the erasure that deletes it, or None."""
-        found = self._around(key)
+        found = self._tombstone_at(key)
         if found is None:
             return None
         start, interval = found
@@ -206,12 +210,12 @@ class RangeDeletions:
         """The revision at which an erasure takes effect."""
         return self._tallies[id].revision
 
-    def count(self, id: int) -> None:
+    def count_deleted(self, id: int) -> None:
         """An erasure deleted one more record."""
         self._tallies[id].deleted += 1
         self._changed.add(id)
 
-    def deleted(self, id: int) -> tuple[int, bool] | None:
+    def deleted_count(self, id: int) -> tuple[int, bool] | None:
         """How many keys an erasure has deleted, and whether these are all; None: it is unknown."""
         tally = self._tallies.get(id)
         return None if tally is None else (tally.deleted, id not in self._left)

@@ -276,7 +276,7 @@ def _scan_rows(versions: MvccStore, asked: Range) -> Iterator[Examined]:
         return iter(()) if record is None else iter(((key, record),))
     if end and end <= key:
         return iter(())
-    present = versions.present(key, end, revision, reverse=asked.descending)
+    present = versions.scan(key, end, revision, reverse=asked.descending)
     return _records_at(versions.state, asked, end, present) if revision else present
 
 

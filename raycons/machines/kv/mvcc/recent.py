@@ -71,13 +71,13 @@ class RecentChanges:
         events = zip(revisions, map(_KEY, puts), records, strict=True)
         self._add(_ChangeChunk(revisions[-1], size_bytes, events))
 
-    def add_erased(self, revision: int, key: bytes, end: bytes) -> None:
+    def add_range_deletion(self, revision: int, key: bytes, end: bytes) -> None:
         """All keys from `key` to before `end` were deleted; their changes are in the state."""
         self._erased.append((revision, key, end))
         if len(self._erased) > _MAX_ERASED:
             self.complete_after = max(self.complete_after, self._erased.pop(0)[0])
 
-    def add_draft(self, revision: int, key: bytes, end: bytes) -> None:
+    def add_deferred_puts(self, revision: int, key: bytes, end: bytes) -> None:
         """Very many keys from `key` to before `end` were set, which are only in the state."""
         self.complete_after = revision
         self._erased.append((revision, key, end))
@@ -93,7 +93,7 @@ class RecentChanges:
             for revision, key, end in self._erased
         )
 
-    def erased_after(self, revision: int) -> list[tuple[bytes, bytes]]:
+    def deferred_ranges_after(self, revision: int) -> list[tuple[bytes, bytes]]:
         """The ranges with changes after `revision` that are only in the state."""
         return [(key, end) for at, key, end in self._erased if at > revision]
 

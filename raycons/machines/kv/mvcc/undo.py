@@ -235,7 +235,7 @@ class _ReverseCursor:
         self.read_bytes += _STEP_BYTES
         record = self._open.get((until, key))
         if record is None:
-            record = self._in_a_near_page(until, key) or self._sought(until, key)
+            record = self._in_a_near_page(until, key) or self._seek(until, key)
         if record is None:
             raise StoreCorrupt(
                 f"the history lacks what the key {key[:64]!r} held before revision {until}; "
@@ -251,24 +251,24 @@ class _ReverseCursor:
             stored_key, page = stored
             (first,) = unpack_revision(stored_key, len(PAGE))
             if first <= until:
-                record = self._turn_to(page).get((until, key))
+                record = self._load_page(page).get((until, key))
                 if record is not None or first < until:
                     return record
         return None
 
-    def _sought(self, until: int, key: bytes) -> bytes | None:
+    def _seek(self, until: int, key: bytes) -> bytes | None:
         """Search all pages that can contain the record; one revision can span several."""
         self._pages = self._state.scan(Table.HISTORY, PAGE, page_key(until + 1), reverse=True)
         for _, page in self._pages:
             (last,) = unpack_revision(page)
             if last < until:
                 return None
-            record = self._turn_to(page).get((until, key))
+            record = self._load_page(page).get((until, key))
             if record is not None:
                 return record
         return None
 
-    def _turn_to(self, page: bytes) -> dict[tuple[int, bytes], bytes | None]:
+    def _load_page(self, page: bytes) -> dict[tuple[int, bytes], bytes | None]:
         self.read_bytes += len(page)
         self._open = {(until, key): record for until, key, record in items_of(page)}
         return self._open

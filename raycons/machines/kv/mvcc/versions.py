@@ -6,7 +6,8 @@ Rules of this file
 - A record moves to the history when it is superseded, and never changes. Only deleted `BULK`
   records do not: watches see their deletion, but reads of older revisions no longer find them.
 - Every command ends with `save`.
-- Before a change of a key, `_finish` carries out what earlier commands left for later (`present`).
+- Before a change of a key, `_apply_deferred_for` carries out what earlier commands left for later
+(`present`).
 """
 
 from __future__ import annotations
@@ -115,9 +116,9 @@ class MvccStore(CurrentRecords):
     def put(self, key: bytes, value: bytes, revision: int) -> None:
         """Set `key` to `value` at `revision`."""
         stored_key = PAIR + key
-        self._finish(key)
+        self._apply_deferred_for(key)
         if self.bonds.any:
-            self._cut(key)
+            self._detach(key)
         (old,) = self._get_all(_CURRENT, (stored_key,))  # which does not keep it in the cache
         if old is not None:
             self.undo.add(revision, key, old)
@@ -135,20 +136,20 @@ class MvccStore(CurrentRecords):
         self.revision += len(puts)
         self._put_many(puts, range(first, self.revision + 1))
 
-    def put_together(self, puts: Sequence[Put], revision: int) -> None:
+    def put_at_one_revision(self, puts: Sequence[Put], revision: int) -> None:
         """Carry out `puts`, which have different keys, at one revision; perhaps later."""
-        if 0 < self.puts_at_once < len(puts) and self._draft(puts, revision):
+        if 0 < self.puts_at_once < len(puts) and self._defer_puts(puts, revision):
             return
         self.undo.expect_one_revision()
         self._put_many(puts, [revision] * len(puts))
 
     def _put_many(self, puts: Sequence[Put], revisions: Sequence[int]) -> None:
-        if self.unfinished:
+        if self.has_deferred_work:
             for put in puts:
-                self._finish(put.key)
+                self._apply_deferred_for(put.key)
         if self.bonds.any:
             for put in puts:
-                self._cut(put.key)
+                self._detach(put.key)
         if not puts:
             return
         keys = [PAIR + put.key for put in puts]
@@ -179,31 +180,31 @@ class MvccStore(CurrentRecords):
         """Delete `key`, or all keys from it to before `end`, at `revision`; returns the number."""
         # Make a list first, because a scan is invalid after a write.
         if end is None:
-            self._finish(key)
+            self._apply_deferred_for(key)
             doomed = [(key, self._get(_CURRENT, PAIR + key))]
         else:
-            doomed = list(self.present(key, end)) if not end or key < end else []
+            doomed = list(self.scan(key, end)) if not end or key < end else []
         deleted = 0
         for each, record in doomed:
             if record is None:
                 continue
             if end is not None:
-                self._finish(each)
+                self._apply_deferred_for(each)
             self.recent.add(revision, each, None)
-            self.undo.add_deleted(revision, each, self._kept(each, record))
+            self.undo.add_deleted(revision, each, self._history_record(each, record))
             if self.bonds.any:
-                self._cut(each)
+                self._detach(each)
             self._delete(_CURRENT, PAIR + each)
             deleted += 1
         return deleted
 
-    def _kept(self, key: bytes, record: bytes) -> bytes:
+    def _history_record(self, key: bytes, record: bytes) -> bytes:
         """What the history keeps of a record that is deleted."""
         return DISCARDED if self.command_format >= 5 and key.startswith(BULK) else record
 
-    def _cut(self, key: bytes) -> None:
+    def _detach(self, key: bytes) -> None:
         """Remove the bond of `key`, whose stored record is about to be superseded."""
-        name = self.bonds.cut(key)
+        name = self.bonds.detach(key)
         keeps_annals = name and self.command_format >= 4
         record = self._get(_CURRENT, PAIR + key) if keeps_annals else None
         if record is not None:
@@ -212,22 +213,22 @@ class MvccStore(CurrentRecords):
 
     # --- what is left for later -------------------------------------------------------------------
 
-    def _draft(self, puts: Sequence[Put], revision: int) -> bool:
+    def _defer_puts(self, puts: Sequence[Put], revision: int) -> bool:
         """Leave the work of `puts` for later, unless there is such a transaction already."""
         if self.drafts.any or self.orphans.any:
             return False
         if self.bonds.any:
-            bound = self.bonds.some(_MAX_ATTACHMENTS + 1)
+            bound = self.bonds.first_keys(_MAX_ATTACHMENTS + 1)
             if len(bound) > _MAX_ATTACHMENTS:
                 return False
             for key in {put.key for put in puts}.intersection(bound):
-                self._cut(key)
+                self._detach(key)
         self.drafts.begin(puts, revision)
         first, last = self.drafts.span
-        self.recent.add_draft(revision, first, last + b"\0")
+        self.recent.add_deferred_puts(revision, first, last + b"\0")
         return True
 
-    def carry_on(self, records: int, size_bytes: int) -> int:
+    def apply_deferred(self, records: int, size_bytes: int) -> int:
         """Carry out about this many of the changes that were left for later; returns the number."""
         if not self.drafts.any:
             carry_out = self._erase if self.erasures.any else self._delete_orphans
@@ -235,23 +236,23 @@ class MvccStore(CurrentRecords):
         at = self.drafts.revision
         puts = self.drafts.take_next(records)
         for key, value in puts:
-            self._put_drafted(key, value, at)
+            self._put_deferred(key, value, at)
         return len(puts)
 
-    def _finish(self, key: bytes) -> None:
+    def _apply_deferred_for(self, key: bytes) -> None:
         """Before a change of `key`: carry out what was left for later."""
         if self.drafts.any:
             at = self.drafts.revision
             value = self.drafts.take(key)
             if value is not None:
-                self._put_drafted(key, value, at)
+                self._put_deferred(key, value, at)
         if self.erasures.any:
             self._delete_erased(key)
         if self.orphans.any:
             self._delete_orphan(key)
 
-    def _put_drafted(self, key: bytes, value: bytes, revision: int) -> None:
-        if 0 < self.erasures.erased_at(key) < revision:
+    def _put_deferred(self, key: bytes, value: bytes, revision: int) -> None:
+        if 0 < self.erasures.deleted_at(key) < revision:
             self._delete_erased(key)
         old = self._get(_CURRENT, PAIR + key)
         if old is not None and revision > self.compacted:
@@ -269,15 +270,15 @@ class MvccStore(CurrentRecords):
         return DeleteDone(revision if deleted else now, deleted)
 
     def _delete_later(self, key: bytes, end: bytes, revision: int) -> int | None:
-        """Delete a long range at `revision`, but leave the work to `carry_on`.
+        """Delete a long range at `revision`, but leave the work to `apply_deferred`.
 
         Returns the id of the erasure. None: `delete` has to do it at once, and nothing was done.
         """
         if self.drafts.any and self.erasures.begun_before(self.drafts.revision, (key, end)):
             return None  # its intervals would not have the keys that the draft has set there
-        if self.deletable(self.present(key, end), self.deletes_at_once) is not None:
+        if self.deletable(self.scan(key, end), self.deletes_at_once) is not None:
             return None
-        self.recent.add_erased(revision, key, end)
+        self.recent.add_range_deletion(revision, key, end)
         return self.erasures.begin((key, end), revision)
 
     def deletable(self, examined: Iterable[Examined], at_most: int) -> list[bytes] | None:
@@ -293,7 +294,9 @@ class MvccStore(CurrentRecords):
         return keys
 
     def next_erased_bytes(self) -> int:
-        """The size of the next record that `carry_on` deletes and copies to the history, or 0."""
+        """The size of the next record that `apply_deferred` deletes and copies to the history, or
+        0.
+        """
         if self.drafts.any:
             return 0
         if not self.erasures.any:
@@ -302,7 +305,11 @@ class MvccStore(CurrentRecords):
         if self.erasures.revision(id) <= self.compacted:
             return 0
         for stored_key, record in self.state.scan(_CURRENT, *current_bounds(key, end)):
-            return 0 if self._kept(stored_key[len(PAIR) :], record) is DISCARDED else len(record)
+            return (
+                0
+                if self._history_record(stored_key[len(PAIR) :], record) is DISCARDED
+                else len(record)
+            )
         return 0
 
     def _erase(self, records: int, size_bytes: int) -> int:
@@ -342,7 +349,7 @@ class MvccStore(CurrentRecords):
 
     def _erased_bytes(self, id: int, key: bytes, record: bytes) -> int:
         is_dead = self.command_format >= 5 and self.erasures.revision(id) <= self.compacted
-        is_copied = not is_dead and self._kept(key, record) is record
+        is_copied = not is_dead and self._history_record(key, record) is record
         return len(record) if is_copied else len(record) // _UNCOPIED_SHARE
 
     def _delete_erased(self, key: bytes) -> None:
@@ -359,18 +366,18 @@ class MvccStore(CurrentRecords):
         if self.orphans.any and self.orphans.hides(key, at):
             at = self.orphans.deleted_at(key)
         else:
-            self.erasures.count(id)
+            self.erasures.count_deleted(id)
         self._note_deleted(at, key, record)
 
     def _note_deleted(self, revision: int, key: bytes, record: bytes) -> None:
         if revision > self.compacted:  # otherwise nobody can read the record any more
-            self.undo.add_later(ERASED, revision, key, self._kept(key, record))
+            self.undo.add_later(ERASED, revision, key, self._history_record(key, record))
         if self.bonds.any:
-            self._cut(key)
+            self._detach(key)
 
     def delete_keys_of(self, lease: int, revision: int) -> None:
-        """Delete the keys of a lease at `revision`, but leave the work to `carry_on`."""
-        self.recent.add_erased(revision, *self.orphans.begin(lease, revision))
+        """Delete the keys of a lease at `revision`, but leave the work to `apply_deferred`."""
+        self.recent.add_range_deletion(revision, *self.orphans.begin(lease, revision))
 
     def _delete_orphans(self, records: int, size_bytes: int) -> int:
         """Delete about this many records whose lease has ended, up to about this size."""
@@ -383,7 +390,7 @@ class MvccStore(CurrentRecords):
                 if size_bytes <= 0:
                     break
             if keys:
-                self.orphans.pass_by(key)
+                self.orphans.advance_past(key)
             else:
                 self.orphans.finish()
         return deleted

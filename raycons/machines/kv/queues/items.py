@@ -44,7 +44,7 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
     tick_us: int = 0  # the tick of a schedule that has put it
     free_us: int = 0  # when it was put, became due or was retried; 0: before format 5
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """Its record."""
         if self.free_us:
             return _encode(self)
@@ -69,7 +69,7 @@ class QueueCounts(msgspec.Struct, array_like=True):
     aside: int = 0
     delayed: int = 0
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """The queue's record."""
         return _encode(self if self.delayed else (self.items, self.aside))
 
@@ -81,7 +81,7 @@ class ItemOutcome(msgspec.Struct, array_like=True, gc=False):
     result: bytes | None
     error: str
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """Its record."""
         return _encode(self)
 

@@ -46,7 +46,7 @@ class IdempotencyKeys:
 
         A place of 0 stands for none.
         """
-        self._sweep(time_us)
+        self._delete_expired(time_us)
         subject = _queue_and_key(name, key)
         known = self._state.get(_CURRENT, _KEY + subject)
         if known is not None:
@@ -55,9 +55,9 @@ class IdempotencyKeys:
         self._state.put(_CURRENT, _KEY + subject, _encode_time(0) + noted)
         return None
 
-    def ended(self, name: bytes, key: bytes, time_us: int) -> None:
+    def start_retention(self, name: bytes, key: bytes, time_us: int) -> None:
         """The item with this key has left its queue."""
-        self._sweep(time_us)
+        self._delete_expired(time_us)
         subject = _queue_and_key(name, key)
         noted = (self._state.get(_CURRENT, _KEY + subject) or b"")[_TIME_BYTES:]
         self._state.put(_CURRENT, _KEY + subject, _encode_time(time_us) + noted)
@@ -68,7 +68,7 @@ class IdempotencyKeys:
         """The item with this key has left its queue, and another may enter."""
         self._state.delete(_CURRENT, _KEY + _queue_and_key(name, key))
 
-    def _sweep(self, time_us: int) -> None:
+    def _delete_expired(self, time_us: int) -> None:
         """Remove some of the keys that were kept for long enough."""
         before_us = time_us - RETENTION_US
         if before_us <= self._earliest_us:

@@ -67,17 +67,17 @@ class QueueOperations:
         self._timetable = timetable
         self._transact = transact
 
-    def carry_out(self, operation: QueueOperation, id: int, time_us: int) -> AnyResult:
+    def apply(self, operation: QueueOperation, id: int, time_us: int) -> AnyResult:
         """Carry out an operation, which may use `ids_needed` ids from `id` on."""
         match operation:
             case TakeMany():
                 return self._claiming.take_many(operation, id, time_us)
             case Enqueue() | FinishItems() | RetryOrDiscard():
-                return self._refused(operation) or self._step(operation, id, time_us)
+                return self._validate(operation) or self._apply_step(operation, id, time_us)
             case FireTimers():
-                return self._supply.advance(time_us)
+                return self._supply.fire_timers(time_us)
             case QueueTransaction():
-                return self._together(operation, id, time_us)
+                return self._apply_transaction(operation, id, time_us)
             case SetSchedule():
                 return self._timetable.set(operation, id, time_us, self._versions.command_term)
             case ResumeSchedule():
@@ -94,12 +94,12 @@ class QueueOperations:
             case _:
                 assert_never(operation)
 
-    def _refused(self, step: QueueStep) -> Failed | None:
+    def _validate(self, step: QueueStep) -> Failed | None:
         if isinstance(step, FinishItems):
-            return self._claiming.refused_finish(step)
-        return self._supply.refused(step)
+            return self._claiming.validate_finish(step)
+        return self._supply.validate(step)
 
-    def _step(
+    def _apply_step(
         self, step: QueueStep, id: int, time_us: int
     ) -> Enqueued | ItemsFinished | RetriedOrDiscarded:
         """Carry out a valid step, which cannot fail."""
@@ -109,9 +109,9 @@ class QueueOperations:
             case FinishItems():
                 return self._claiming.finish(step, time_us)
             case RetryOrDiscard():
-                return self._supply.settle_some(step, time_us)
+                return self._supply.retry_or_discard(step, time_us)
 
-    def _together(self, asked: QueueTransaction, id: int, time_us: int) -> AnyResult:
+    def _apply_transaction(self, asked: QueueTransaction, id: int, time_us: int) -> AnyResult:
         """All checks come before the transaction, which is the last thing that can fail."""
         txn: object = asked.operation
         while isinstance(txn, FencedWrite | DeferredWrite):
@@ -122,20 +122,20 @@ class QueueOperations:
         if sum(map(ids_needed, both)) > MAX_ITEMS:
             return too_many_failure()
         steps = asked.then if compares_hold(self._versions, txn) else asked.otherwise
-        refused = next(filter(None, map(self._refused, both)), None) or self._refuse_unheld(steps)
+        refused = next(filter(None, map(self._validate, both)), None) or self._validate_held(steps)
         done = refused or self._transact(asked.operation, id, time_us)
         if not isinstance(done, TxnDone):
             return done
         results = []
         for step in steps:
-            results.append(self._step(step, id, time_us))
+            results.append(self._apply_step(step, id, time_us))
             id += ids_needed(step)
         return QueueTransactionDone(done, tuple(results))
 
-    def _refuse_unheld(self, steps: Sequence[QueueStep]) -> Failed | None:
+    def _validate_held(self, steps: Sequence[QueueStep]) -> Failed | None:
         finishes = (step for step in steps if isinstance(step, FinishItems))
         claims = tuple((step.lease, number) for step in finishes for number in step.numbers)
-        return self._claiming.refuse_unheld(claims)
+        return self._claiming.validate_held(claims)
 
 
 def items_bytes(result: AnyResult) -> int:

@@ -72,7 +72,7 @@ class _Schedule(msgspec.Struct, array_like=True):
     terms: EnqueueOptions
     provisional: _ProvisionalStart | None = None
 
-    def stored(self) -> bytes:
+    def encode(self) -> bytes:
         """Its record, which is that of format 4 unless its start is provisional."""
         return msgspec.msgpack.encode(self if self.provisional else astuple(self)[:-1])
 
@@ -82,7 +82,7 @@ class _Schedule(msgspec.Struct, array_like=True):
         self.provisional = _ProvisionalStart(time_us, earliest_us, term)
         self.last_us = max(earliest_us, since_us)
 
-    def listed(self) -> ScheduleRow:
+    def to_row(self) -> ScheduleRow:
         """The schedule in a listing."""
         rule = self.rule.removeprefix(_PAUSED)
         set_us = self.provisional.set_us if self.provisional else None
@@ -100,7 +100,7 @@ def pause_record(key: bytes, record: bytes) -> bytes:
         return record
     schedule = _decode(record)
     schedule.rule = _PAUSED + schedule.rule.removeprefix(_PAUSED)
-    return schedule.stored()
+    return schedule.encode()
 
 
 class ScheduleTable:
@@ -119,7 +119,7 @@ class ScheduleTable:
 
     def set(self, asked: SetSchedule, id: int, time_us: int, term: int) -> ScheduleState | Failed:
         """Add or replace a schedule."""
-        refused = self._supply.refused(Enqueue(asked.queue, (asked.value,), (), asked.terms))
+        refused = self._supply.validate(Enqueue(asked.queue, (asked.value,), (), asked.terms))
         if refused is not None:
             return refused
         if len(asked.queue) + len(asked.name) + len(asked.rule) > MAX_TEXT_BYTES:
@@ -145,7 +145,7 @@ class ScheduleTable:
         if old is not None and isinstance(asked, ReplaceSchedule):
             value = self._state.get(_CURRENT, _key(_VALUE, old))
             other = None if value == asked.value else value
-            ticked = ScheduleReplaced(id, new.last_us, time_us, old.listed().rule, other)
+            ticked = ScheduleReplaced(id, new.last_us, time_us, old.to_row().rule, other)
         self._schedules[asked.queue, asked.name] = new
         self._save(new)
         self._state.put(_CURRENT, _key(_VALUE, new), asked.value)
@@ -206,12 +206,12 @@ class ScheduleTable:
         changed, self._changed = self._changed, False
         return changed
 
-    def listing(self) -> SchedulesListed:
+    def list_all(self) -> SchedulesListed:
         """All schedules."""
-        return SchedulesListed(tuple(each.listed() for _, each in sorted(self._schedules.items())))
+        return SchedulesListed(tuple(each.to_row() for _, each in sorted(self._schedules.items())))
 
     def _save(self, schedule: _Schedule) -> None:
-        self._state.put(_CURRENT, _key(_SCHEDULE, schedule), schedule.stored())
+        self._state.put(_CURRENT, _key(_SCHEDULE, schedule), schedule.encode())
 
 
 def _key(kind: bytes, schedule: _Schedule) -> bytes:

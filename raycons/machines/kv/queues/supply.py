@@ -61,13 +61,13 @@ class ProducerOperations:
     def push(self, asked: Push | PushDeduplicated, place: int, time_us: int) -> Pushed | Failed:
         """Add an item, and grant it to the first claim that waits."""
         name, keys = asked.name, (asked.key,) if isinstance(asked, PushDeduplicated) else ()
-        refused = self.refused(Enqueue(name, (asked.value,), keys))
+        refused = self.validate(Enqueue(name, (asked.value,), keys))
         if refused is not None:
             return refused
-        if keys and self._queues.first_with(name, keys[0], 0, time_us) is not None:
+        if keys and self._queues.deduplicate(name, keys[0], 0, time_us) is not None:
             return Pushed(0)
         self._queues.push(name, place, StoredItem(0, asked.value, *keys))
-        self._claims.supplied(name, time_us)
+        self._claims.grant_new_items(name, time_us)
         return Pushed(place)
 
     def enqueue(
@@ -77,14 +77,14 @@ class ProducerOperations:
         name, keys, terms, queues = asked.name, asked.keys, asked.terms, self._queues
         if terms == _PLAIN and not keys and not ticks_us:
             queues.push_plain(name, first, asked.values)
-            self._claims.supplied(name, time_us)
+            self._claims.grant_new_items(name, time_us)
             return Enqueued(first)
         due_us = time_us + terms.after_us if terms.after_us else 0
         expires_us = time_us + terms.expires_us if terms.expires_us else 0
         known = []
         for position, value in enumerate(asked.values):
             place, key = first + position, keys[position] if keys else b""
-            earlier = queues.first_with(name, key, place, time_us) if key else None
+            earlier = queues.deduplicate(name, key, place, time_us) if key else None
             if earlier is not None:
                 known.append((position, earlier))
                 continue
@@ -92,10 +92,10 @@ class ProducerOperations:
             if ticks_us:
                 item.tick_us = ticks_us[position]
             queues.push(name, place, item)
-        self._claims.supplied(name, time_us)
+        self._claims.grant_new_items(name, time_us)
         return Enqueued(first, tuple(known))
 
-    def refused(self, asked: Enqueue | RetryOrDiscard) -> Failed | None:
+    def validate(self, asked: Enqueue | RetryOrDiscard) -> Failed | None:
         """The reason why an operation is invalid, or None."""
         settings = self._settings
         refused = validate_name(settings, asked.name)
@@ -119,35 +119,37 @@ class ProducerOperations:
 
     # --- items that nobody has --------------------------------------------------------------------
 
-    def settle(self, asked: RetryOrDiscardAll, time_us: int) -> RetriedOrDiscarded | Failed:
+    def retry_or_discard_all(
+        self, asked: RetryOrDiscardAll, time_us: int
+    ) -> RetriedOrDiscarded | Failed:
         """Return the first items that were set aside, or delete them."""
         refused = _validate_ids(asked.name, ())
         if refused is not None:
             return refused
-        first = islice(self._queues.aside(asked.name, 0), _MAX_RETRIED)
+        first = islice(self._queues.dead_letters(asked.name, 0), _MAX_RETRIED)
         places = tuple(place for place, _, _ in first)
-        return self.settle_some(RetryOrDiscard(asked.name, places, asked.retry), time_us)
+        return self.retry_or_discard(RetryOrDiscard(asked.name, places, asked.retry), time_us)
 
-    def settle_some(self, asked: RetryOrDiscard, time_us: int) -> RetriedOrDiscarded:
+    def retry_or_discard(self, asked: RetryOrDiscard, time_us: int) -> RetriedOrDiscarded:
         """Return items that were set aside, or delete items that are not taken."""
         name, queues = asked.name, self._queues
         if asked.retry:
             settled = sum(queues.retry(name, place) for place in asked.places)
         else:
             settled = sum(queues.discard(name, place, time_us) for place in asked.places)
-        self._claims.supplied(name, time_us)
+        self._claims.grant_new_items(name, time_us)
         return RetriedOrDiscarded(settled)
 
-    def advance(self, time_us: int) -> TimersFired:
+    def fire_timers(self, time_us: int) -> TimersFired:
         """Handle timers that are due, and grant the items that become free."""
-        names = self._queues.advance(time_us)
+        names = self._queues.fire_timers(time_us)
         for name in dict.fromkeys(names):
-            self._claims.supplied(name, time_us)
+            self._claims.grant_new_items(name, time_us)
         return TimersFired(len(names))
 
     # --- questions --------------------------------------------------------------------------------
 
-    def take_settled(self) -> Sequence[int]:
+    def take_finished(self) -> Sequence[int]:
         """The places of the items that have left or were set aside since the last call."""
         settled = self._queues.settled
         if not settled:
@@ -158,22 +160,22 @@ class ProducerOperations:
     def lengths(self, asked: GetQueueLengths) -> QueueLengths:
         """The lengths of queues with a prefix."""
         names = self._queues.names(asked.prefix)
-        return QueueLengths(tuple(QueueLength(name, *self._queues.sizes(name)) for name in names))
+        return QueueLengths(tuple(QueueLength(name, *self._queues.counts(name)) for name in names))
 
-    def aside(self, asked: ListDeadLetters) -> DeadLetters | Failed:
+    def dead_letters(self, asked: ListDeadLetters) -> DeadLetters | Failed:
         """A part of the items that were set aside."""
-        found = self.contents(ListItems(asked.name, asked.after, only_aside=True))
+        found = self.list_items(ListItems(asked.name, asked.after, only_aside=True))
         if isinstance(found, Failed):
             return found
         items = (coordination.Item(each.place, each.deliveries, each.value) for each in found.items)
         return DeadLetters(tuple(items))
 
-    def contents(self, asked: ListItems) -> ItemsListed | Failed:
+    def list_items(self, asked: ListItems) -> ItemsListed | Failed:
         """A part of a queue's items."""
         refused = _validate_ids(asked.name, (asked.after,))
         if refused is not None:
             return refused
-        find = self._queues.aside if asked.only_aside else self._queues.contents
+        find = self._queues.dead_letters if asked.only_aside else self._queues.list_items
         shown = []
         room_bytes = _MAX_LISTED_BYTES
         for place, stage, item in islice(find(asked.name, asked.after), _MAX_LISTED):
@@ -195,7 +197,7 @@ class ProducerOperations:
                 break
         return ItemsListed(tuple(shown))
 
-    def track(self, asked: GetItemState) -> ItemStatus | Failed:
+    def item_status(self, asked: GetItemState) -> ItemStatus | Failed:
         """Where an item is, or how it has ended."""
         refused = _validate_ids(asked.name, (asked.place,))
         if refused is not None:
@@ -203,7 +205,7 @@ class ProducerOperations:
         found = self._queues.find(asked.name, asked.place)
         if found is not None:
             return ItemStatus(found[0], None, found[1].error)
-        end = self._queues.end(asked.name, asked.place)
+        end = self._queues.outcome(asked.name, asked.place)
         return (
             ItemStatus(ItemState.UNKNOWN)
             if end is None

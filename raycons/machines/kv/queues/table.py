@@ -69,7 +69,7 @@ class _Queue:
 
 class QueueTable:
     """All queues of a group. The caller grants the items that become free
-    (`ClaimTable.supplied`).
+    (`ClaimTable.grant_new_items`).
     """
 
     def __init__(self, state: State) -> None:
@@ -87,7 +87,9 @@ class QueueTable:
         self._changed: set[bytes] | None = None  # see `take_changed`
 
     def load(self) -> None:
-        """Reset after the state was replaced; the caller then calls `taken` for each taken item."""
+        """Reset after the state was replaced; the caller then calls `mark_taken` for each taken
+        item.
+        """
         self._queues, self._names, self._changed = {}, None, None
         self._known.load()
         self.timers.load()
@@ -97,7 +99,7 @@ class QueueTable:
         self.command_format = version
         self._free_us = time_us if version >= 5 else 0
 
-    def taken(self, name: bytes, place: int) -> None:
+    def mark_taken(self, name: bytes, place: int) -> None:
         """Mark an item that a claim holds."""
         queue = self._queue(name)
         item = self._read(queue, place)
@@ -115,7 +117,7 @@ class QueueTable:
         while self._resized:
             name, queue = self._resized.popitem()
             if queue.sizes.items or queue.sizes.aside or queue.sizes.delayed:
-                self._state.put(_CURRENT, queue.plain, queue.sizes.stored())
+                self._state.put(_CURRENT, queue.plain, queue.sizes.encode())
                 names.add(name)
             else:
                 self._state.delete(_CURRENT, queue.plain)
@@ -124,7 +126,7 @@ class QueueTable:
 
     # --- reading ----------------------------------------------------------------------------------
 
-    def held(self, name: bytes, place: int) -> StoredItem:
+    def claimed_item(self, name: bytes, place: int) -> StoredItem:
         """An item that is taken."""
         return self._queues[name].taken[place]
 
@@ -137,12 +139,12 @@ class QueueTable:
         stored = self._state.get(_CURRENT, stored_key(DEAD_LETTER, name, place))
         return None if stored is None else (ItemState.ASIDE, read_item(stored))
 
-    def end(self, name: bytes, place: int) -> ItemOutcome | None:
+    def outcome(self, name: bytes, place: int) -> ItemOutcome | None:
         """How an item has left its queue, while that is kept."""
         stored = self._state.get(_CURRENT, stored_key(ENDED, name, place))
         return None if stored is None else read_outcome(stored)
 
-    def sizes(self, name: bytes) -> tuple[int, int, int, int]:
+    def counts(self, name: bytes) -> tuple[int, int, int, int]:
         """The numbers of free, taken, set-aside and delayed items."""
         queue = self._queue(name)
         taken = len(queue.taken)
@@ -181,27 +183,27 @@ class QueueTable:
             yield name
             start = stored_key(PLAIN, name, MAX_ID) + b"\0"
 
-    def aside(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
+    def dead_letters(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
         """The items that were set aside, in places above `after`."""
         return (
             (place, ItemState.ASIDE, item) for place, item in self._scan(DEAD_LETTER, name, after)
         )
 
-    def contents(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
+    def list_items(self, name: bytes, after: int) -> Iterator[tuple[int, ItemState, StoredItem]]:
         """All items in places above `after`, by place."""
         queue = self._queue(name)
         present = (
             ((place, _item_state(queue, place, item), item) for place, item in found)
             for found in (self._scan(PLAIN, name, after), self._scan(SPECIAL, name, after))
         )
-        return heapq.merge(*present, self.aside(name, after))
+        return heapq.merge(*present, self.dead_letters(name, after))
 
     # --- putting and taking -----------------------------------------------------------------------
 
     def push(self, name: bytes, place: int, item: StoredItem) -> None:
         """Add an item; `place` is higher than all others."""
         item.free_us = self._free_us
-        self._enter(self._queue(name), place, item)
+        self._insert(self._queue(name), place, item)
 
     def push_plain(self, name: bytes, first: int, values: Sequence[bytes]) -> None:
         """As `push` for consecutive places, but faster, for items that are only values."""
@@ -214,7 +216,7 @@ class QueueTable:
         for place in places:
             queue.order.add(place)
 
-    def first_with(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
+    def deduplicate(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
         """As `IdempotencyKeys.add`."""
         return self._known.add(name, key, place, time_us)
 
@@ -260,59 +262,59 @@ class QueueTable:
             assert item is not None
             if not 0 < item.expires_us <= time_us:
                 return place, item
-            if not self._may_time():
+            if not self._may_fire_timer():
                 return None  # its timer is due, so an `FireTimers` follows
             self._timed += 1
             self._timed_bytes += len(item.value)
-            self._leave(queue, place, item)
-            self._ended(queue, place, item, ItemState.EXPIRED, time_us)
+            self._undo_insert(queue, place, item)
+            self._record_outcome(queue, place, item, ItemState.EXPIRED, time_us)
         return None
 
     # --- the end of a claim -----------------------------------------------------------------------
 
-    def done(self, name: bytes, place: int, result: bytes | None, time_us: int) -> None:
+    def complete(self, name: bytes, place: int, result: bytes | None, time_us: int) -> None:
         """Delete an item whose work is done."""
         queue = self._queues[name]
         item = queue.taken[place]
-        self._leave(queue, place, item)
-        self._ended(queue, place, item, ItemState.DONE, time_us, result)
+        self._undo_insert(queue, place, item)
+        self._record_outcome(queue, place, item, ItemState.DONE, time_us, result)
         queue.released_us = time_us
         self.items_done += 1
 
-    def put_back(self, name: bytes, place: int) -> None:
+    def undo_take(self, name: bytes, place: int) -> None:
         """Undo `take`."""
         queue = self._queues[name]
         item = queue.taken[place]
-        self._leave(queue, place, item)
-        self._enter(queue, place, item)
+        self._undo_insert(queue, place, item)
+        self._insert(queue, place, item)
 
-    def give_back(self, held: StoredClaim, error: str, time_us: int) -> None:
+    def requeue(self, held: StoredClaim, error: str, time_us: int) -> None:
         """Free the item of a claim, now or after a delay, or set it aside."""
         queue, place = self._queues[held.name], held.item
         item = queue.taken[place]
-        self._leave(queue, place, item)
+        self._undo_insert(queue, place, item)
         queue.released_us = time_us
         item.deliveries += 1
         item.error = error
         if held.most_deliveries and item.deliveries >= held.most_deliveries:
-            self._state.put(_CURRENT, stored_key(DEAD_LETTER, queue.name, place), item.stored())
+            self._state.put(_CURRENT, stored_key(DEAD_LETTER, queue.name, place), item.encode())
             queue.sizes.aside += 1
             self.settled.append(place)
             return
         delays_us = held.delays_us
         delay_us = delays_us[min(item.deliveries, len(delays_us)) - 1] if delays_us else 0
         item.due_us = time_us + delay_us if delay_us else 0
-        self._enter(queue, place, item)
+        self._insert(queue, place, item)
 
-    def take_back(self, name: bytes, place: int) -> bool:
-        """Undo `give_back`, unless the item has left its queue; returns whether it did."""
+    def undo_requeue(self, name: bytes, place: int) -> bool:
+        """Undo `requeue`, unless the item has left its queue; returns whether it did."""
         item = self._remove(name, place, (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE))
         if item is None:
             return False
         item.deliveries = max(0, item.deliveries - 1)  # `retry` may have reset it
         item.due_us = 0
         queue = self._queues[name]
-        self._enter(queue, place, item)
+        self._insert(queue, place, item)
         queue.order.remove(rank(place, item.priority))
         queue.taken[place] = item
         return True
@@ -324,30 +326,30 @@ class QueueTable:
         item = self._remove(name, place, (ItemState.ASIDE,))
         if item is not None:
             item.deliveries, item.free_us = 0, self._free_us
-            self._enter(self._queues[name], place, item)
+            self._insert(self._queues[name], place, item)
         return item is not None
 
     def discard(self, name: bytes, place: int, time_us: int) -> bool:
         """Delete an item, unless it is taken; returns whether it did."""
         item = self._remove(name, place, (ItemState.FREE, ItemState.DELAYED, ItemState.ASIDE))
         if item is not None:
-            self._ended(self._queues[name], place, item, ItemState.DISCARDED, time_us)
+            self._record_outcome(self._queues[name], place, item, ItemState.DISCARDED, time_us)
         return item is not None
 
-    def advance(self, time_us: int) -> list[bytes]:
+    def fire_timers(self, time_us: int) -> list[bytes]:
         """Handle the first timers that are due; returns the name of the queue for each."""
         names = []
         for due_us, name, place in self.timers.due(time_us, _MAX_TIMED - self._timed):
-            if not self._may_time():
+            if not self._may_fire_timer():
                 break
             self._timed += 1
             if self.timers.is_set(due_us, name, place):  # not if the item has just expired
                 self.timers.clear(due_us, name, place)
-                self._ring(self._queue(name), place, time_us)
+                self._fire_timer(self._queue(name), place, time_us)
                 names.append(name)
         return names
 
-    def _ring(self, queue: _Queue, place: int, time_us: int) -> None:
+    def _fire_timer(self, queue: _Queue, place: int, time_us: int) -> None:
         item = self._read(queue, place)
         if item is None:
             self._state.delete(_CURRENT, stored_key(ENDED, queue.name, place))
@@ -355,23 +357,23 @@ class QueueTable:
         self._timed_bytes += len(item.value)
         if place in queue.taken:
             return  # if it returns, it gets another timer
-        self._leave(queue, place, item)
+        self._undo_insert(queue, place, item)
         if 0 < item.expires_us <= time_us:
-            self._ended(queue, place, item, ItemState.EXPIRED, time_us)
+            self._record_outcome(queue, place, item, ItemState.EXPIRED, time_us)
         else:
             item.due_us, item.free_us = 0, self._free_us
-            self._enter(queue, place, item)
+            self._insert(queue, place, item)
 
-    def _may_time(self) -> bool:
+    def _may_fire_timer(self) -> bool:
         return self._timed < _MAX_TIMED and self._timed_bytes < _MAX_TIMED_BYTES
 
     # --- the state --------------------------------------------------------------------------------
 
-    def _enter(self, queue: _Queue, place: int, item: StoredItem) -> None:
+    def _insert(self, queue: _Queue, place: int, item: StoredItem) -> None:
         """Store an item as free, or as delayed."""
         name = queue.name
         self._queues[name] = self._resized[name] = queue
-        self._state.put(_CURRENT, _key(queue, place, item), item.stored())
+        self._state.put(_CURRENT, _key(queue, place, item), item.encode())
         if item.expires_us:
             self.timers.set(item.expires_us, name, place)
         if item.due_us:
@@ -384,8 +386,8 @@ class QueueTable:
             self._state.put(_CURRENT, ranked_key(name, place), b"")
         queue.order.add(place)
 
-    def _leave(self, queue: _Queue, place: int, item: StoredItem) -> None:
-        """Undo `_enter`; the item may be taken by now."""
+    def _undo_insert(self, queue: _Queue, place: int, item: StoredItem) -> None:
+        """Undo `_insert`; the item may be taken by now."""
         name = queue.name
         self._resized[name] = queue
         self._state.delete(_CURRENT, _key(queue, place, item))
@@ -412,10 +414,10 @@ class QueueTable:
             queue.sizes.aside -= 1
             self._resized[name] = queue
         else:
-            self._leave(queue, place, item)
+            self._undo_insert(queue, place, item)
         return item
 
-    def _ended(
+    def _record_outcome(
         self,
         queue: _Queue,
         place: int,
@@ -429,10 +431,10 @@ class QueueTable:
         if item.key and stage is not ItemState.DONE and self.command_format >= 5:
             self._known.forget(queue.name, item.key)
         elif item.key:
-            self._known.ended(queue.name, item.key, time_us)
+            self._known.start_retention(queue.name, item.key, time_us)
         if item.keep_us:
             end = ItemOutcome(stage, result, "" if stage is ItemState.DONE else item.error)
-            self._state.put(_CURRENT, stored_key(ENDED, queue.name, place), end.stored())
+            self._state.put(_CURRENT, stored_key(ENDED, queue.name, place), end.encode())
             until_us = time_us + item.keep_us
             self.timers.set(until_us + -until_us % _END_GRAIN_US, queue.name, place)
 
@@ -441,7 +443,7 @@ class QueueTable:
         if queue is None:
             stored = self._state.get(_CURRENT, stored_key(PLAIN, name))
             if stored is None:
-                return _Queue(self._state, name, QueueCounts())  # `_enter` keeps it
+                return _Queue(self._state, name, QueueCounts())  # `_insert` keeps it
             queue = self._queues[name] = _Queue(self._state, name, read_counts(stored))
         return queue
 

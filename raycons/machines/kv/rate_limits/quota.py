@@ -63,7 +63,7 @@ class SlidingWindow(msgspec.Struct, array_like=True):
         return self.rule.per_us + self.rule.per_us // _DRIFT + 1
 
     @property
-    def turn(self) -> int:
+    def min_share(self) -> int:
         """The permits that a taker may get although it does not need them yet, and others do."""
         limit, per_us = self.rule.limit, self.rule.per_us
         return min(limit * _TURN_US // per_us, limit // _TURNS)
@@ -102,7 +102,7 @@ class Borrower(msgspec.Struct, array_like=True):
     places: list[Waiting] = []
     leaves_us: int = 0  # it loses its places unless it draws again by then
 
-    def line_up(self, places: tuple[WaiterGroup, ...], now_us: int) -> None:
+    def set_waiters(self, places: tuple[WaiterGroup, ...], now_us: int) -> None:
         """Replace the places. A call keeps the time that it was given first.
 
         Otherwise delay and drift could swap the ranks of two calls with each of their draws, so
@@ -128,7 +128,7 @@ class RateLimit(msgspec.Struct, array_like=True):
         """The time after which the quota is as good as a new one."""
         return max((window.ends_us for window in self.windows), default=0)
 
-    def forget(self, now_us: int) -> None:
+    def expire(self, now_us: int) -> None:
         """Remove the rules, permits and places whose time is over."""
         self.windows = [window for window in self.windows if window.ends_us >= now_us]
         for window in self.windows:
@@ -146,7 +146,7 @@ class RateLimit(msgspec.Struct, array_like=True):
         return len({*rules, *(window.rule for window in self.windows)}) <= MAX_RULES
 
     @property
-    def most_at_once(self) -> int:
+    def lowest_limit(self) -> int:
         """The lowest limit in force."""
         return min((window.rule.limit for window in self.windows), default=MAX_PERMITS)
 
@@ -155,11 +155,11 @@ class RateLimit(msgspec.Struct, array_like=True):
         taker = self.takers.get(asked.taker)
         return taker is not None and asked.number <= taker.number
 
-    def draw(self, asked: BorrowPermits, now_us: int) -> PermitsLent:
-        """Settle the taker's loan, and lend it what is its due. Call `forget` first."""
+    def lend(self, asked: BorrowPermits, now_us: int) -> PermitsLent:
+        """Settle the taker's loan, and lend it what is its due. Call `expire` first."""
         self._enforce(asked.rules, now_us + asked.loan_us)
-        taker = self._account_for(asked, now_us)
-        taker.line_up(asked.places, now_us)
+        taker = self._settle_loan(asked, now_us)
+        taker.set_waiters(asked.places, now_us)
         others = [
             place for other in self.takers.values() if other is not taker for place in other.places
         ]
@@ -172,7 +172,9 @@ class RateLimit(msgspec.Struct, array_like=True):
         else:
             spare = (free - due - wanted) // _SPARE
             if due:
-                spare = max(spare, min(left, min(window.turn for window in self.windows) - due))
+                spare = max(
+                    spare, min(left, min(window.min_share for window in self.windows) - due)
+                )
             taker.lent += due + max(0, min(spare, asked.spare))
             taker.places = _still_waiting(taker.places, due)
         taker.leaves_us = now_us + again_us + asked.loan_us
@@ -191,12 +193,12 @@ class RateLimit(msgspec.Struct, array_like=True):
         return max((sum(count for _, count in each.history) for each in self.windows), default=0)
 
     @property
-    def awaited(self) -> int:
+    def waiting_permits(self) -> int:
         """The permits for which calls wait."""
         return sum(permits for taker in self.takers.values() for _, permits, _ in taker.places)
 
     def usage(self, now_us: int) -> list[tuple[RateRule, int]]:
-        """Each rule, with the permits that count against it. Call `forget` first."""
+        """Each rule, with the permits that count against it. Call `expire` first."""
         return [(each.rule, each.rule.limit - self._free(each, now_us)) for each in self.windows]
 
     def has_recorded(self, asked: CorrectUsage) -> bool:
@@ -230,7 +232,7 @@ class RateLimit(msgspec.Struct, array_like=True):
                 self.windows.append(window)
             window.ends_us = max(window.ends_us, until_us + window.span_us)
 
-    def _account_for(self, asked: BorrowPermits, now_us: int) -> Borrower:
+    def _settle_loan(self, asked: BorrowPermits, now_us: int) -> Borrower:
         """Record what the taker has used, and take back what it has not kept."""
         taker = self.takers.setdefault(asked.taker, Borrower(asked.number, asked.used))
         used = max(0, min(asked.used - taker.used, taker.lent))
@@ -249,14 +251,14 @@ class RateLimit(msgspec.Struct, array_like=True):
             for window in self.windows:
                 window.record(time_us, permits)
 
-    def _counted(self, window: SlidingWindow, now_us: int) -> list[Moment]:
+    def _used_permits(self, window: SlidingWindow, now_us: int) -> list[Moment]:
         """The permits that count against a rule; a running loan as if it were used up now."""
         since_us = now_us - window.span_us
         loans = [(min(each.ends_us, now_us), each.lent) for each in self.takers.values()]
         return [moment for moment in (*window.history, *loans) if moment[0] > since_us]
 
     def _free(self, window: SlidingWindow, now_us: int) -> int:
-        return window.rule.limit - sum(permits for _, permits in self._counted(window, now_us))
+        return window.rule.limit - sum(permits for _, permits in self._used_permits(window, now_us))
 
     def _wait_us(self, since_us: int, need: int, others: list[Waiting], now_us: int) -> int:
         """When a call that has waited since this time should ask again."""
@@ -268,7 +270,7 @@ class RateLimit(msgspec.Struct, array_like=True):
             whole, part = divmod(sum(before) + need - 1, window.rule.limit)
             lacking, free_us = part + 1 - self._free(window, now_us), now_us
             may_return = not whole and lacking <= lent
-            for time_us, permits in sorted(self._counted(window, now_us)):
+            for time_us, permits in sorted(self._used_permits(window, now_us)):
                 if lacking <= 0:
                     break
                 lacking, free_us = lacking - permits, time_us + window.span_us

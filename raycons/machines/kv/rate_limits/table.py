@@ -99,16 +99,16 @@ class RateLimitTable:
         self._term, self._retimed, self._room_bytes = command.term, command.retimed, _ENTRY_BYTES
         self._format = command.version
 
-    def carry_out(self, asked: RateLimitOperation, time_us: int) -> RateLimitResult | Failed:
+    def apply(self, asked: RateLimitOperation, time_us: int) -> RateLimitResult | Failed:
         """Carry out one operation at this replicated time."""
         if self._room_bytes <= 0:
             return BorrowPostponed()
         if isinstance(asked, AdvanceClock):
-            return self._age(time_us)
+            return self._advance_clock(time_us)
         refused = validate_name(self._settings, asked.name)
         if isinstance(asked, CorrectUsage):
             return refused or _validate_correction(asked) or self._correct(asked, time_us)
-        return refused or _validate_borrow(asked) or self._draw(asked, time_us)
+        return refused or _validate_borrow(asked) or self._borrow(asked, time_us)
 
     def due(self, time_us: int) -> AdvanceClock | None:
         """The operation that the leader should propose at this replicated time, if any."""
@@ -124,7 +124,7 @@ class RateLimitTable:
         clock = self._clock
         return 0 if clock is None else clock.now_us + max(0, time_us - clock.time_us)
 
-    def from_name(self, start: bytes) -> Iterator[tuple[bytes, RateLimit]]:
+    def scan_from(self, start: bytes) -> Iterator[tuple[bytes, RateLimit]]:
         """Copies of the quotas from this name on, in order."""
         for key, row in self._state.scan(_CURRENT, _RATE_LIMIT + start, _REVIEW):
             yield key[len(_RATE_LIMIT) :], self._decode(row)
@@ -140,24 +140,24 @@ class RateLimitTable:
         self._state.put(_CURRENT, CLOCK, self._encode(clock))
         return clock.now_us
 
-    def _draw(self, asked: BorrowPermits, time_us: int) -> PermitsLent | BorrowPostponed | Failed:
+    def _borrow(self, asked: BorrowPermits, time_us: int) -> PermitsLent | BorrowPostponed | Failed:
         now_us = self._advance(time_us)
         if now_us is None:
             return BorrowPostponed()
         stored = self._read(asked.name)
         quota = stored or RateLimit()
-        quota.forget(now_us)
+        quota.expire(now_us)
         if quota.is_outdated(asked):
             return BorrowPostponed()
         if not quota.has_room_for(asked.rules):
             return self._too_many_rules(asked.name, quota)
-        if asked.need > quota.most_at_once:  # it would hold up all others, for good
+        if asked.need > quota.lowest_limit:  # it would hold up all others, for good
             message = (
                 f"{asked.need} permits of {asked.name[:64]!r} are never free at once while another"
-                f" program's limit or burst of {quota.most_at_once} holds; take them in parts"
+                f" program's limit or burst of {quota.lowest_limit} holds; take them in parts"
             )
-            return Failed(FailureCode.CAPACITY, quota.most_at_once, message)
-        drawn = quota.draw(asked, now_us)
+            return Failed(FailureCode.CAPACITY, quota.lowest_limit, message)
+        drawn = quota.lend(asked, now_us)
         self._write(asked.name, quota, is_new=stored is None)
         if self._format >= 5:
             return replace(drawn, time_us=time_us)
@@ -174,7 +174,7 @@ class RateLimitTable:
         if now_us is None:
             return BorrowPostponed()
         quota = stored or RateLimit()
-        quota.forget(now_us)
+        quota.expire(now_us)
         if asked.permits < 0:
             if not quota.has_recorded(asked):
                 return BorrowPostponed()
@@ -197,7 +197,7 @@ class RateLimitTable:
             f"bursts in force, and {MAX_RULES} is the most; use one of them, or another name"
         )
 
-    def _age(self, time_us: int) -> ClockAdvanced:
+    def _advance_clock(self, time_us: int) -> ClockAdvanced:
         now_us = None if self._clock is None else self._advance(time_us)
         if now_us is None:
             return ClockAdvanced(0)

@@ -38,7 +38,7 @@ class QueueIndex:
             self._clear()
             changed = {*self._queues.names(b"")}
         for name in changed:
-            self._set(name, ItemCounts(*self._queues.sizes(name)))
+            self._set(name, ItemCounts(*self._queues.counts(name)))
 
     def names(self, start: bytes, only: QueueFilter) -> Iterator[bytes]:
         """The names from `start` on, in order."""

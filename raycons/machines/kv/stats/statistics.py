@@ -80,25 +80,25 @@ class Statistics:
         leases = self._leases
         rows = (
             HolderRow(held.item, self._age_us(held.since_us), leases[lease].owner)
-            for (lease, _), held in leases.claims.on(asked.name)
+            for (lease, _), held in leases.claims.claims_on(asked.name)
             if lease in leases
         )
         return HoldersListed(tuple(islice(rows, _bounded(asked.limit))))
 
     def _list_limits(self, asked: ListLimits) -> LimitsListed:
         limit, now_us = _bounded(asked.limit), self._quotas.clock_us(self._now_us)
-        found = [*islice(self._quotas.from_name(asked.start), limit + 1)]
+        found = [*islice(self._quotas.scan_from(asked.start), limit + 1)]
         rows: list[LimitRow] = []
         for name, quota in found[:limit]:
-            quota.forget(now_us)
+            quota.expire(now_us)
             rows += (
-                LimitRow(name, rule.limit, rule.per_us, used, quota.awaited)
+                LimitRow(name, rule.limit, rule.per_us, used, quota.waiting_permits)
                 for rule, used in quota.usage(now_us)
             )
         return LimitsListed(tuple(rows), found[limit][0] if len(found) > limit else None)
 
     def _left_us(self, key: bytes) -> int | None:
-        lease, ends_us = self._bonds.end(key)
+        lease, ends_us = self._bonds.lease_and_expiry(key)
         if lease in self._leases:
             ends_us = self._leases[lease].ends_us
         return max(0, ends_us - self._now_us) if lease or ends_us else None
