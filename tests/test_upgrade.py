@@ -46,6 +46,29 @@ def note(unit):
 
 print(json.dumps([*cluster.map("notes", note, range(RUN + 1), key=str)]))
 """
+# The release leaves a batch half done, and the present code ends it with options that are new.
+GATED = """
+import json, os, time
+import ray, raycons
+
+cluster, gate = raycons.start("default"), os.environ["SANDBOX"] + "/gate"
+
+@ray.remote(num_cpus=0)
+def gated(number):
+    time.sleep(0.3)
+    while number > 4 and not os.path.exists(gate):
+        time.sleep(0.2)
+    return [number, os.path.exists(gate)]
+"""
+BEGIN_BATCH = f"""{GATED}
+batch = cluster.map("gated", gated, range(12), parallel=1)
+while not batch.progress().done:
+    time.sleep(0.1)
+"""
+END_BATCH = f"""{GATED}
+open(gate, "w").close()
+print(json.dumps([*cluster.map("gated", gated, range(12), concurrency=4, at_most=60, parallel=1)]))
+"""
 RESTART = """
 def serving():
     return {one.id: one.pid for one in cluster.status().replicas if one.state == "serving"}
@@ -119,9 +142,12 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
     sandbox: Sandbox, commit: str
 ) -> None:
     old, new = releases.check_out(commit, sandbox.root / "old"), releases.ROOT
-    runs = Runs(sandbox, with_map=(old / "raycons" / "batches").exists())
+    has_map = (old / "raycons" / "batches").exists()
+    runs = Runs(sandbox, with_map=has_map)
     releases.up_with(sandbox, old)
     runs.next(old)
+    if has_map:
+        run(sandbox, BEGIN_BATCH, old)
 
     releases.install_present_code(sandbox)
     runs.next(new, before=UPGRADE_ONE)  # which then leads two members of the old release
@@ -131,3 +157,7 @@ def test_programs_of_both_releases_work_during_an_upgrade_and_find_their_data(
 
     kill_session(ray_head(sandbox))  # the supervisor and the actors were still of the old release
     runs.next(new)
+    if has_map:
+        (results,) = run(sandbox, END_BATCH, new)
+        assert [number for number, _ in results] == [*range(12)]
+        assert (results[0][1], results[-1][1]) == (False, True)  # the first did not run again

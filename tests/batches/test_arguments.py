@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import pickle
+import subprocess
+import sys
 import threading
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pytest
 import ray
 
@@ -15,6 +18,7 @@ from raycons.batches.arguments import build_batch_spec
 from raycons.batches.code.functions import load_function
 from raycons.batches.handle import ResultOptions
 from raycons.errors import BadArgument
+from tests import releases
 
 
 @pytest.mark.parametrize("errors", ["ignore", None, ["raise"]])
@@ -60,3 +64,46 @@ def test_a_change_is_seen_in_a_function_that_was_typed_at_a_prompt() -> None:
     texts = ("lambda n: [k + 1 for k in n]",) * 2 + ("lambda n: [k + 2 for k in n]",)
     first, same, other = (build_batch_spec("a", eval(text), None, 1, 0)[0].source for text in texts)
     assert first == same != other
+
+
+@pytest.mark.parametrize("name", ["batch_size", "concurrency", "at_most", "max_failed"])
+def test_the_numbers_of_a_batch_are_checked(name: str) -> None:
+    for wrong in (0, -1, "3", True, float("nan")):
+        with pytest.raises(BadArgument, match=name):
+            build_batch_spec("a", abs, None, 1, 0, **{name: wrong})
+    spec, _ = build_batch_spec("a", abs, None, 1, 0, **{name: np.int64(3)})
+    assert type(getattr(spec, name.replace("at_most", "at_most_s"))) in (int, float)
+
+
+def test_concurrency_and_the_options_of_ray_must_agree() -> None:
+    actor = ray.remote(max_concurrency=4)(Embedder)
+    assert build_batch_spec("a", actor, None, 1, 0)[0].concurrency == 4
+    with pytest.raises(BadArgument, match="contradicts Ray's option max_concurrency=4"):
+        build_batch_spec("a", actor, None, 1, 0, concurrency=8)
+    with pytest.raises(BadArgument, match="contradicts Ray's option max_calls=2"):
+        build_batch_spec("a", ray.remote(max_calls=2)(lambda n: n), None, 1, 0, concurrency=8)
+    spec, _ = build_batch_spec("a", ray.remote(num_gpus=1)(lambda n: n), None, 1, 0, concurrency=8)
+    assert pickle.loads(spec.options) == {"num_cpus": 1, "num_gpus": 1}
+
+
+def test_a_worker_of_the_release_cannot_load_a_function_whose_options_it_would_ignore(
+    tmp_path: Path,
+) -> None:
+    options: list[dict[str, int]] = [{}, {"batch_size": 2}, {"concurrency": 2}, {"at_most": 2}]
+    stored = [build_batch_spec("a", abs, None, 1, 0, **each)[1] for each in options]
+    script = """
+import pickle, sys
+from raycons.batches.functions import load_function
+for data in pickle.load(sys.stdin.buffer):
+    try:
+        print(load_function(data))
+    except Exception as error:
+        print(error)
+"""
+    release = releases.check_out("c3eabead", tmp_path / "release")
+    printed = subprocess.check_output(
+        [sys.executable, "-c", script], cwd=release, input=pickle.dumps(stored)
+    )
+    plain, *refused = printed.decode().splitlines()
+    assert plain == repr(abs)
+    assert ["NeedsNewerRaycons" in each for each in refused] == [True] * 3

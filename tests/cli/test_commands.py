@@ -424,6 +424,7 @@ def test_a_batch_is_shown_retried_cancelled_and_deleted(running: Sandbox, consol
     assert (failure["number"], failure["input"]) == (1, r"'\x1b[2J'")
     assert failure["error"].startswith("ValueError: invalid literal")
     assert b"Traceback" in console.run("batch", "ints", "--failed").stdout
+    assert console.json("batch", "ints", "--running") == []
     assert console.json("batch", "ints", "--retry") == {"name": "ints", "retried": 1}
     assert console.json("batch", "ints", "--cancel") == {"name": "ints", "cancelled": True}
     for wrong in (("--watch",), ("ints", "--retry", "--delete")):
