@@ -33,6 +33,7 @@ class BatchJson(msgspec.Struct, frozen=True):
     per_second: float
     left_s: float | None
     trouble: str  # why it is waiting
+    straggler: str
 
 
 class FailedUnitJson(msgspec.Struct, frozen=True):
@@ -141,6 +142,7 @@ def _to_json(batch: Batch[Any]) -> BatchJson:
         progress.per_second,
         progress.left_s,
         progress.trouble,
+        progress.straggler,
     )
 
 
@@ -164,7 +166,8 @@ def _table(found: Sequence[BatchJson]) -> RenderableType:
             format_duration(each.left_s) if each.left_s else "",
         )
     waiting = [f"{printable(each.name)} waits: {each.trouble}" for each in found if each.trouble]
-    return Group(table, *waiting)
+    slow = [f"{printable(each.name)}: {each.straggler}" for each in found if each.straggler]
+    return Group(table, *waiting, *slow)
 
 
 def _failures(batch: Batch[Any]) -> list[FailedUnitJson]:

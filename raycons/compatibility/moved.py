@@ -1990,6 +1990,7 @@ MOVED: dict[str, str] = {
 # Releases exchange or store pickles of these, so they keep the released path in pickles, wherever
 # they move.
 PICKLED = (
+    "batches.functions:NeedsNewerRaycons",  # so that the error of a release has this name
     "batches.planner:Report",
     "batches.planner:Run",
     "batches.progress:Progress",

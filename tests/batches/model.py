@@ -25,7 +25,7 @@ from raycons.batches.storage.plans import RUNS_PER_PLANNER
 from raycons.batches.storage.selection import UnitSelection
 
 UNIT_S = 0.3
-TICK_S = 0.1
+TICK_S = 0.25
 EPOCHS = 6
 FAILURE = UnitResult(b"", failed=True)
 

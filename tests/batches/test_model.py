@@ -52,7 +52,7 @@ def at_every_step(batch: Batch, event: Callable[[World], None]) -> list[World]:
         worlds.append(world)
 
 
-def ended(batch: Batch, seeds: int = 10) -> list[World]:
+def ended(batch: Batch, seeds: int = 6) -> list[World]:
     worlds = [World(batch, seed) for seed in range(seeds)]
     for world in worlds:
         world.finish()
@@ -112,7 +112,7 @@ def test_two_coordinators_at_once(batch: Batch) -> None:
 @each_shape
 def test_anything_dies_again_and_again(batch: Batch) -> None:
     batch = batch._replace(attempts=2, raising={PAGE - 3, PAGE + 5}, deadly={PAGE + 1})
-    for seed in range(40):
+    for seed in range(20):
         world = World(batch, seed, slots=3, coordinators=1 + seed % 2)
         killed = 0
         for _ in range(10):

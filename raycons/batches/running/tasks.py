@@ -286,6 +286,7 @@ class RayExecutor:
             options, room = self._options.of(description), 1
             if description.concurrency > 1:
                 options["max_concurrency"], room = MAX_RUNS, RUNS_PER_SLOT
+                options.pop("max_pending_calls", None)  # Ray would count runs, and not calls
             else:
                 options.pop("max_concurrency", None)  # which earlier releases have stored
             actors = _RayActorFactory(
