@@ -38,6 +38,7 @@ class QueueLengthJson(msgspec.Struct, frozen=True):
     taken: int
     failed: int
     aside: int  # the former name of `failed`
+    paused: bool = False
 
 
 class ScheduleJson(msgspec.Struct, frozen=True):
@@ -53,7 +54,7 @@ class ScheduleJson(msgspec.Struct, frozen=True):
 
 
 class Overview(msgspec.Struct, frozen=True):
-    """All queues that have items, and all schedules."""
+    """All queues that have items or are paused, and all schedules."""
 
     queues: list[QueueLengthJson]
     schedules: list[ScheduleJson]
@@ -94,7 +95,14 @@ class _DoubleDashCommand(click.Command):
     "--limit", type=click.IntRange(0), default=100, show_default=True, help="List so many; 0: all."
 )
 @click.option("--unschedule", metavar="SCHEDULE", help="Cancel the schedule with this name.")
-@click.option("--resume", metavar="SCHEDULE", help="Let this paused schedule tick again.")
+@click.option("--pause", is_flag=True, help="Give no item to any worker.")
+@click.option(
+    "--resume",
+    metavar="[SCHEDULE]",
+    is_flag=False,
+    flag_value="",
+    help="End the pause of the queue, or of this schedule.",
+)
 @click.option("--put", metavar="TEXT", help='Add an item; "-" reads it from stdin.')
 @click.option("--key", help="With --put: add it only once for this key.")
 @click.option("--priority", type=int, help="With --put: a higher one goes first.")
@@ -148,7 +156,7 @@ def command(
 
 def _action(queue_name: str | None, program: Sequence[str], given: dict[str, Any]) -> str:
     """The option that says what to do, "COMMAND", or "" for a listing; raises UsageError."""
-    chosen = [f"--{flag}" for flag in ("failed", "retry", "discard") if given[flag]]
+    chosen = [f"--{flag}" for flag in ("failed", "retry", "discard", "pause") if given[flag]]
     chosen += [f"--{key}" for key in ("put", "unschedule", "resume") if given[key] is not None]
     chosen += ["COMMAND"] if program else []
     if len(chosen) > 1:
@@ -177,6 +185,11 @@ def _change(
         existed = queue.unschedule(schedule)
         words = "cancelled" if existed else f"queue {queue.name!r} has no schedule {schedule!r}"
         return {"unscheduled": existed}, words
+    if action == "--pause":
+        return {"paused": True}, "paused" if queue.pause() else "it was paused already"
+    if action == "--resume" and not given["resume"]:
+        paused = queue.resume()
+        return {"resumed": paused}, "resumed" if paused else f"queue {queue.name!r} is not paused"
     if action == "--resume":
         schedule = given["resume"]
         paused = queue.resume(schedule)
@@ -191,7 +204,7 @@ def _overview(cluster: Cluster) -> Overview:
     from raycons.errors import Unsupported
 
     queues = [
-        QueueLengthJson(q.name, q.free, q.delayed, q.taken, q.failed, q.failed)
+        QueueLengthJson(q.name, q.free, q.delayed, q.taken, q.failed, q.failed, q.paused)
         for q in cluster.queues()
     ]
     try:
@@ -210,8 +223,9 @@ def _overview_tables(overview: Overview) -> RenderableType:
     queues.add_column("queue", overflow="fold")
     for column in ("free", "delayed", "taken", "failed"):
         queues.add_column(column, justify="right")
-    for name, *numbers, _ in map(msgspec.structs.astuple, overview.queues):
-        queues.add_row(printable(name), *(f"{number:,}" for number in numbers))
+    for name, *numbers, _, paused in map(msgspec.structs.astuple, overview.queues):
+        label = printable(name) + (" (paused)" if paused else "")
+        queues.add_row(label, *(f"{number:,}" for number in numbers))
     schedules = Table()
     for column in ("queue", "schedule", "every", "zone", "missed", "next tick"):
         schedules.add_column(column, overflow="fold")

@@ -22,7 +22,13 @@ from raycons.machines.kv.coordination import (
     Take,
 )
 from raycons.machines.kv.formats import AnyOperation, Question
-from raycons.machines.kv.queues.messages import Enqueue, GetItemState, ListItems, RetryOrDiscard
+from raycons.machines.kv.queues.messages import (
+    Enqueue,
+    GetItemState,
+    ListItems,
+    RetryOrDiscard,
+    SetPaused,
+)
 
 INTERNAL = b"raycons/"  # begins the keys of durable actors, steps and transactions
 
@@ -98,6 +104,7 @@ def check_names(asked: AnyOperation | Question, most_bytes: int) -> None:
             | Enqueue(name)
             | RetryOrDiscardAll(name)
             | RetryOrDiscard(name)
+            | SetPaused(name)
             | GetItemState(name)
             | ListItems(name)
             | ListDeadLetters(name)

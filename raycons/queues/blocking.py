@@ -324,6 +324,8 @@ class Queue(NotPicklable, Generic[V]):
             calls.close()
         return worker.done
 
+    pause = forward(AsyncQueue[V].pause)
+    resume = forward(AsyncQueue[V].resume)
     length = forward(AsyncQueue[V].length)
     stats = forward(AsyncQueue[V].stats)
     holders = forward(AsyncQueue[V].holders)
@@ -335,7 +337,6 @@ class Queue(NotPicklable, Generic[V]):
     discard = forward(AsyncQueue[V].discard)
     every = forward(AsyncQueue[V].every)
     schedules = forward(AsyncQueue[V].schedules)
-    resume = forward(AsyncQueue[V].resume)
     unschedule = forward(AsyncQueue[V].unschedule)
 
     def _repr_html_(self) -> str | None:

@@ -49,7 +49,7 @@ class Calls:
         self._running += 1
         if self._running > self._threads:
             self._threads += 1
-            threading.Thread(target=self._serve, name="raycons-work", daemon=True).start()
+            threading.Thread(target=self._serve, name="queue-work", daemon=True).start()
         self._jobs.put((pending, argument))
         try:
             return _unpacked(await asyncio.wrap_future(pending))
@@ -94,7 +94,7 @@ class _Loop(threading.Thread):
     """An event loop that lasts, so that coroutines can share sessions and connections."""
 
     def __init__(self) -> None:
-        super().__init__(name="raycons-work", daemon=True)
+        super().__init__(name="queue-work", daemon=True)
         self._loop = asyncio.new_event_loop()
         self._closing = asyncio.Event()
         self.start()

@@ -20,6 +20,7 @@ from raycons.machines.kv.queues.messages import (
     Disposition,
     FinishItems,
     ItemsFinished,
+    Postpone,
     RejectItems,
     TakeMany,
 )
@@ -31,6 +32,7 @@ class ItemEnd(NamedTuple):
     ending: Disposition
     error: str = ""
     is_final: bool = False  # another attempt would fail, too
+    after_us: int = 0  # until a declined item is free again
 
 
 DONE, FAILED, DECLINED = (
@@ -107,7 +109,8 @@ class ItemClaim(ClaimHandle):
     def cancellation(self) -> ItemRelease:
         """See Holder."""
         numbers = tuple(range(self.number, self.number + self.count))
-        return ItemRelease(numbers, DECLINED if self.end is DECLINED else FAILED)
+        is_declined = self.end.ending is Disposition.DECLINED
+        return ItemRelease(numbers, DECLINED if is_declined else FAILED)
 
 
 class ClaimBeside(ItemClaim):
@@ -135,16 +138,18 @@ class ItemRelease(ClaimRelease, frozen=True):
 
     def operation(self, lease: int, settled: int, late: tuple[int, ...]) -> Coordination:
         """See ClaimRelease."""
-        numbers, (ending, error, is_final) = self.numbers, self.end
+        numbers, (ending, error, is_final, after_us) = self.numbers, self.end
+        fields = lease, numbers, ending, self.results, error, settled, late
+        if after_us:
+            return Postpone(*fields, after_us)
         if self._needs_finish:
-            finish = RejectItems if is_final else FinishItems
-            return finish(lease, numbers, ending, self.results, error, settled, late)
+            return (RejectItems if is_final else FinishItems)(*fields)
         kind = CancelTake if ending is Disposition.DECLINED else Release
         return kind(lease, numbers[0], settled, bool(late), ending is Disposition.DONE)
 
     def fallback(self) -> Sequence[ItemRelease]:
         """See ClaimRelease."""
-        if self.end.is_final:
+        if self.end.is_final or self.end.after_us:
             return [ItemRelease(self.numbers, ItemEnd(Disposition.FAILED, self.end.error))]
         if self._needs_finish:
             return [ItemRelease((number,), ItemEnd(self.end.ending)) for number in self.numbers]

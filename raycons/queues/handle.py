@@ -37,6 +37,7 @@ from raycons.machines.kv.queues.messages import (
     ScheduleRow,
     SchedulesListed,
     ScheduleState,
+    SetPaused,
     SetSchedule,
     Unschedule,
 )
@@ -217,6 +218,30 @@ class AsyncQueue(NotPicklable, Generic[V]):
         worker = QueueWorker(self._builder, timeout, concurrency, batch_size)
         return await worker.run(self._client, function)
 
+    async def pause(self, *, timeout: float | None = None) -> bool:
+        """Give no item to any worker until `resume`; returns False if the queue was paused already.
+
+        Workers finish the items that they have. Puts, ticks, delays and expiry go on.
+        """
+        paused: Revoked = await self._client.submit(SetPaused(self._builder.label, True), timeout)
+        return paused.ended
+
+    async def resume(
+        self, name: Schedule | str | None = None, *, timeout: float | None = None
+    ) -> bool:
+        """End the pause of the queue; returns whether it was paused.
+
+        With a `name`, let that paused schedule tick from now on instead.
+        """
+        label = self._builder.label
+        resume = (
+            SetPaused(label, False)
+            if name is None
+            else ResumeSchedule(label, _schedule_name(name), wall_us())
+        )
+        resumed: Revoked = await self._client.submit(resume, timeout)
+        return resumed.ended
+
     # --- the items in the queue -------------------------------------------------------------------
 
     async def length(self, *, timeout: float | None = None) -> Length:
@@ -355,12 +380,6 @@ class AsyncQueue(NotPicklable, Generic[V]):
     async def schedules(self, *, timeout: float | None = None) -> list[Schedule]:
         """The schedules of this queue, by name."""
         return [each for each in await schedules(self._client, timeout) if each.queue == self.name]
-
-    async def resume(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
-        """Let a paused schedule tick from now on; returns whether it was paused."""
-        resume = ResumeSchedule(self._builder.label, _schedule_name(name), wall_us())
-        resumed: Revoked = await self._client.submit(resume, timeout)
-        return resumed.ended
 
     async def unschedule(self, name: Schedule | str, *, timeout: float | None = None) -> bool:
         """Cancel a schedule; returns whether it existed. Its items stay in the queue."""

@@ -24,7 +24,7 @@ from raycons.client.not_picklable import NotPicklable
 from raycons.client.shell import AsyncClient
 from raycons.errors import BadArgument
 from raycons.kv.fencing import HeldClaim, LoopBound, await_outcome
-from raycons.machines.kv.queues.messages import Disposition
+from raycons.machines.kv.queues.messages import MAX_US, Disposition
 from raycons.member.clock import boottime
 from raycons.queues.builder import QueueOperationBuilder, checked_count, checked_timeout, error_text
 from raycons.queues.claims import DECLINED, DONE, FAILED, ClaimBeside, ItemClaim, ItemEnd
@@ -135,7 +135,10 @@ class AsyncItem(NotPicklable, LoopBound, Generic[V]):
     async def give_back(
         self, error: BaseException | str | None = None, *, timeout: float | None = None
     ) -> None:
-        """Return the item to the queue, which keeps `error` with it; raises the same as `done`."""
+        """Return the item to the queue, which keeps `error` with it; raises the same as `done`.
+
+        With `GiveUp`, the item fails at once. With `RetryAfter`, this counts as no attempt.
+        """
         await finish([self], failure_outcome(error), (), checked_timeout(timeout))
 
     async def decline(self, *, timeout: float | None = None) -> None:
@@ -414,6 +417,8 @@ async def _finish_and_take(
 
 def failure_outcome(error: BaseException | str | None) -> ItemEnd:
     """The end of an item whose attempt has failed with this error."""
+    if isinstance(error, errors.RetryAfter):
+        return ItemEnd(Disposition.DECLINED, after_us=round(min(error.seconds * 1e6, MAX_US)))
     return ItemEnd(Disposition.FAILED, error_text(error), isinstance(error, errors.GiveUp))
 
 

@@ -36,10 +36,12 @@ class _Length(NamedTuple):
 class Length(_Length):
     """The number of items in a queue: the tuple `name`, `free`, `taken`, `failed`.
 
-    The attribute `delayed` counts the items that wait for their time, or for their next attempt.
+    The attribute `delayed` counts the items that wait for their time, or for their next attempt,
+    and `paused` says whether the queue is paused.
     """
 
     delayed = 0
+    paused = False
 
     @property
     def failed(self) -> int:
@@ -49,7 +51,8 @@ class Length(_Length):
     def __repr__(self) -> str:
         counts = f"free={self.free}, taken={self.taken}, failed={self.failed}"
         delayed = f", delayed={self.delayed}" if self.delayed else ""
-        return f"Length(name={self.name!r}, {counts}{delayed})"
+        paused = ", paused=True" if self.paused else ""
+        return f"Length(name={self.name!r}, {counts}{delayed}{paused})"
 
 
 class _FailedItem(NamedTuple, Generic[V]):
@@ -96,12 +99,12 @@ class Queued(NamedTuple, Generic[V]):
 async def lengths(
     client: AsyncClient, prefix: bytes = b"queue/", *, timeout: float | None = None
 ) -> list[Length]:
-    """The queues that have items, by name."""
+    """The queues that have items or are paused, by name."""
     answer: QueueLengths = await client.ask(GetQueueLengths(prefix), timeout)
     found = []
     for each in answer.queues:
         found.append(Length(queue_name(each.name), each.free, each.taken, each.aside))
-        found[-1].delayed = each.delayed
+        found[-1].delayed, found[-1].paused = each.delayed, each.paused
     return found
 
 

@@ -139,3 +139,14 @@ def test_tables_show_names_in_one_line_and_schedules_as_paused() -> None:
         console.print(locks._table([Claimant(**fields)]))
     assert shown.get().count(r"a\nb\tc") == 8
     assert "paused" in shown.get()
+
+
+def test_a_queue_is_paused_listed_and_resumed(
+    program: Program, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    jobs = program.queue()
+    cluster = SimpleNamespace(queue=lambda *_: jobs, queues=lambda: [jobs.length()], schedules=list)
+    monkeypatch.setattr(queue, "connected", lambda name: nullcontext(cluster))
+    commands = ["jobs", "--pause"], [], ["jobs", "--resume"], ["jobs", "--resume"]
+    assert [queue.command.main(each, standalone_mode=False) for each in commands] == [0, 0, 0, 1]
+    assert "jobs (paused)" in capsys.readouterr().out

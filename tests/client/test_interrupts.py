@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 import pytest
 
+import raycons
 from raycons.client.blocking import BlockingClient
 from raycons.client.interrupts import starts_uninterrupted
 from raycons.client.shell import AsyncClient
@@ -28,7 +29,7 @@ from raycons.serialization.codecs import codec_named
 from .cluster import ADDRESSES, Cluster
 
 PATIENCE_S = 10.0
-PACKAGE = os.sep + os.path.join("raycons", "client", "")
+PACKAGE = os.path.dirname(raycons.__file__) + os.sep
 
 
 class Strike:

@@ -17,6 +17,7 @@ from raycons.machines.kv.queues.messages import (
     RejectItems,
     ReplaceSchedule,
     RetryOrDiscard,
+    SetPaused,
     SetSchedule,
 )
 from raycons.member.disk_space import adds_data
@@ -58,6 +59,16 @@ def test_a_claim_that_waits_behind_expired_items_is_served_when_they_are_gone(
     else:
         assert work.do(Take(work.worker, 2, JOBS, waits=False)) == ClaimState(0, False)
     assert work.ask(GetClaimState(work.worker, 1)).item.value == b"new"
+
+
+def test_the_pause_of_a_queue_without_items_survives_a_restart() -> None:
+    work = Work()
+    assert [work.do(SetPaused(JOBS, True), version=5).ended for _ in range(2)] == [True, False]
+    work.restart()
+    work.put(b"a")
+    assert work.do(Take(work.worker, 1, JOBS)) == ClaimState(0, True)
+    assert work.do(SetPaused(JOBS, False), version=5).ended
+    assert work.ask(GetClaimState(work.worker, 1)).item.value == b"a"
 
 
 def test_an_error_that_is_no_text_is_refused() -> None:

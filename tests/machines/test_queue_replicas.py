@@ -35,9 +35,11 @@ from raycons.machines.kv.queues.messages import (
     FireTimers,
     ItemState,
     ListItems,
+    Postpone,
     QueueTransaction,
     RejectItems,
     RetryOrDiscard,
+    SetPaused,
     TakeMany,
 )
 
@@ -82,6 +84,8 @@ class Programs:
             RetryOrDiscardAll(NAME, waits),
         ]
         rare.append(RejectItems(owner, (old,), Disposition.FAILED))
+        rare.append(Postpone(owner, (old,), Disposition.DECLINED, after_us=pick([-1, 9])))
+        rare.append(SetPaused(NAME, pick([True, False, False])))
         old_ones = [Release(owner, old), PushDeduplicated(NAME, b"c", key)]
         others = [
             TakeAnother(owner, number, NAME, old),
@@ -112,7 +116,8 @@ def check_listings(group: Group) -> None:
             stages[s] for s in (ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED)
         ]
         assert [each.free, each.taken, each.aside, each.delayed] == counted
-    if stages[ItemState.FREE] and not all(claim.token for claim in who.claims):
+    is_paused = any(each.paused for each in lengths.queues)
+    if stages[ItemState.FREE] and not is_paused and not all(claim.token for claim in who.claims):
         assert group.machine.due_command(group.now_us) is not None
 
 

@@ -154,6 +154,51 @@ def test_give_up_fails_an_item_at_once(program: Program) -> None:
     assert queue.failed()[1].error == "raycons.errors.GiveUp: no such user"
 
 
+@in_an_office
+async def test_retry_after_delays_all_items_of_a_call_and_costs_no_attempt(
+    office: Office,  # noqa: F811
+) -> None:
+    queue, calls = office.queue(attempts=1), []
+
+    def function(values: list[int]) -> None:
+        calls.append(values)
+        if len(calls) == 1:
+            raise errors.RetryAfter(30)
+
+    await queue.put_all(range(2))
+    for seconds, done in ((0, 0), (29, 0), (2, 2)):
+        office.pass_time(seconds)
+        assert await queue.work(function, batch_size=2, timeout=0) == done
+    assert calls == [[0, 1]] * 2
+
+
+def test_with_an_earlier_release_retry_after_is_an_error_like_others(program: Program) -> None:
+    program.office.version = 4
+    queue = program.queue(attempts=1)
+    queue.put(1)
+    queue.take().give_back(errors.RetryAfter(30))
+    assert program.left() == [("aside", 1)]
+    with pytest.raises(errors.Unsupported):
+        queue.pause()
+
+
+@in_an_office
+async def test_a_pause_holds_back_the_next_item_but_not_the_present_one(
+    office: Office,  # noqa: F811
+) -> None:
+    queue, other = office.queue(), office.queue()
+    await queue.put_all(range(3))
+    assert await queue.work(lambda _: other.pause(), timeout=0) == 1
+    assert (
+        repr(await other.length()) == "Length(name='jobs', free=2, taken=0, failed=0, paused=True)"
+    )
+    waiting = asyncio.ensure_future(queue.take())
+    await turns()
+    assert not waiting.done()
+    assert (await other.resume(), await other.resume()) == (True, False)
+    assert (await waiting).value == 1
+
+
 @pytest.mark.parametrize(
     "options", [{"concurrency": 0}, {"concurrency": "2"}, {"batch_size": 0}, {"batch_size": 1001}]
 )
@@ -309,11 +354,15 @@ def test_a_call_that_ends_the_work_costs_its_neighbours_no_attempt(
 def test_sigterm_stops_calls_that_run_side_by_side(program: Program, signals: int) -> None:
     queue, handled, ended = program.queue(attempts=1), threading.Semaphore(0), threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: handled.release())
+    signal.signal(signal.SIGURG, lambda *_: None)
 
     def send() -> None:
+        main = threading.main_thread().ident or 0
         for _ in range(signals):
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
-            assert handled.acquire(timeout=PATIENCE_S)
+            signal.pthread_kill(main, signal.SIGTERM)
+            # CPython overlooks a signal that comes just before the main thread waits for a lock.
+            while not (handled.acquire(timeout=0.01) or ended.is_set()):
+                signal.pthread_kill(main, signal.SIGURG)
 
     def function(value: int) -> None:
         all_run.wait(PATIENCE_S)
@@ -324,6 +373,7 @@ def test_sigterm_stops_calls_that_run_side_by_side(program: Program, signals: in
     queue.put_all(range(3))
     assert queue.work(function, concurrency=2) == (2 if signals == 1 else 0)
     ended.set()
+    signal.signal(signal.SIGURG, signal.SIG_DFL)
     assert program.left() == [("free", 0)] * (1 if signals == 1 else 3)
 
 

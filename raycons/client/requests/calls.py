@@ -48,6 +48,7 @@ from raycons.machines.kv.queues.messages import (
     QueueTransaction,
     ResumeSchedule,
     RetryOrDiscard,
+    SetPaused,
     SetSchedule,
     StartSchedule,
     TakeMany,
@@ -186,7 +187,7 @@ def operation_bytes(operation: Any) -> int:
             RetryOrDiscard() | Tick() | SetSchedule() | Unschedule() | GetItemState() | ListItems()
         ):
             return len(_encode(operation))
-        case ResumeSchedule() | StartSchedule():
+        case ResumeSchedule() | StartSchedule() | SetPaused():
             return len(_encode(operation))
         case Claim(_, _, name) | Take(_, _, name) | TakeAnother(_, _, name):
             return len(name) + 3 * _OVERHEAD_BYTES

@@ -37,6 +37,7 @@ from raycons.machines.kv.queues.messages import (
     Disposition,
     FinishItems,
     ItemsFinished,
+    Postpone,
     RejectItems,
     TakeMany,
 )
@@ -236,8 +237,9 @@ class ClaimOperations:
         ids = [(lease, number) for number in asked.numbers]
         found = [id for id in ids if get(id) is not None] if lease in self._leases else []
         if asked.ending is Disposition.DECLINED:
+            after_us = asked.after_us if isinstance(asked, Postpone) else 0
             for id in found:
-                self._claims.decline(id)
+                self._claims.decline(id, after_us and time_us + after_us)
         if isinstance(asked, RejectItems):
             for id in found:
                 self._claims.set_max_deliveries(id, 1)
@@ -256,6 +258,8 @@ class ClaimOperations:
             return invalid_failure("an item is finished twice")
         if asked.results and len(asked.results) != len(asked.numbers):
             return invalid_failure("either each item has a result, or none")
+        if isinstance(asked, Postpone) and not 0 <= asked.after_us <= MAX_US:
+            return invalid_failure(f"an item is postponed by 0 to {MAX_US} microseconds")
         most_bytes = self._settings.max_value_bytes
         if any(len(result or b"") > most_bytes for result in asked.results):
             return invalid_failure(f"the result of an item has more than {most_bytes} bytes")

@@ -179,11 +179,13 @@ class ClaimTable:
             held.most_deliveries = most_deliveries
             self._save(id, held)
 
-    def decline(self, id: ClaimId) -> None:
-        """Free the item of a claim as if it had not been taken; the caller then ends the claim."""
+    def decline(self, id: ClaimId, due_us: int = 0) -> None:
+        """Undo the take of a claim's item (`QueueTable.undo_take`); the caller then ends the
+        claim.
+        """
         held = self._claims[id]
         if held.item:
-            self._queues.undo_take(held.name, held.item)
+            self._queues.undo_take(held.name, held.item, due_us)
             held.item = 0
 
     def resume(self, id: ClaimId, token: int, place: int, time_us: int) -> StoredClaim | None:

@@ -375,10 +375,11 @@ class QueueLength(_Wire, frozen=True):
     taken: int
     aside: int
     delayed: int = 0
+    paused: bool = False
 
 
 class QueueLengths(_Wire, tag=18, frozen=True):
-    """The queues that have items, by name."""
+    """The queues that have items or are paused, by name."""
 
     queues: tuple[QueueLength, ...]
 

@@ -235,6 +235,8 @@ class LockCaller:
         if isinstance(holder, ItemClaim) and self._random.random() < 0.5:
             if done:
                 holder.result = b"a result"
+            elif self._random.random() < 0.3:
+                holder.end = ItemEnd(Disposition.DECLINED, after_us=100_000)
             else:
                 holder.end = ItemEnd(Disposition.FAILED, "an error", self._random.random() < 0.2)
         if done and self._random.random() < 0.2:

@@ -47,6 +47,7 @@ from raycons.machines.kv.coordination import (
     LeasesRenewed,
     ListClaims,
     PutAttached,
+    QueueLength,
     QueueLengths,
     Release,
     RenewLeases,
@@ -146,7 +147,9 @@ class CoordinationOracle(Oracle):
         if told != expected:
             raise Violation("queues", f"the claims are {told}, not {expected}")
         lines = [line.length(name) for name, line in sorted(self._now.lines.items())]
-        in_use = QueueLengths(tuple(each for each in lines if self._now.lines[each.name].items))
+        in_use = QueueLengths(
+            tuple(each for each in lines if each != QueueLength(each.name, 0, 0, 0))
+        )
         if lengths != in_use:
             raise Violation("queues", f"the lengths are {lengths}, not {in_use}")
 
@@ -355,9 +358,12 @@ class CoordinationOracle(Oracle):
             if not self._now.names[name]:
                 del self._now.names[name]
 
-    def _decline(self, claim: ModelClaim) -> None:
+    def _decline(self, claim: ModelClaim, after_us: int = 0) -> None:
         if claim.item is not None:
-            self._now.lines[claim.wanted.name].items[claim.item.place].stage = ItemState.FREE
+            work = self._now.lines[claim.wanted.name].items[claim.item.place]
+            work.stage = ItemState.DELAYED if after_us else ItemState.FREE
+            work.due_us = self._time_us + after_us
+            self.counts["items postponed"] += after_us > 0
             claim.item = None
 
     def _end_item(self, claim: ModelClaim, *, done: bool) -> None:

@@ -27,6 +27,7 @@ from raycons.machines.kv.queues.messages import (
     FireTimers,
     ItemsFinished,
     ItemState,
+    Postpone,
     QueueTransaction,
     QueueTransactionDone,
     RejectItems,
@@ -34,6 +35,7 @@ from raycons.machines.kv.queues.messages import (
     RetryOrDiscard,
     ScheduleReplaced,
     ScheduleState,
+    SetPaused,
     SetSchedule,
     StartSchedule,
     TakeMany,
@@ -103,6 +105,11 @@ class QueueOracle(CoordinationOracle):
                     line.advance(self._time_us)
                     self._grant(name)
                 return TimersFired(0)
+            case SetPaused(name, paused):
+                is_change, lines[name].paused = lines[name].paused != paused, paused
+                self.counts["pauses"] += is_change and paused
+                self._grant(name)
+                return Revoked(self.revision, is_change)
             case QueueTransaction():
                 return self._execute_transaction(operation, id)
             case SetSchedule():
@@ -194,7 +201,7 @@ class QueueOracle(CoordinationOracle):
         found = [id for id in ids if id in now.claims]
         if asked.ending is Disposition.DECLINED:
             for id in found:
-                self._decline(now.claims[id])
+                self._decline(now.claims[id], asked.after_us if isinstance(asked, Postpone) else 0)
         for claim in (now.claims[id] for id in found if isinstance(asked, RejectItems)):
             assert isinstance(claim.wanted, Take)
             claim.wanted = replace(claim.wanted, most_deliveries=1)

@@ -1,5 +1,5 @@
-"""What a caller does to the queue without a claim: it puts and settles items, and proposes
-ticks.
+"""What a caller does to the queue without a claim: it puts and settles items, pauses it, and
+proposes ticks.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from raycons.machines.kv.queues.messages import (
     ReplaceSchedule,
     RetryOrDiscard,
     ScheduleState,
+    SetPaused,
     SetSchedule,
     StartSchedule,
     Tick,
@@ -72,8 +73,18 @@ class QueueProducer:
         elif kind < 0.8:
             since_us = self._now_us() - random.choice([0, 3 * TICK_US])
             self._submit(StartSchedule(QUEUE, SCHEDULE, self._schedule.id, since_us))
+        elif kind < 0.82:
+            self._pause()
         else:
             self._submit(self._ticks())
+
+    def _pause(self) -> None:
+        """Pause the queue for a moment, or until the end of the next pause if this client dies."""
+        client = self._client
+        resume = partial(self._submit, SetPaused(QUEUE, False))
+        pause = partial(client.core.submit, SetPaused(QUEUE, True))
+        pause_s = self._random.uniform(0.0, 0.1)
+        client.begin(pause, client.scenario.timeout_s, lambda _: client.after(pause_s, resume))
 
     def _put(self) -> Enqueue:
         random = self._random

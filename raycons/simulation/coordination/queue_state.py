@@ -34,6 +34,7 @@ class ModelQueue:
 
     items: dict[int, ModelItem] = field(default_factory=dict)
     keys: dict[bytes, int] = field(default_factory=dict)
+    paused: bool = False
 
     def items_in(self, *stages: ItemState) -> list[ModelItem]:
         """The items in these stages, by place."""
@@ -41,6 +42,8 @@ class ModelQueue:
 
     def first_free(self, time_us: int) -> ModelItem | None:
         """The next item; those before it that have expired leave."""
+        if self.paused:
+            return None
         for work in sorted(
             self.items_in(ItemState.FREE), key=lambda work: (-work.priority, work.place)
         ):
@@ -99,7 +102,8 @@ class ModelQueue:
     def length(self, name: bytes) -> QueueLength:
         """The answer to `GetQueueLengths`."""
         stages = ItemState.FREE, ItemState.TAKEN, ItemState.ASIDE, ItemState.DELAYED
-        return QueueLength(name, *(len(self.items_in(stage)) for stage in stages))
+        free, taken, failed, delayed = (len(self.items_in(stage)) for stage in stages)
+        return QueueLength(name, free, taken, failed, delayed, self.paused)
 
     def _expires(self, work: ModelItem, time_us: int) -> bool:
         if 0 < work.expires_us <= time_us:

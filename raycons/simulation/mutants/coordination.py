@@ -13,6 +13,7 @@ from raycons.machines.kv.mvcc import changes
 from raycons.machines.kv.queues.known import IdempotencyKeys
 from raycons.machines.kv.queues.order import ReadyItems
 from raycons.machines.kv.queues.schedules import ScheduleTable
+from raycons.machines.kv.queues.supply import ProducerOperations
 from raycons.machines.kv.queues.table import QueueTable
 from raycons.member.serving.service import ClientService
 from raycons.member.serving.watches import PendingPolls
@@ -186,6 +187,20 @@ def delay_ended_early(patch: Patch) -> None:
 def priority_lost_in_a_return(patch: Patch) -> None:
     """An item that returns joins those without a priority."""
     patch.edit(QueueTable.requeue, "item.error = error", "item.error, item.priority = error, 0")
+
+
+@mutant("a paused queue grants no item", worlds.shared_queue)
+def item_granted_in_a_pause(patch: Patch) -> None:
+    """A paused queue still gives its items to workers."""
+    patch.edit(QueueTable._first_free, "if queue.sizes.paused:", "if False:")
+
+
+@mutant("the entry that frees an item also grants it", worlds.shared_queue)
+def waiter_forgotten_after_a_pause(patch: Patch) -> None:
+    """Workers that waited during a pause get no item when it ends."""
+    patch.edit(
+        ProducerOperations.set_paused, "self._claims.grant_new_items(asked.name, time_us)", "pass"
+    )
 
 
 @mutant("a tick is named by its time", worlds.shared_queue)

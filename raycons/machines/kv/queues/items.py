@@ -1,6 +1,6 @@
 """The stored form of queues and their items.
 
-    CURRENT  08 length (2) name                the queue, with its numbers of items
+    CURRENT  08 length (2) name                the queue, with its numbers of items, and its pause
     CURRENT  08 length (2) name place (8)      an item without a priority, free or taken
     CURRENT  09 length (2) name place (8)      an item that was set aside
     CURRENT  30 length (2) name place (8)      any other item: it has a priority, or is delayed
@@ -63,15 +63,18 @@ class StoredItem(msgspec.Struct, array_like=True, gc=False):
 
 
 class QueueCounts(msgspec.Struct, array_like=True):
-    """The numbers of a queue's items."""
+    """The numbers of a queue's items, and whether it is paused."""
 
     items: int = 0  # free and taken
     aside: int = 0
     delayed: int = 0
+    paused: bool = False
 
     def encode(self) -> bytes:
         """The queue's record."""
-        return _encode(self if self.delayed else (self.items, self.aside))
+        if self.paused:
+            return _encode(self)
+        return _encode(astuple(self)[: 3 if self.delayed else 2])
 
 
 class ItemOutcome(msgspec.Struct, array_like=True, gc=False):

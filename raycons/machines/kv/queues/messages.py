@@ -104,6 +104,22 @@ class RejectItems(FinishItems, tag=86, frozen=True):
     """A `FinishItems` that sets failed items aside at once, whatever attempts they have left."""
 
 
+class Postpone(FinishItems, tag=87, frozen=True):
+    """A `FinishItems` after which declined items are free only `after_us` later."""
+
+    after_us: int = 0
+
+
+class SetPaused(_Wire, tag=88, frozen=True):
+    """Pause the queue `name`, or resume it; the answer is `Revoked`, with whether that is a change.
+
+    A paused queue grants no item, except to a claim that is resumed. All else goes on.
+    """
+
+    name: bytes
+    paused: bool
+
+
 class RetryOrDiscard(_Wire, tag=74, frozen=True):
     """As `Settle`, for the items in these places. It also deletes free and delayed ones."""
 
@@ -198,7 +214,14 @@ ScheduleOperation = (
     SetSchedule | ReplaceSchedule | ResumeSchedule | StartSchedule | Unschedule | Tick
 )
 QueueOperation = (
-    QueueStep | TakeMany | RejectItems | FireTimers | QueueTransaction | ScheduleOperation
+    QueueStep
+    | TakeMany
+    | RejectItems
+    | Postpone
+    | SetPaused
+    | FireTimers
+    | QueueTransaction
+    | ScheduleOperation
 )
 
 

@@ -33,6 +33,7 @@ from raycons.machines.kv.queues.messages import (
     ResumeSchedule,
     RetryOrDiscard,
     ScheduleReplaced,
+    SetPaused,
     SetSchedule,
     StartSchedule,
     TakeMany,
@@ -76,6 +77,9 @@ class QueueOperations:
                 return self._validate(operation) or self._apply_step(operation, id, time_us)
             case FireTimers():
                 return self._supply.fire_timers(time_us)
+            case SetPaused():
+                done = self._supply.set_paused(operation, time_us)
+                return done if isinstance(done, Failed) else Revoked(self._versions.revision, done)
             case QueueTransaction():
                 return self._apply_transaction(operation, id, time_us)
             case SetSchedule():

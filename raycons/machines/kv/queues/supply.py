@@ -35,6 +35,7 @@ from raycons.machines.kv.queues.messages import (
     ItemStatus,
     ListItems,
     RetryOrDiscard,
+    SetPaused,
     TimersFired,
 )
 from raycons.machines.kv.queues.table import QueueTable
@@ -140,6 +141,15 @@ class ProducerOperations:
         self._claims.grant_new_items(name, time_us)
         return RetriedOrDiscarded(settled)
 
+    def set_paused(self, asked: SetPaused, time_us: int) -> bool | Failed:
+        """Pause a queue, or resume it and grant its items; returns whether that is a change."""
+        refused = validate_name(self._settings, asked.name)
+        if refused is not None:
+            return refused
+        is_change = self._queues.set_paused(asked.name, asked.paused)
+        self._claims.grant_new_items(asked.name, time_us)
+        return is_change
+
     def fire_timers(self, time_us: int) -> TimersFired:
         """Handle timers that are due, and grant the items that become free."""
         names = self._queues.fire_timers(time_us)
@@ -159,8 +169,12 @@ class ProducerOperations:
 
     def lengths(self, asked: GetQueueLengths) -> QueueLengths:
         """The lengths of queues with a prefix."""
-        names = self._queues.names(asked.prefix)
-        return QueueLengths(tuple(QueueLength(name, *self._queues.counts(name)) for name in names))
+        queues = self._queues
+        found = (
+            QueueLength(name, *queues.counts(name), paused=queues.is_paused(name))
+            for name in queues.names(asked.prefix)
+        )
+        return QueueLengths(tuple(found))
 
     def dead_letters(self, asked: ListDeadLetters) -> DeadLetters | Failed:
         """A part of the items that were set aside."""

@@ -11,6 +11,7 @@ Rules of this file
   item that is returned too often is set aside, because it may be the cause of the failures.
 - A delay ends in an applied entry. No entry grants an item that has expired by its time. An item
   does not expire while it is taken or set aside.
+- A paused queue has no next item. It exists until it is resumed, also without items.
 """
 
 from __future__ import annotations
@@ -43,6 +44,7 @@ from raycons.machines.kv.queues.order import ReadyItems, rank, ranked_key
 from raycons.machines.kv.queues.timers import ItemTimers
 
 _CURRENT = Table.CURRENT
+_UNUSED = QueueCounts()
 
 # Part of the log's format.
 _MAX_TIMED = 512  # timers and expired items that one command handles
@@ -116,7 +118,7 @@ class QueueTable:
                 self._changed = None
         while self._resized:
             name, queue = self._resized.popitem()
-            if queue.sizes.items or queue.sizes.aside or queue.sizes.delayed:
+            if queue.sizes != _UNUSED:
                 self._state.put(_CURRENT, queue.plain, queue.sizes.encode())
                 names.add(name)
             else:
@@ -150,6 +152,10 @@ class QueueTable:
         taken = len(queue.taken)
         return queue.sizes.items - taken, taken, queue.sizes.aside, queue.sizes.delayed
 
+    def is_paused(self, name: bytes) -> bool:
+        """Whether a queue is paused."""
+        return self._queue(name).sizes.paused
+
     def oldest_free(self, name: bytes) -> tuple[int, int]:
         """The `free_us` and the place of the oldest item among the first of each priority."""
         queue = self._queue(name)
@@ -166,7 +172,7 @@ class QueueTable:
         return changed
 
     def names(self, prefix: bytes) -> list[bytes]:
-        """The names of all queues that have items, if they begin with `prefix`; as stored."""
+        """The names of all queues that have items or are paused, if they begin with `prefix`."""
         if self._names is None:  # a scan passes all items that were deleted lately
             self._names = {*self._stored_names()}
         found = (name for name in self._names if name.startswith(prefix))
@@ -216,6 +222,15 @@ class QueueTable:
         for place in places:
             queue.order.add(place)
 
+    def set_paused(self, name: bytes, paused: bool) -> bool:
+        """Pause or resume a queue; returns whether that is a change."""
+        queue = self._queue(name)
+        if queue.sizes.paused == paused:
+            return False
+        queue.sizes.paused = paused
+        self._queues[name] = self._resized[name] = queue
+        return True
+
     def deduplicate(self, name: bytes, key: bytes, place: int, time_us: int) -> int | None:
         """As `IdempotencyKeys.add`."""
         return self._known.add(name, key, place, time_us)
@@ -257,6 +272,8 @@ class QueueTable:
         return taken
 
     def _first_free(self, queue: _Queue, time_us: int) -> tuple[int, StoredItem] | None:
+        if queue.sizes.paused:
+            return None
         while (place := queue.order.first()) is not None:
             item = self._read(queue, place)
             assert item is not None
@@ -281,11 +298,12 @@ class QueueTable:
         queue.released_us = time_us
         self.items_done += 1
 
-    def undo_take(self, name: bytes, place: int) -> None:
-        """Undo `take`."""
+    def undo_take(self, name: bytes, place: int, due_us: int) -> None:
+        """Undo `take`; the item is delayed until `due_us`, unless that is 0."""
         queue = self._queues[name]
         item = queue.taken[place]
         self._undo_insert(queue, place, item)
+        item.due_us = due_us
         self._insert(queue, place, item)
 
     def requeue(self, held: StoredClaim, error: str, time_us: int) -> None:
