@@ -18,7 +18,7 @@ import pytest
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cli.user_programs import kill_session, ray_head, run, running_script, session
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

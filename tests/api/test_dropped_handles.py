@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -19,6 +17,7 @@ from raycons.cluster.member_actors import ClusterSpec
 from raycons.cluster.settings import ClusterSettings
 from raycons.kv.handle import AsyncKv
 from tests.client import cluster as fakes
+from tests.waiting import eventually
 
 ROOT = Path(__file__).parents[2]
 
@@ -30,13 +29,6 @@ async def opened(members: fakes.Cluster) -> AsyncCluster:
 
 def handle_on(members: fakes.Cluster) -> Cluster:
     return Cluster(background().run(opened(members)))
-
-
-def eventually(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 10
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.001)
 
 
 def test_a_dropped_handle_closes_its_connections() -> None:

@@ -14,7 +14,8 @@ import pytest
 import ray
 
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.long
 END_S = 20.0  # gunicorn kills workers that take longer than 30 s, and Celery waits forever

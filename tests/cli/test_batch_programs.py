@@ -9,9 +9,8 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import nbformat
@@ -20,6 +19,7 @@ import pytest
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.conftest import mounted
 from tests.notebooks.execution import execute
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
@@ -75,13 +75,6 @@ def ended(program: subprocess.Popen[str]) -> tuple[str, str]:
         program.kill()
     assert program.returncode == 0, said
     return printed, said
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def times(folder: Path) -> set[int]:

@@ -19,7 +19,7 @@ from raycons.cli.queue_work import as_bytes
 from tests import releases
 from tests.cli.console import Console
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 ROOT = Path(__file__).parents[2]
 RELEASED = releases.RELEASES[0]  # a commit whose commands have format 2

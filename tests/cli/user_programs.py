@@ -18,7 +18,7 @@ from typing import Any
 import psutil
 
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 
 class Program:

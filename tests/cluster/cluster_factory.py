@@ -5,30 +5,15 @@ from __future__ import annotations
 import contextlib
 import itertools
 import os
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-
-import pytest
 
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.cluster.status import ClusterStatus
 
 _numbers = itertools.count(1)
-
-
-def eventually(condition: Callable[[], Any], *, within_s: float, what: str) -> Any:
-    """The first true value of `condition`; fails the test after `within_s`."""
-    deadline = time.monotonic() + within_s
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() >= deadline:
-            pytest.fail(f"not within {within_s} s: {what}")
-        time.sleep(0.05)
 
 
 class ClusterFactory:

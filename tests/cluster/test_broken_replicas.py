@@ -10,8 +10,9 @@ import ray
 
 from raycons.cluster.settings import Storage
 from raycons.member.runtime.naming import NAMESPACE, member_name
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
 

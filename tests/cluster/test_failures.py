@@ -16,9 +16,10 @@ from raycons import errors
 from raycons.api.blocking import Cluster
 from raycons.cluster.settings import TransportKind
 from raycons.member.runtime.naming import NAMESPACE, supervisor_name
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
 from tests.cluster.writers import Writers
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(180)
 

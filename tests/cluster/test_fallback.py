@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ from raycons.transport.contract import Address
 from raycons.transport.dialer import Dialer
 from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
+from tests.waiting import wait_until
 
 
 class Firewall:
@@ -43,13 +43,6 @@ class Firewall:
             pipe.abort()
 
 
-async def eventually(condition: Any, what: str) -> None:
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline, what
-        await asyncio.sleep(0.01)
-
-
 def test_members_out_of_reach_are_called_until_their_ports_answer_again(
     cluster_factory: ClusterFactory, recordings: Recordings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -61,7 +54,7 @@ def test_members_out_of_reach_are_called_until_their_ports_answer_again(
         cluster = await raycons.aio.connect(cluster_factory.name)
         kv, client = recordings.wrap(cluster.kv()), cluster.client
         await kv.put("a", b"1")
-        await eventually(lambda: len(client.reachable) == 3, "all are connected")
+        await wait_until(lambda: len(client.reachable) == 3, "all are connected")
         called = client._transport._chosen._by_call
 
         # Some only, the leader among them: it is called, the others keep their sockets.
@@ -69,16 +62,16 @@ def test_members_out_of_reach_are_called_until_their_ports_answer_again(
         lost = client.leader
         await kv.put("a", b"2", timeout=10)
         assert called <= {lost}
-        await eventually(lambda: called == {lost}, "the member out of reach is called")
+        await wait_until(lambda: called == {lost}, "the member out of reach is called")
 
         firewall.shut_out(client, {1, 2, 3})
         for number in range(20):
             await kv.put("b", str(number).encode(), timeout=10)
-        await eventually(lambda: called == {1, 2, 3}, "all are called")
+        await wait_until(lambda: called == {1, 2, 3}, "all are called")
         assert await kv.get("a") == b"2"
 
         firewall.shut = set()
-        await eventually(lambda: not called and len(client.reachable) == 3, "sockets again")
+        await wait_until(lambda: not called and len(client.reachable) == 3, "sockets again")
         await kv.put("c", b"3")
         assert await kv.get("b") == b"19"
         await cluster.close()

@@ -19,8 +19,9 @@ from raycons import errors
 from raycons.client.background import background
 from raycons.cluster.settings import LEASE_S, TransportKind
 from raycons.cluster.status import configuration_of
-from tests.cluster.cluster_factory import ClusterFactory, eventually, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, serving_voters
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 
 @pytest.mark.parametrize("transport", ["tcp", "actor"])

@@ -6,8 +6,9 @@ import pytest
 
 from raycons import errors
 from raycons.cluster.settings import TransportKind
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 
 @pytest.mark.long

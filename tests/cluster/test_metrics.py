@@ -11,8 +11,9 @@ import ray
 
 from raycons.config import MemberSettings
 from raycons.transport.counters import NAMES as TRANSPORT_COUNTERS
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 NAMES = (
     "raycons_proposals_total",

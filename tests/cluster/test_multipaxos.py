@@ -10,9 +10,10 @@ import pytest
 
 import raycons
 from raycons import errors
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
 from tests.cluster.writers import Writers
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 

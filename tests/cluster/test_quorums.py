@@ -6,8 +6,9 @@ import pytest
 
 import raycons
 from raycons.errors import ClusterExists, Refused
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -18,8 +18,9 @@ import pytest
 from raycons.api.blocking import Cluster
 from raycons.cluster.status import ReplicaStatus
 from raycons.store.directory import FORMAT
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -12,8 +12,9 @@ import pytest
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.errors import BadArgument, OutcomeUnknown, Refused, Unavailable, Unsupported
-from tests.cluster.cluster_factory import ClusterFactory, eventually, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, serving_voters
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 WRITERS = 4
 KEYS = 3

@@ -12,9 +12,10 @@ import pytest
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.writers import Writers
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.timeout(240), pytest.mark.long]
 ROLES = raycons.Roles(proposers=2, proxies=2, acceptors=3, replicas=2)

@@ -16,7 +16,8 @@ import ray
 from raycons.cluster.runtime import connecting, sigterm
 from raycons.endings import exit_on_sigterm, has_sigterm_handler
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 HANDLER = "signal.signal(signal.SIGTERM, lambda *_: sys.exit(print('handled')))"
 CONNECT = "raycons.connect(sys.argv[1])"

@@ -30,8 +30,9 @@ from raycons.cluster.status import (
 from raycons.config import MemberSettings, Roles
 from raycons.consensus.configuration import Configuration, Peer, Role, duties
 from raycons.consensus.shapes import Shape, Sizes, Weights
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 CHARTER = ClusterSpec(name="c", uuid="u", secret=b"s", settings=ClusterSettings())
 THREE = Configuration(

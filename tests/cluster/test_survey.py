@@ -16,7 +16,8 @@ from raycons.cluster import survey
 from raycons.cluster.survey import PortState, with_port_state
 from raycons.transport.contract import Address
 from tests.client import cluster as fakes
-from tests.cluster.cluster_factory import ClusterFactory, eventually, is_healthy, serving_voters
+from tests.cluster.cluster_factory import ClusterFactory, is_healthy, serving_voters
+from tests.waiting import eventually
 
 AT = Address("10.0.0.3", 7000)
 

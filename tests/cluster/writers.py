@@ -7,8 +7,8 @@ import threading
 
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import eventually
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 SHARED = ("shared/a", "shared/b")
 

@@ -14,8 +14,8 @@ from raycons.client.shell import AsyncClient
 from raycons.consensus.commitment.coordinator import Outcome
 from raycons.databases.postgres import Postgres
 from raycons.databases.records import TransactionRecords
-from tests.cluster.cluster_factory import eventually
 from tests.databases.interventions import add_database
+from tests.waiting import eventually
 
 AWAY = Postgres("host=/nowhere dbname=orders user=app")
 

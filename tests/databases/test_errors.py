@@ -23,9 +23,9 @@ from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Participant, Prepared
 from raycons.databases.records import TransactionRecords
 from raycons.errors import BadArgument, CommitUnfinished, Conflict, PartlyCommitted, Refused
-from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
 from tests.databases.interventions import intervene
+from tests.waiting import eventually
 
 NOTHING = "nothing of the transaction is committed: "
 

@@ -24,10 +24,10 @@ from raycons.bench.postgres import PostgresServer
 from raycons.databases.commit import TwoPhaseCommit
 from raycons.databases.resolver import PROGRAM
 from raycons.errors import CommitUnfinished
-from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import ACCOUNTS, START, Bank
 from tests.databases.bank_clients import transfer, transfer_and_die, transfer_until
 from tests.databases.interventions import after, intervene
+from tests.waiting import eventually
 
 REQUESTS = 5  # two votes, the decision, two commits
 TELLERS = 3

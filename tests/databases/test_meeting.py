@@ -18,8 +18,8 @@ from raycons.bench.postgres import PostgresServer
 from raycons.databases.conninfo import database_address
 from raycons.databases.listing import DatabaseInfo, forget_database, transactions
 from raycons.databases.records import DATABASES, TransactionRecords, participant_of
-from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
+from tests.waiting import eventually
 
 
 @pytest.fixture(autouse=True)

@@ -15,9 +15,9 @@ from subprocess import PIPE
 import pytest
 
 from tests.cli.sandbox import Sandbox
-from tests.cluster.cluster_factory import eventually
 from tests.cluster.test_nodes import JOIN, processes_of, run, run_until_killed
 from tests.databases.bank import START, Bank
+from tests.waiting import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -19,7 +19,7 @@ from raycons.databases.postgres import Postgres
 from raycons.databases.sessions import identify_databases, participants_of
 from raycons.errors import OutcomeUnknown, Unavailable
 from tests.client.cluster import ADDRESSES, Cluster
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 NAME = "raycons:6f0c:0193ee0a1b2c-5e1f9c0a:orders"
 

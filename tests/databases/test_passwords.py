@@ -26,8 +26,8 @@ from raycons.databases.registration import CoordinatorRegistration
 from raycons.databases.resolver import check_resolver_access
 from raycons.errors import BadArgument
 from raycons.serialization.pickles import dumps
-from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
+from tests.waiting import eventually
 
 WAIT_S = 60
 

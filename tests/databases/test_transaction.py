@@ -19,8 +19,8 @@ from raycons.bench.transfers import TransferReport, transfer_report
 from raycons.databases.other_clusters import OtherCluster
 from raycons.databases.part import PostgresBranch
 from raycons.databases.participants import Away
-from tests.cluster.cluster_factory import eventually
 from tests.databases.bank import START, Bank, move
+from tests.waiting import eventually
 
 
 def test_all_of_it_is_committed(cluster: Cluster, bank: Bank) -> None:

@@ -21,7 +21,7 @@ from raycons import aio, errors
 from raycons.charts import Chart, Kind
 from raycons.decree.blocking import Acceptor, Synod
 from raycons.store import directory
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 Start = Callable[..., Synod[Any]]
 

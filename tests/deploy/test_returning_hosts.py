@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from raycons.chaos.namespaces import BOTH_WAYS, Namespaces, missing_requirement
-from tests.cluster.cluster_factory import eventually
 from tests.deploy.test_services import ROOT, command_of, service
+from tests.waiting import eventually
 
 pytestmark = [
     pytest.mark.long,

@@ -15,7 +15,7 @@ import pytest
 
 from tests.cli.sandbox import TIMEOUT_S, Sandbox
 from tests.cli.user_programs import kill_session
-from tests.cluster.cluster_factory import eventually
+from tests.waiting import eventually
 
 from .pages import read
 

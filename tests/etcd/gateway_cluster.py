@@ -23,10 +23,10 @@ from tests.safety.local_cluster import (
     DEADLINE_S,
     SECRET,
     LocalCluster,
-    eventually,
     leave_ray_out,
     local_cluster,
 )
+from tests.waiting import wait_until
 
 T = TypeVar("T")
 
@@ -72,7 +72,7 @@ class GatewayCluster:
         async def replace() -> None:
             old = self.local_cluster.leader()
             await self.local_cluster.stop(old)
-            await eventually(self.local_cluster.leader, "the next leader")
+            await wait_until(self.local_cluster.leader, "the next leader")
             await self.local_cluster.reopen(old)
 
         self.run(replace())
@@ -90,7 +90,7 @@ def gateway_cluster(path: Path, **spec: Any) -> Iterator[GatewayCluster]:
     async def begin() -> None:
         members = made.local_cluster = await stack.enter_async_context(local_cluster(path, **spec))
         await members.bootstrap()
-        await eventually(
+        await wait_until(
             lambda: all(members.status(id)["group_version"] == VERSION for id in members.members)
         )
 

@@ -18,7 +18,8 @@ from grpc import StatusCode
 from raycons.client.settings import ClientSettings
 from tests.etcd.gateway_cluster import GatewayCluster, create, refused
 from tests.safety import local_cluster
-from tests.safety.local_cluster import DEADLINE_S, eventually
+from tests.safety.local_cluster import DEADLINE_S
+from tests.waiting import wait_until
 
 NEEDS_LEADER = [("hasleader", "true")]
 HEALTH = "/grpc.health.v1.Health/"
@@ -64,7 +65,7 @@ def test_without_a_quorum_a_put_that_needs_a_leader_is_refused_and_a_watch_begin
     after = etcd.put(b"b")
     assert [(each.kv.key, each.kv.mod_revision) for each in stream.next().events] == [(b"b", after)]
     assert after == before + 1
-    fresh.run(eventually(lambda: not fresh.gateways[0]._store.leaderless.is_set()))
+    fresh.run(wait_until(lambda: not fresh.gateways[0]._store.leaderless.is_set()))
     etcd.kv.Put(pb.PutRequest(key=b"c"), metadata=NEEDS_LEADER)
 
 
@@ -77,10 +78,10 @@ def test_without_a_quorum_the_living_member_is_described_without_waiting_for_the
     gateway = fresh.gateway(timeout_s=600.0)
     etcd, port, client = connect(gateway.port), gateway.port, gateway._store.client
     revision = etcd.put(b"a")
-    fresh.run(eventually(lambda: len(client.reachable) == 3))
+    fresh.run(wait_until(lambda: len(client.reachable) == 3))
     survivor = [id for id in client.reachable if id != fresh.local_cluster.leader()][-1]
     with hanging(fresh, {1, 2, 3} - {survivor}):
-        fresh.run(eventually(lambda: not fresh.local_cluster.status(survivor)["leader"]))
+        fresh.run(wait_until(lambda: not fresh.local_cluster.status(survivor)["leader"]))
         status = etcd.maintenance.Status(pb.StatusRequest(), timeout=DEADLINE_S)
         assert (status.errors, status.header.revision) == (["etcdserver: no leader"], revision)
         assert len(etcd.cluster.MemberList(pb.MemberListRequest(), timeout=DEADLINE_S).members) == 3

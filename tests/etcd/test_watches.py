@@ -13,7 +13,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from raycons.etcd import hub
 from raycons.machines.kv.commands import Put, Txn
 from tests.etcd.gateway_cluster import PROGRESS, EtcdClient, GatewayCluster, Stream, create, refused
-from tests.safety.local_cluster import eventually
+from tests.waiting import wait_until
 
 SMALL_WINDOW = ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 65535)
 
@@ -145,7 +145,7 @@ def test_a_quiet_watch_outlives_a_compaction_and_a_failover(
     for _ in range(11):  # more than members keep in memory
         revision = etcd.put(b"loud", bytes(1_000_000))
     etcd.kv.Compact(pb.CompactionRequest(revision=revision))
-    fresh.run(eventually(lambda: gateway._hub.revision == revision, seconds=5.0))
+    fresh.run(wait_until(lambda: gateway._hub.revision == revision, seconds=5.0))
     fresh.replace_leader()
     assert stream.ask(PROGRESS).header.revision == revision
     revision = etcd.put(b"quiet")
@@ -163,7 +163,7 @@ def test_watches_that_have_ended_leave_no_questions_at_the_leader(
         stream.ask(PROGRESS)
         stream.ask(pb.WatchRequest(cancel_request={"watch_id": id}))
     watches = fresh.local_cluster.members[fresh.local_cluster.leader()].shell.engine._watches
-    fresh.run(eventually(lambda: not watches.in_use, seconds=5.0))
+    fresh.run(wait_until(lambda: not watches.in_use, seconds=5.0))
 
 
 def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transactions_once(
@@ -216,7 +216,7 @@ def test_watches_that_come_and_go_under_load_and_failovers_get_whole_transaction
         assert [(each.kv.mod_revision, each.kv.key) for each in events] == wanted
         assert all(each.prev_kv.version in (0, each.kv.version - 1) for each in events)
         stream.close()
-    fresh.run(eventually(lambda: gateway._hub.watchers == 0, "the end of all watchers"))
+    fresh.run(wait_until(lambda: gateway._hub.watchers == 0, "the end of all watchers"))
 
 
 def test_a_watch_that_requires_a_leader_ends_without_one(

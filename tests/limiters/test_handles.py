@@ -20,9 +20,10 @@ from raycons.limiters import loans
 from raycons.limiters.handles import AsyncLimiter
 from raycons.machines.contract import VERSION
 from tests.api.test_deadlines import in_child
-from tests.api.test_dropped_handles import eventually, handle_on, opened
+from tests.api.test_dropped_handles import handle_on, opened
 from tests.client import cluster as fakes
 from tests.client.test_interrupts import Strike
+from tests.waiting import eventually
 
 HOUR = 3600.0  # the time of this cluster hardly moves, so no permit returns
 SOON_S = 10.0

@@ -21,6 +21,7 @@ from raycons.member.storage.syncer import LoopSyncer, ThreadSyncer
 from raycons.store.contract import Batch, Space
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
+from tests.waiting import wait_until
 
 linux_uring = pytest.importorskip("caio.linux_uring", reason="this kernel has no io_uring")
 
@@ -120,12 +121,6 @@ def syncer_on(
     return made
 
 
-async def until(condition: Callable[[], Any]) -> None:
-    async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110  conditions of all kinds
-            await asyncio.sleep(0.001)
-
-
 def test_a_store_on_disk_is_synced_by_the_kernel_and_settles(tmp_path: Path) -> None:
     async def run() -> None:
         store, told = RocksStore(tmp_path / "db"), list[int]()
@@ -137,12 +132,12 @@ def test_a_store_on_disk_is_synced_by_the_kernel_and_settles(tmp_path: Path) -> 
             store.write(batch)
             syncer.request(number)
             if number % 3 == 0:
-                await until(lambda number=number: told and told[-1] == number)  # type: ignore[misc]
-        await until(lambda: told[-1] == 29)
+                await wait_until(lambda number=number: told and told[-1] == number)  # type: ignore[misc]
+        await wait_until(lambda: told[-1] == 29)
         assert told == sorted(set(told))
         assert store._log._durable == 29
         assert store._log._claimed < 29
-        await until(lambda: store._log._claimed == 29)
+        await wait_until(lambda: store._log._claimed == 29)
         assert 10 <= len(syncer.take_durations()) <= 31
         await syncer.close()
         store.close()
@@ -167,13 +162,13 @@ def test_all_that_was_asked_during_a_sync_shares_the_next() -> None:
         await asyncio.sleep(0.01)
         assert told == []  # one of two files
         kernel.end()
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         assert store.on_disk == 1
         kernel.end(count=2)
-        await until(lambda: told == [1, 101])
+        await wait_until(lambda: told == [1, 101])
         assert store.on_disk == 101
         assert store.calls.count("begin") == 2
-        await until(lambda: "sync_deferred" in store.calls)
+        await wait_until(lambda: "sync_deferred" in store.calls)
         assert store.calls.count("sync_deferred") == 1
         kernel.end(count=2)
         await asyncio.sleep(3 * PAUSE_S)
@@ -194,9 +189,9 @@ def test_what_is_asked_once_more_under_the_same_number_is_synced_once_more() -> 
         store.written = 1
         syncer.request(1)
         kernel.end()
-        await until(lambda: kernel.under_way)
+        await wait_until(lambda: kernel.under_way)
         kernel.end()
-        await until(lambda: store.on_disk == 1)
+        await wait_until(lambda: store.on_disk == 1)
         await syncer.close()
 
     asyncio.run(run())
@@ -211,7 +206,7 @@ def test_what_the_kernel_refused_is_never_tried_again(number: int) -> None:
         syncer.request(1)
         kernel.end(-number)
         kernel.end()
-        await until(lambda: failed)
+        await wait_until(lambda: failed)
         assert isinstance(failed[0], StoreError)
         assert store.error is not None
         assert store.error.errno == number
@@ -247,7 +242,7 @@ def test_a_sync_that_takes_more_than_files_is_waited_for_on_a_thread() -> None:
         store, kernel, told = Files(None), Kernel(), list[int]()
         syncer = syncer_on(store, kernel, told)
         syncer.request(1)
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         assert store.calls[:2] == ["begin", "sync"]
         await syncer.close()
 
@@ -283,7 +278,7 @@ def test_an_instant_sync_is_reported_in_the_next_turn() -> None:
         syncer = syncer_on(store, Quick(), told)
         syncer.request(1)
         assert told == []
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         await syncer.close()
 
     asyncio.run(run())
@@ -308,13 +303,13 @@ def test_a_thread_that_waits_is_helped_to_the_interpreters_lock(
         syncer.yield_to_disk(boottime() + 0.01)
         assert naps == [0]
         gate.set()
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         store.files = (7,)
         syncer.request(2)
         syncer.yield_to_disk(boottime() + 0.01)
         assert naps == [0]
         kernel.end()
-        await until(lambda: told == [1, 2])
+        await wait_until(lambda: told == [1, 2])
         await syncer.close()
 
     asyncio.run(run())
@@ -331,7 +326,7 @@ def test_too_many_files_at_once_are_synced_on_a_thread_and_its_failure_counts(
         store, told, failed = Files(*range(100, 200)), list[int](), list[BaseException]()
         syncer = syncer_on(store, Kernel(), told, failed)
         syncer.request(1)
-        await until(lambda: failed)
+        await wait_until(lambda: failed)
         assert store.error is not None
         assert store.error.errno == errno.EIO
         assert told == []
@@ -373,7 +368,7 @@ def test_other_stores_and_systems_get_the_syncer_that_works_there(
         elsewhere = make_syncer(store, loop, told.append, on_disk=True)
         assert isinstance(elsewhere, ThreadSyncer)
         elsewhere.request(1)
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         await elsewhere.close()
         store.close()
 

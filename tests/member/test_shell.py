@@ -30,6 +30,7 @@ from raycons.member.protocol import GROUP, Answer, LeaderHint, Submit
 from raycons.member.shell import LATE_S, EngineRunner
 from raycons.store.memory import MemoryStore
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientId, Greeting, PeerId
+from tests.waiting import wait_until
 
 RAFT = RaftSettings(election_timeout_s=0.2, heartbeat_interval_s=0.1)
 
@@ -97,12 +98,6 @@ class Rig:
         self.shell.start(self.wire)
 
 
-async def until(condition: Any) -> None:
-    async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110  conditions of all kinds
-            await asyncio.sleep(0.001)
-
-
 async def lead(rig: Rig) -> None:
     """Elect replica 1 of three."""
     replica: Any = rig.shell.engine.replica
@@ -118,11 +113,11 @@ def test_a_command_goes_in_and_its_answer_comes_out() -> None:
     async def run() -> None:
         rig = Rig(voters=1)
         rig.shell.client_connected(7)
-        await until(lambda: rig.shell.engine.replica.role == "leader")
+        await wait_until(lambda: rig.shell.engine.replica.role == "leader")
         payload = msgspec.msgpack.encode(OpenSession(nonce=b"n" * 16, ttl_s=60.0))
         rig.shell.client_received(7, GROUP, Submit(1, 0, payload))
         rig.shell.turn_over()
-        await until(lambda: any(type(said) is Answer for _, said in rig.wire.responses))
+        await wait_until(lambda: any(type(said) is Answer for _, said in rig.wire.responses))
         answer = next(said for _, said in rig.wire.responses if type(said) is Answer)
         opened = msgspec.msgpack.decode(answer.body, type=SessionAnswer)
         assert isinstance(opened, SessionOpened)
@@ -168,7 +163,7 @@ def test_a_follower_that_was_stopped_listens_before_it_campaigns(
             loop.call_soon(disturb)  # before the loop even looks at its timers
         elif disturbed_after_s is not None:
             loop.call_later(disturbed_after_s, disturb)
-        await until(lambda: "tick" in order)
+        await wait_until(lambda: "tick" in order)
         disturbances = [] if disturbed_after_s is None else ["client"]
         assert order == [*disturbances, "heartbeat", "tick"]
         assert all(type(message) is HeartbeatReply for _, message in rig.wire.sent)
@@ -181,12 +176,12 @@ def test_a_leader_that_was_stopped_speaks_at_once() -> None:
     async def run() -> None:
         rig = Rig(voters=1)
         engine: Any = rig.shell.engine
-        await until(lambda: engine.replica.role == "leader")
+        await wait_until(lambda: engine.replica.role == "leader")
         ticks: list[float] = []
         engine.tick = ticks.append
         time.sleep(3 * RAFT.election_timeout_s + 2 * LATE_S)  # noqa: ASYNC251  on purpose
         awake = boottime()
-        await until(lambda: ticks)
+        await wait_until(lambda: ticks)
         assert ticks[0] - awake < RAFT.heartbeat_interval_s / 2
         await rig.shell.stop()
 
@@ -223,7 +218,7 @@ def test_a_leader_that_was_busy_hears_its_followers_before_it_judges_them() -> N
         loop.add_reader(clients, work)
         loop.add_reader(followers, hear)
         client.send(b"!")
-        await until(lambda: "tick" in order)
+        await wait_until(lambda: "tick" in order)
         assert order[:2] == ["followers", "tick"]
         assert engine.replica.role == "leader"
         for each in (clients, followers):
@@ -240,7 +235,7 @@ def test_a_long_turn_moves_no_heartbeat() -> None:
         rig = Rig(voters=1)
         shell: Any = rig.shell
         engine = shell.engine
-        await until(lambda: engine.replica.role == "leader")
+        await wait_until(lambda: engine.replica.role == "leader")
         loop = asyncio.get_running_loop()
         end_of_turn = engine.end_of_turn
 
@@ -283,7 +278,7 @@ def test_an_idle_leader_wakes_for_what_is_due() -> None:
         rig = Rig(voters=1)
         shell: Any = rig.shell
         engine = shell.engine
-        await until(lambda: engine.replica.role == "leader")
+        await wait_until(lambda: engine.replica.role == "leader")
         early: list[float] = []
         fired = shell._timer_fired
 
@@ -362,7 +357,7 @@ def test_a_confirmation_that_asks_for_nothing_ends_no_turn() -> None:
         rig.shell.received(2, GROUP, HeartbeatReply(term + 1, 1, 0.0, 0))
         rig.shell.turn_over()
         assert len(ends) == 2
-        await until(lambda: rig.wire.sent)  # the answer waited for the term's disk write
+        await wait_until(lambda: rig.wire.sent)  # the answer waited for the term's disk write
         await rig.shell.stop()
 
     asyncio.run(run())

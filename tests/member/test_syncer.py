@@ -12,6 +12,7 @@ from raycons.errors import StoreFull
 from raycons.member.clock import boottime
 from raycons.member.storage import syncer
 from raycons.member.storage.syncer import LoopSyncer, ThreadSyncer
+from tests.waiting import wait_until
 
 
 class SlowDisk:
@@ -41,12 +42,6 @@ async def in_thread(semaphore: threading.Semaphore) -> None:
     assert await asyncio.to_thread(semaphore.acquire, timeout=5)
 
 
-async def until(condition: Any) -> None:
-    async with asyncio.timeout(5):
-        while not condition():  # noqa: ASYNC110  conditions of all kinds
-            await asyncio.sleep(0.001)
-
-
 def test_all_that_was_asked_during_a_sync_shares_the_next() -> None:
     async def run() -> None:
         disk, told = SlowDisk(), []
@@ -57,11 +52,13 @@ def test_all_that_was_asked_during_a_sync_shares_the_next() -> None:
             thread.request(number)
         disk.may_end.release()
         await in_thread(disk.begun)
-        await until(lambda: told == [1])  # what came during the first sync is not covered by it
+        await wait_until(
+            lambda: told == [1]
+        )  # what came during the first sync is not covered by it
         disk.may_end.release()
-        await until(lambda: told == [1, 101])
+        await wait_until(lambda: told == [1, 101])
         assert disk.syncs == 2
-        await until(lambda: disk.settled == 2)  # not after the first, when another one was due
+        await wait_until(lambda: disk.settled == 2)  # not after the first, when another one was due
         assert len(thread.take_durations()) == 2
         assert thread.take_durations() == []
         await thread.close()
@@ -80,7 +77,7 @@ def test_the_loop_goes_on_while_the_disk_is_stuck() -> None:
             thread.yield_to_disk(boottime())
         assert told == []
         disk.may_end.release()
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         await thread.close()
 
     asyncio.run(run())
@@ -98,7 +95,7 @@ def test_a_failed_sync_is_never_tried_again() -> None:
         )
         thread.request(1)
         disk.may_end.release()
-        await until(lambda: failed)
+        await wait_until(lambda: failed)
         thread.request(2)
         await thread.close()  # the thread is over
         assert disk.syncs == 1
@@ -124,7 +121,7 @@ def test_a_busy_loop_lets_the_thread_in_once_a_sync_is_late(
         thread.yield_to_disk(now + 0.05)
         assert slept == [0]
         disk.may_end.release()
-        await until(lambda: told == [1])
+        await wait_until(lambda: told == [1])
         thread.yield_to_disk(now + 10)
         assert slept == [0]
         await thread.close()

@@ -31,6 +31,7 @@ from raycons.store import directory
 from raycons.store.contract import Store
 from raycons.transport.contract import SUPPORTED_VERSIONS, Address, ClientHandler, Greeting
 from raycons.transport.tcp_client import TcpClientTransport
+from tests.waiting import wait_until
 
 CLUSTER, UUID, SECRET = "prod", "11111111-2222-3333-4444-555555555555", b"s" * 32
 DEADLINE_S = 30.0
@@ -68,18 +69,6 @@ def leave_ray_out(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(MemberProcess, "_maintain", no_upkeep)
 
 
-async def eventually(
-    condition: Callable[[], object], what: str = "", seconds: float = DEADLINE_S
-) -> None:
-    """Wait for what no event announces."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + seconds
-    while not condition():
-        if loop.time() > deadline:
-            pytest.fail(f"not within {seconds} s: {what or condition}")
-        await asyncio.sleep(0.002)
-
-
 class LocalCluster:
     """Some members of one cluster, each with a data root of its own."""
 
@@ -112,7 +101,7 @@ class LocalCluster:
         for each in made:
             await self.members[each.id].bootstrap(self.configuration, {})
         self.share_addresses()
-        await eventually(self.leader, "a leader")
+        await wait_until(self.leader, "a leader")
 
     def share_addresses(self) -> None:
         """Tell everybody where everybody listens."""
@@ -131,7 +120,7 @@ class LocalCluster:
     async def reopen(self, id: int, root: Path | None = None) -> MemberProcess:
         """Start a member's process again, and wait until it serves."""
         member = self.open(id, root)
-        await eventually(lambda: member.state is not MemberState.OPENING)
+        await wait_until(lambda: member.state is not MemberState.OPENING)
         assert member.state is MemberState.SERVING, member.reason
         self.share_addresses()
         return member
@@ -150,11 +139,11 @@ class LocalCluster:
 
     async def wait_for_counter(self, id: int, counter: str, count: int = 1) -> None:
         """Wait until a member's transport counted something so often."""
-        await eventually(lambda: self.counters(id)[counter] >= count, counter)
+        await wait_until(lambda: self.counters(id)[counter] >= count, counter)
 
     async def connected(self, id: int, peer: int) -> None:
         """Wait until a member is connected to a peer."""
-        await eventually(lambda: peer in self.status(id)["connections"], f"{id} meets {peer}")
+        await wait_until(lambda: peer in self.status(id)["connections"], f"{id} meets {peer}")
 
     def leader(self) -> int:
         """The leader of the newest term; 0: none."""

@@ -12,8 +12,9 @@ from raycons.member.process import hosting
 from raycons.member.process.hosting import MemberProcess
 from raycons.member.spec import MemberState
 from tests.recording import Recordings
+from tests.waiting import wait_until
 
-from .local_cluster import eventually, local_cluster, run_async
+from .local_cluster import local_cluster, run_async
 
 
 async def break_down(member: MemberProcess) -> None:
@@ -22,7 +23,7 @@ async def break_down(member: MemberProcess) -> None:
 
     assert member.shell is not None
     member.shell.engine.tick = tick  # type: ignore[method-assign]
-    await eventually(lambda: member.state is MemberState.FAILED)
+    await wait_until(lambda: member.state is MemberState.FAILED)
     assert member.reason == "ZeroDivisionError: planted"
 
 
@@ -38,7 +39,7 @@ def test_in_memory_it_goes_on_with_what_it_held(
             await kv.put("a", b"1")
             for _ in range(2):
                 await break_down(members.members[1])
-                await eventually(members.leader, "it leads again")
+                await wait_until(members.leader, "it leads again")
                 assert await kv.get("a") == b"1"
 
     run_async(story)
@@ -62,7 +63,7 @@ def test_in_memory_it_begins_a_new_life(
                 await kv.put("a", b"%d" % life)
                 assert await kv.get("a") == b"%d" % life
                 await break_down(member)
-                await eventually(lambda: member.state is MemberState.SERVING)
+                await wait_until(lambda: member.state is MemberState.SERVING)
 
     run_async(story)
 
@@ -83,7 +84,7 @@ def test_on_disk_its_process_ends_the_later_the_sooner_it_broke(
             monkeypatch.setattr(hosting.os, "_exit", ends.append)
             broke_at = hosting.boottime()
             await break_down(member)
-            await eventually(lambda: ends)
+            await wait_until(lambda: ends)
             assert hosting.boottime() - broke_at >= pause_s
             await member.close()
 

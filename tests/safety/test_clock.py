@@ -17,8 +17,9 @@ from raycons.machines.sessions import SessionTable
 from raycons.member.clock import boottime
 from raycons.store.contract import Space
 from tests.recording import Recordings
+from tests.waiting import wait_until
 
-from .local_cluster import LocalCluster, eventually, local_cluster, run_async
+from .local_cluster import LocalCluster, local_cluster, run_async
 
 PACKAGE = Path(raycons.__file__).parent
 WALL_CLOCKS = {"time", "time_ns", "now", "utcnow", "today", "localtime", "gmtime", "CLOCK_REALTIME"}
@@ -175,7 +176,7 @@ def test_replicated_time_goes_on_after_a_reboot(
                 )
                 await members.reopen(1)
                 began = time.monotonic()
-                await eventually(members.leader)
+                await wait_until(members.leader)
                 await AsyncKv(members.client()).put("key", b"value")
                 after = times_us(members, 1)
                 assert after == sorted(after)

@@ -17,8 +17,9 @@ from raycons.member.spec import MemberState
 from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store import directory
 from raycons.store.memory import MemoryStore
+from tests.waiting import wait_until
 
-from .local_cluster import eventually, local_cluster, member_spec, run_async
+from .local_cluster import local_cluster, member_spec, run_async
 
 
 class FailingOnce(MemoryStore):
@@ -42,7 +43,7 @@ def test_after_a_failure_nothing_is_synced_or_reported_again() -> None:
             store, asyncio.get_running_loop(), durable.append, failed=failures.append
         )
         syncer.request(1)
-        await eventually(lambda: failures)
+        await wait_until(lambda: failures)
         syncer._thread.join(timeout=10.0)
         assert not syncer._thread.is_alive()
         syncer.request(2)
@@ -136,9 +137,9 @@ def test_a_member_that_is_out_of_room_says_so_and_comes_back(
                 patch.setattr(directory.MemberDirectory, "open_store", full)
                 member = MemberProcess(member_spec(members.root(1), 1))
                 members.members[1] = member
-                await eventually(lambda: member.state is MemberState.FAILED)
+                await wait_until(lambda: member.state is MemberState.FAILED)
                 assert "no space left; free some" in member.reason
             assert directory.MemberDirectory.open_store is original
-            await eventually(lambda: member.state is MemberState.SERVING)
+            await wait_until(lambda: member.state is MemberState.SERVING)
 
     run_async(story)

@@ -24,8 +24,9 @@ from raycons.transport.contract import PROTOCOL_VERSION, SUPPORTED_VERSIONS, Add
 from raycons.transport.greeting import MAGIC
 from raycons.transport.inlet import FrameReceiver
 from raycons.transport.tcp import TcpMemberTransport
+from tests.waiting import wait_until
 
-from .local_cluster import SECRET, UUID, LocalCluster, eventually, local_cluster, run_async
+from .local_cluster import SECRET, UUID, LocalCluster, local_cluster, run_async
 
 # Only a connection's loss could bring an election on meanwhile, not a busy machine.
 PATIENT = RaftSettings(election_timeout_s=2.0)
@@ -98,7 +99,7 @@ async def three_and_an_impostor(members: LocalCluster) -> tuple[int, int, TcpMem
     listener = Listener()
     speaker = await impostor(members, replaced, known, listener)
     await members.stop(replaced)
-    await eventually(lambda: listener.peers == set(known))
+    await wait_until(lambda: listener.peers == set(known))
     return leader, replaced, speaker
 
 
@@ -128,7 +129,7 @@ def test_what_only_clients_say_harms_no_peer(tmp_path: Path, message: Any) -> No
             term = members.status(leader)["term"]
             kind = MemberCodec().encode(message)[0]
             speaker.send(leader, 0, (kind, msgspec.msgpack.encode(message)))
-            await eventually(lambda: members.status(leader)["messages_ignored"] == 1)
+            await wait_until(lambda: members.status(leader)["messages_ignored"] == 1)
             assert members.status(leader)["state"] == "serving"
             assert members.status(leader)["term"] < term + 1000
             await AsyncKv(members.client()).put("key", b"later")
@@ -264,7 +265,7 @@ def test_frames_carry_version_kind_group_and_incarnation(
             await members.stop(follower)
             await members.reopen(follower)
             await AsyncKv(members.client()).put("key", b"value")
-            await eventually(lambda: any(own == 2 for own, *_ in heard))
+            await wait_until(lambda: any(own == 2 for own, *_ in heard))
             assert {own for own, *_ in heard} == {1, 2}  # the lives of those who heard
             for own, version, kind, group, incarnation in heard:
                 assert (version, group, incarnation) == (PROTOCOL_VERSION, 0, own)

@@ -18,8 +18,9 @@ from raycons.errors import NoRoom
 from raycons.kv.handle import AsyncKv
 from raycons.store.room import MIB, SpaceLevel, SpaceReserve
 from tests.conftest import mounted
+from tests.waiting import wait_until
 
-from .local_cluster import eventually, local_cluster, run_async
+from .local_cluster import local_cluster, run_async
 
 HEAD = ActorMetadata(kind="A", version=0, parameters=[], epoch=1, made=True, host="here", pid=1)
 PARTS = 40  # in which the keys are deleted
@@ -44,7 +45,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
             left[1] = SpaceLevel.NONE
             await kv.put("new", b"1")  # the other two are a quorum
             left[2] = SpaceLevel.NONE
-            await eventually(lambda: all(members.status(id)["refuses_data"] for id in left))
+            await wait_until(lambda: all(members.status(id)["refuses_data"] for id in left))
             # Together in one frame: the deletion is carried out, the put is not.
             put, deleted = await asyncio.gather(
                 kv.put("new", b"2"), kv.delete("old"), return_exceptions=True
@@ -55,7 +56,7 @@ def test_data_is_refused_and_deletions_go_on_until_there_is_room(
             assert await kv.get("new") == b"1"
             await kv.compact((await kv.range(prefix="new")).revision)
             left[2] = SpaceLevel.SCARCE
-            await eventually(lambda: not any(members.status(id)["refuses_data"] for id in left))
+            await wait_until(lambda: not any(members.status(id)["refuses_data"] for id in left))
             await kv.put("new", b"3")
             assert await kv.get("old") is None
 
@@ -84,7 +85,7 @@ def test_what_frees_space_may_store_small_records(
             await actor.commit(batch)
             await records.last_deleted()  # as each program does before its first transaction
             left[0] = SpaceLevel.NONE
-            await eventually(lambda: all(members.status(id)["refuses_data"] for id in (1, 2, 3)))
+            await wait_until(lambda: all(members.status(id)["refuses_data"] for id in (1, 2, 3)))
             with pytest.raises(NoRoom):
                 await actor.commit(batch)
             answers = WriteBatch()
@@ -138,7 +139,7 @@ def test_a_disk_that_three_members_filled_is_freed_through_them(
                 deleted = await kv.delete_range(prefix=f"{part}/")  # waits for room by itself
                 assert deleted == len(range(part, put, PARTS))
                 await kv.compact((await kv.range(prefix="none")).revision)
-            await eventually(
+            await wait_until(
                 lambda: not any(members.status(id)["refuses_data"] for id in (1, 2, 3))
             )
             again = await fill(kv, put)

@@ -23,13 +23,14 @@ from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from raycons.transport.contract import SUPPORTED_VERSIONS, Greeting
 from raycons.transport.greeting import MAX_GREETING_BYTES, encode_greeting
+from tests.waiting import wait_until
 
-from .local_cluster import CLUSTER, LocalCluster, eventually, local_cluster, member_spec, run_async
+from .local_cluster import CLUSTER, LocalCluster, local_cluster, member_spec, run_async
 
 
 async def opened(member: MemberProcess) -> MemberProcess:
     """Wait until it is known whether the member can serve."""
-    await eventually(lambda: member.state is not MemberState.OPENING)
+    await wait_until(lambda: member.state is not MemberState.OPENING)
     return member
 
 
@@ -256,7 +257,7 @@ def test_of_two_holders_of_one_image_the_second_gets_no_place(tmp_path: Path) ->
             before = members.counters(leader)
             twin = await opened(MemberProcess(member_spec(tmp_path / "twin", copied)))
             twin.update_addresses(members.addresses())
-            await eventually(
+            await wait_until(
                 lambda: (
                     members.counters(leader)["rejected_identity"]
                     + members.counters(leader)["rejected_admission"]
@@ -315,7 +316,7 @@ def test_the_age_of_a_peer_is_on_disk_though_nothing_else_is_written(tmp_path: P
             store.begin_sync = beginning  # type: ignore[method-assign]
             stranger = Greeting(SUPPORTED_VERSIONS, "x", 9, 5, 3, 77, None)
             one.shell.connected(9, stranger)
-            await eventually(lambda: any(synced), "a sync that covers the record", 5.0)
+            await wait_until(lambda: any(synced), "a sync that covers the record", 5.0)
             record = msgspec.msgpack.decode(synced[-1] or b"")
             assert record[:3] == [5, 3, 77]
 

@@ -13,8 +13,9 @@ from raycons.consensus.raft.replica import RaftReplica
 from raycons.kv.handle import AsyncKv
 from raycons.member.clock import boottime
 from tests.recording import Recordings
+from tests.waiting import wait_until
 
-from .local_cluster import LocalCluster, eventually, local_cluster, run_async
+from .local_cluster import LocalCluster, local_cluster, run_async
 
 LEASE_S = 0.2
 READS = 100
@@ -38,7 +39,7 @@ def test_a_leader_with_a_lease_asks_nobody_before_it_answers(
             kv = recordings.wrap(AsyncKv(members.client()), of=f"lease-{lease_s}")
             await kv.put("a", b"1")
             if lease_s:
-                await eventually(lambda: leading(members).lease_holds(boottime()), "a lease")
+                await wait_until(lambda: leading(members).lease_holds(boottime()), "a lease")
             replica = leading(members)
             before, began = replica.round, boottime()
             for _ in range(READS):
@@ -65,7 +66,7 @@ def test_nobody_else_leads_while_a_cut_off_leader_holds_its_lease(
             await members.bootstrap(lease_s=LEASE_S)
             kv = recordings.wrap(AsyncKv(members.client()))
             await kv.put("a", b"1")
-            await eventually(lambda: leading(members).lease_holds(boottime()), "a lease")
+            await wait_until(lambda: leading(members).lease_holds(boottime()), "a lease")
             before, former = members.leader(), leading(members)
             await members.members[before].transports.transport.close()
             held = 0

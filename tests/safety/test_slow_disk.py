@@ -18,8 +18,9 @@ from raycons.member.storage.syncer import ThreadSyncer
 from raycons.store.memory import MemoryStore
 from raycons.store.rocks import RocksStore
 from tests.recording import Recordings
+from tests.waiting import wait_until
 
-from .local_cluster import DEADLINE_S, eventually, local_cluster, run_async, wrap_stores
+from .local_cluster import DEADLINE_S, local_cluster, run_async, wrap_stores
 
 
 class StuckStore:
@@ -70,7 +71,7 @@ def test_with_a_stuck_disk_nobody_waits_and_another_leads(
             assert await kv.get("before") == b"1"
             assert await kv.get("during") == b"2"
             commit = members.status(members.leader())["commit"]
-            await eventually(lambda: members.status(first)["applied"] >= commit)
+            await wait_until(lambda: members.status(first)["applied"] >= commit)
 
     run_async(story)
 

@@ -14,8 +14,8 @@ import pytest
 
 import raycons
 from raycons.system import disks, processes
-from tests.cluster.cluster_factory import eventually
 from tests.system.mac import like_macos
+from tests.waiting import eventually
 
 Start = Callable[..., subprocess.Popen[str]]
 

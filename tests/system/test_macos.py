@@ -15,9 +15,9 @@ import pytest
 
 from raycons.system import processes
 from tests.cli.sandbox import TIMEOUT_S
-from tests.cluster.cluster_factory import eventually
 from tests.system.mac import Mac
 from tests.test_readme import blocks
+from tests.waiting import eventually
 
 
 @pytest.fixture

@@ -22,6 +22,7 @@ from raycons.transport.gate import NetworkFilter
 from raycons.transport.settings import TransportSettings
 from raycons.transport.tcp import TcpClientTransport, TcpMemberTransport
 from raycons.transport.versions import VersionRange
+from tests.waiting import wait_until
 
 DEADLINE_S = 15.0
 UNKNOWN_KIND = 200
@@ -102,17 +103,10 @@ class Recorder:
         return self.named(name)
 
 
-async def eventually(condition: Callable[[], object]) -> None:
-    """Wait for something that no handler is told of, such as a counter."""
-    async with asyncio.timeout(DEADLINE_S):
-        while not condition():  # noqa: ASYNC110 - a counter raises no event
-            await asyncio.sleep(0.002)
-
-
 class TransportFactory:
     """Makes transports on loopback and closes them when the test is over."""
 
-    eventually = staticmethod(eventually)
+    eventually = staticmethod(wait_until)
     codec = PairCodec()
     recorder = Recorder
     secret = SECRET
@@ -176,8 +170,8 @@ class TransportFactory:
         await told_one.until_named("connected")
         await told_two.until_named("connected")
         # Both pipes, so that tests can count connections.
-        await eventually(lambda: one.counters["connections_opened"] == 2)
-        await eventually(lambda: two.counters["connections_opened"] == 2)
+        await wait_until(lambda: one.counters["connections_opened"] == 2)
+        await wait_until(lambda: two.counters["connections_opened"] == 2)
         return one, told_one, two, told_two
 
     async def socket(self, address: Address) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -25,7 +25,8 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import kill_program, program_key, running_programs
 from raycons.cli.main import run
 from raycons.serialization.pickles import loads
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

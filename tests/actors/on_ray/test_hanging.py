@@ -17,7 +17,8 @@ import ray
 import raycons
 from raycons.api.blocking import Cluster
 from raycons.cli.main import run
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 SOON_S = 60.0
 

@@ -22,7 +22,8 @@ import raycons
 from raycons.actors import listing
 from raycons.api.blocking import Cluster
 from raycons.verify import Recorder, check, read_history
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 CALLS_BETWEEN_KILLS = 200
 

@@ -21,7 +21,8 @@ from raycons.actors.host import Host
 from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, kill_program, ray_name, running_programs
 from raycons.serialization.pickles import dumps, loads
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

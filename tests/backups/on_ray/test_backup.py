@@ -15,8 +15,9 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import PAUSED, ROOT, running_programs
 from raycons.errors import QueueEmpty, Unsupported
 from raycons.machines.restored import SKIPPED_REVISIONS
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.test_interrupted_starts import found_until
+from tests.waiting import eventually
 
 # Made by the release that introduced backups. Later ones must read it: never replace it.
 FIRST_BACKUP = Path(__file__).parent / "first.backup"

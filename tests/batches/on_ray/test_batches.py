@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 import ray
@@ -21,8 +20,7 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import NAMESPACE, ray_name
 from raycons.batches.blocking import Batch
 from raycons.batches.running.coordinator import PROGRAM
-
-DEADLINE_S = 120.0
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -36,13 +34,6 @@ def root(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 def cluster(root: Path) -> Iterator[Cluster]:
     with raycons.start("batches", path=root) as cluster:
         yield cluster
-
-
-def eventually(condition: Any) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 class Diary:

@@ -19,7 +19,7 @@ import ray
 
 import raycons
 from raycons.api.blocking import Cluster
-from tests.batches.on_ray.test_batches import eventually
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

@@ -11,8 +11,9 @@ import pytest
 
 from raycons.config import MIB, MemberSettings
 from raycons.store.garbage import LARGE_BYTES
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.recording import Recordings
+from tests.waiting import eventually
 
 RESULT_BYTES = MIB // 4
 

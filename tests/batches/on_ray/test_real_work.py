@@ -18,7 +18,8 @@ import ray
 import raycons
 from raycons.batches.storage.outcomes import describe_failure
 from raycons.system.processes import arguments, start_time
-from tests.batches.on_ray.test_workers import DEADLINE_S, eventually
+from tests.batches.on_ray.test_workers import DEADLINE_S
+from tests.waiting import eventually
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,7 @@ from raycons.api.blocking import Cluster
 from raycons.autostart import kill_program, run_actor, running_programs
 from raycons.batches.running.coordinator import PROGRAM
 from raycons.batches.storage.records import DATA, DRAFTS
+from tests.waiting import eventually
 
 DEADLINE_S = 120.0
 
@@ -28,13 +29,6 @@ def cluster(ray_session: None, tmp_path_factory: pytest.TempPathFactory) -> Iter
     with raycons.start("workers", path=root) as cluster:
         yield cluster
     raycons.stop("workers", destroy=True, path=root)
-
-
-def eventually(condition: Any) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 def test_instances_take_what_there_is_and_give_it_back(cluster: Cluster) -> None:

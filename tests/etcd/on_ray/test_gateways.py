@@ -22,8 +22,9 @@ from raycons.etcd.hosting.actor import running_gateways
 from raycons.etcd.hosting.orders import GatewayConfig, gateway_urls
 from raycons.member.runtime.lookup import actor_named
 from raycons.member.runtime.naming import supervisor_name
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
 from tests.cluster.etcd_http import free_port, listens, post, value_at
+from tests.waiting import eventually
 
 
 def gateway_pid(cluster: str) -> int:

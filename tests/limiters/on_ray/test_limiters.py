@@ -19,7 +19,8 @@ from raycons.bench.limiters import max_in_window
 from raycons.cluster.settings import Protocol
 from raycons.limiters.handles import AsyncLimiter, Limiter
 from raycons.member.clock import boottime
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 HOUR = 3600.0
 SOON_S = 30.0

@@ -19,7 +19,8 @@ import ray
 import raycons
 from raycons import errors
 from raycons.api.blocking import Cluster
-from tests.cluster.cluster_factory import ClusterFactory, eventually
+from tests.cluster.cluster_factory import ClusterFactory
+from tests.waiting import eventually
 
 SOON_S = 8.0  # less than the time to live of what a process holds
 
